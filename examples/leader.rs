@@ -88,7 +88,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             anna.cut();
             sleep_until(at(20)).await;
             say(start.elapsed(), "Anna's network works again");
-            anna.mend();
+            anna.heal();
         }
     );
     let lines = history.lines.into_inner()?;

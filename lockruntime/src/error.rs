@@ -97,7 +97,7 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
         /// What this call uses.
-        asked: Sharing,
+        requested: Sharing,
         /// What the holders use.
         present: Sharing,
     },
@@ -249,7 +249,7 @@ pub enum LossReason {
     /// [`LockError::HoldCapReached`] then.
     CapReached,
     /// It wasn't lost, but already released.
-    GivenBack,
+    Released,
 }
 
 impl fmt::Display for LossReason {
@@ -260,7 +260,7 @@ impl fmt::Display for LossReason {
             Self::ShutDown => "the manager was shut down",
             Self::WatchdogEnded => "the thread that renews leases ended, or belongs to the process from which this one was forked",
             Self::CapReached => "it was held for as long as its limit allows",
-            Self::GivenBack => "it was already released",
+            Self::Released => "it was already released",
         })
     }
 }
@@ -428,12 +428,12 @@ impl fmt::Display for LockError {
             ),
             Self::PermitsDiffer {
                 key,
-                asked,
+                requested,
                 present,
                 ..
             } => write!(
                 f,
-                "lock {key:?} is held with {present}, and this call uses {asked}; all callers of a key must use the same"
+                "lock {key:?} is held with {present}, and this call uses {requested}; all callers of a key must use the same"
             ),
             Self::InvalidPermits { key, .. } => {
                 write!(f, "lock {key:?} needs at least one permit")

@@ -194,7 +194,7 @@ fn covers(key: &KeyHold, now: Moment) -> bool {
     let of = &key.acquisition;
     match of.ended(now) {
         None => true,
-        Some(LossReason::GivenBack) => false,
+        Some(LossReason::Released) => false,
         Some(reason) => !of.spec.runs_on(reason),
     }
 }

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 #[cfg(feature = "cli")]
 use crate::backend::ServerInfo;
-use crate::backend::{Held, Holder, Inventory, Listed, Pulse, Snapshot, Standing, WaitingTicket};
+use crate::backend::{
+    Held, Holder, Inventory, Listed, LockState, RenewalState, Snapshot, WaitingTicket,
+};
 
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
@@ -47,10 +49,10 @@ fn held(held: &Held) -> Value {
         "ageMs": millis(held.age),
         "remainingMs": millis(held.left),
         "leaseMs": held.lease.map(millis),
-        "renewed": match held.pulse() {
-            Pulse::Renewed => json!(true),
-            Pulse::Overdue { .. } => json!(false),
-            Pulse::Unknown => Value::Null,
+        "renewed": match held.renewal_state() {
+            RenewalState::Renewed => json!(true),
+            RenewalState::Overdue { .. } => json!(false),
+            RenewalState::Unknown => Value::Null,
         },
         "recordVersion": held.version,
         "holder": holder(held.holder.as_ref().filter(|_| one)),
@@ -59,10 +61,10 @@ fn held(held: &Held) -> Value {
 
 /// One lock of a list.
 fn listed(lock: &Listed) -> Value {
-    let (state, by, broken) = match &lock.standing {
-        Standing::Held(by) => ("held", Some(by), None),
-        Standing::Free => ("free", None, None),
-        Standing::Broken { what, left } => ("broken", None, Some((what, left))),
+    let (state, by, broken) = match &lock.state {
+        LockState::Held(by) => ("held", Some(by), None),
+        LockState::Free => ("free", None, None),
+        LockState::Broken { what, left } => ("broken", None, Some((what, left))),
     };
     json!({
         "key": lock.key,
@@ -96,7 +98,7 @@ pub(crate) fn snapshot(key: &str, snapshot: &Snapshot) -> Value {
         "key": key,
         "state": if snapshot.held.is_some() { "held" } else { "free" },
         "held": snapshot.held.as_ref().map(held),
-        "beside": snapshot.beside.iter().map(held).collect::<Vec<_>>(),
+        "other_holders": snapshot.other_holders.iter().map(held).collect::<Vec<_>>(),
         "waiting": waiting.collect::<Vec<_>>(),
         "why": why(snapshot),
     })
@@ -130,12 +132,12 @@ pub(crate) fn why(snapshot: &Snapshot) -> String {
         "The first waiter"
     };
     match (&snapshot.held, dead) {
-        (Some(held), false) => match held.pulse() {
-            Pulse::Overdue { .. } => format!(
+        (Some(held), false) => match held.renewal_state() {
+            RenewalState::Overdue { .. } => format!(
                 "{first} waits for a holder that no longer renews. It gets the lock in {} at the latest, when the lease ends.",
                 time(held.left)
             ),
-            Pulse::Renewed | Pulse::Unknown => {
+            RenewalState::Renewed | RenewalState::Unknown => {
                 format!(
                     "{first} waits for the holder, whose renewals are in time. It gets the lock as soon as the holder releases it."
                 )

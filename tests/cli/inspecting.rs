@@ -3,7 +3,7 @@
 use std::io;
 
 use lockruntime::LockManager;
-use lockruntime::backend::Standing;
+use lockruntime::backend::LockState;
 use lockruntime::cli::{NO_REPLY, NOT_HELD, SUCCESS, Screen, run};
 use tests::lockctl::lockctl;
 use tests::masters::Masters;
@@ -277,7 +277,7 @@ async fn a_quorum_and_memory_list_their_locks_too() {
         let guard = locks.lock("pix:7").acquire().await.unwrap();
         let listed = locks.list("pix:*").await.unwrap().locks;
         assert_eq!(listed.len(), 1, "{listed:?}");
-        let Standing::Held(held) = &listed[0].standing else {
+        let LockState::Held(held) = &listed[0].state else {
             panic!("{listed:?}");
         };
         assert_eq!(

@@ -59,7 +59,7 @@ impl Link for TestLocks {
     }
 
     fn heal(&self) {
-        self.mend();
+        TestLocks::heal(self);
     }
 }
 

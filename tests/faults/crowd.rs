@@ -109,7 +109,7 @@ async fn d11_tasks_that_watch_one_lock_sleep() {
     assert!((TASKS..=TASKS * 10).contains(&polled), "{polled} polls");
     guard.release().await.unwrap();
     let reasons = timing::soon("all of them learn of its end", watching.join_all()).await;
-    assert_eq!(reasons, [LossReason::GivenBack; TASKS]);
+    assert_eq!(reasons, [LossReason::Released; TASKS]);
     tidy::end(&server, "boleto:d11", timing::lease(), 0).await;
 }
 

@@ -209,7 +209,7 @@ impl Acquisition {
     /// it to continue after a loss.
     pub(crate) fn stops(&self, now: Moment) -> Option<LossReason> {
         let reason = self.ended(now)?;
-        let runs_on = reason == LossReason::GivenBack || self.spec.runs_on(reason);
+        let runs_on = reason == LossReason::Released || self.spec.runs_on(reason);
         (!runs_on || self.is_inherited()).then_some(reason)
     }
 

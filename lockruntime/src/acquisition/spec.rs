@@ -57,7 +57,7 @@ impl CallSpec {
             LossReason::LeaseOver | LossReason::Taken | LossReason::WatchdogEnded => {
                 self.on_lost == OnLost::Continue
             }
-            LossReason::CapReached | LossReason::ShutDown | LossReason::GivenBack => false,
+            LossReason::CapReached | LossReason::ShutDown | LossReason::Released => false,
         }
     }
 
@@ -78,7 +78,7 @@ impl CallSpec {
         LockError::PermitsDiffer {
             key: self.key.clone(),
             mode: self.mode,
-            asked: self.sharing,
+            requested: self.sharing,
             present,
         }
     }

@@ -153,7 +153,7 @@ impl State {
             | Phase::Queued { .. }
             | Phase::Granted { .. }
             | Phase::Leaving(_)
-            | Phase::Done(_) => LossReason::GivenBack,
+            | Phase::Done(_) => LossReason::Released,
         }
     }
 

@@ -83,7 +83,7 @@ pub struct Listed {
     /// The key, without the record's prefix.
     pub key: String,
     /// Who holds the lock.
-    pub standing: Standing,
+    pub state: LockState,
     /// How many tickets wait, dead ones included.
     pub waiting: u64,
     /// How long the first fifty of these tickets have waited, the longest first.
@@ -93,7 +93,7 @@ pub struct Listed {
 /// Who holds a lock of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Standing {
+pub enum LockState {
     /// Somebody holds it. A newer version of this crate may have written the record, see [`Held::version`](super::Held::version).
     Held(Held),
     /// Nobody holds it at the moment, but tickets wait.

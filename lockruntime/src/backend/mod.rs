@@ -64,7 +64,7 @@ use std::time::Duration;
 pub use caller_route::CallerRoutes;
 pub(crate) use caller_route::{CallerRoute, FindRoute, Pending};
 pub use capability::Capabilities;
-pub use listing::{Check, CheckState, Inventory, Listed, Listing, ServerInfo, Standing};
+pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
 pub(crate) use notifier::Notification;
 pub use notifier::{Handoff, Notifier};
 pub use reply::{AcquireReply, Acquired, HeartbeatReply, Released, Renewed, Withdrawn};
@@ -72,7 +72,7 @@ pub use request::{
     AcquireRequest, HeartbeatRequest, ReleaseRequest, RenewRequest, Replies, WithdrawRequest,
 };
 pub(crate) use snapshot::RECORD_VERSION;
-pub use snapshot::{Held, Holder, Pulse, Snapshot, WaitingTicket};
+pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
 pub use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Health;

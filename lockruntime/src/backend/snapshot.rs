@@ -69,7 +69,7 @@ pub struct Snapshot {
     /// The holder, if there is one. If several share the lock, the one whose lease ends first.
     pub held: Option<Held>,
     /// The other holders if the lock is shared; at most the first thousand.
-    pub beside: Vec<Held>,
+    pub other_holders: Vec<Held>,
     /// The waiting tickets in order; at most the first thousand.
     pub waiting: Vec<WaitingTicket>,
 }
@@ -117,18 +117,18 @@ impl Held {
 
     /// Whether the holder still renews its lease.
     #[must_use]
-    pub fn pulse(&self) -> Pulse {
+    pub fn renewal_state(&self) -> RenewalState {
         let Some(lease) = self.lease.filter(|_| !self.is_of_several()) else {
-            return Pulse::Unknown;
+            return RenewalState::Unknown;
         };
         // after a handoff the lease is short until the first renewal
         let settled = self.age >= (lease / 2).min(SETTLED);
         if settled && self.left < lease / 2 {
-            Pulse::Overdue {
+            RenewalState::Overdue {
                 unrenewed: lease - self.left,
             }
         } else {
-            Pulse::Renewed
+            RenewalState::Renewed
         }
     }
 }
@@ -136,7 +136,7 @@ impl Held {
 /// Whether a holder still renews its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Pulse {
+pub enum RenewalState {
     /// The lock was acquired or renewed less than half a lease ago, so the process was alive then.
     Renewed,
     /// No renewal for more than half of the lease, although a renewal is due after each third. The process is dead, stopped or cut off.

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::render::{Cell, Tone, cell, clean, function, process, table, toned, word};
 use super::{NO_REPLY, Outcome, SUCCESS, Screen, end_signal};
-use crate::backend::{Held, Inventory, Listed, Pulse, RECORD_VERSION, Standing};
+use crate::backend::{Held, Inventory, Listed, LockState, RECORD_VERSION, RenewalState};
 use crate::clock;
 use crate::manager::LockManager;
 use crate::report::{self, time};
@@ -182,7 +182,7 @@ fn write(inventory: &Inventory, redraws: bool, screen: &mut Screen<'_>) -> io::R
     table(screen.out, screen.colored, &HEAD, &rows)?;
     let held = locks
         .iter()
-        .filter(|lock| matches!(lock.standing, Standing::Held(_)));
+        .filter(|lock| matches!(lock.state, LockState::Held(_)));
     let waiting: u64 = locks.iter().map(|lock| lock.waiting).sum();
     writeln!(screen.out, "{} held, {waiting} waiting", held.count())
 }
@@ -192,16 +192,16 @@ fn row(lock: &Listed) -> Vec<Cell> {
         0 => toned("-", Tone::Faint),
         waiting => toned(waiting.to_string(), Tone::Warning),
     };
-    match &lock.standing {
-        Standing::Held(held) => held_row(&lock.key, held, waiting),
-        Standing::Free => {
+    match &lock.state {
+        LockState::Held(held) => held_row(&lock.key, held, waiting),
+        LockState::Free => {
             let note = toned(
                 "free; the first waiter gets it with its next heartbeat",
                 Tone::Warning,
             );
             vec![cell(&lock.key), cell("-"), cell("-"), waiting, note]
         }
-        Standing::Broken { what, left } => {
+        LockState::Broken { what, left } => {
             let left = left.map_or_else(|| "forever".to_owned(), time);
             vec![
                 cell(&lock.key),
@@ -215,9 +215,9 @@ fn row(lock: &Listed) -> Vec<Cell> {
 }
 
 fn held_row(key: &str, held: &Held, waiting: Cell) -> Vec<Cell> {
-    let left = match held.pulse() {
-        Pulse::Overdue { .. } => toned(format!("{}, overdue", time(held.left)), Tone::Bad),
-        Pulse::Renewed | Pulse::Unknown => cell(time(held.left)),
+    let left = match held.renewal_state() {
+        RenewalState::Overdue { .. } => toned(format!("{}, overdue", time(held.left)), Tone::Bad),
+        RenewalState::Renewed | RenewalState::Unknown => cell(time(held.left)),
     };
     let mut row = vec![cell(key), cell(time(held.age)), left, waiting];
     match &held.holder {

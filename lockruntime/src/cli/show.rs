@@ -3,7 +3,7 @@
 use super::locks::hint;
 use super::render::{Tone, cell, clean, function, painted, process, table, toned, word};
 use super::{NOT_HELD, Outcome, SUCCESS, Screen};
-use crate::backend::{Held, Holder, Pulse, RECORD_VERSION, WaitingTicket};
+use crate::backend::{Held, Holder, RECORD_VERSION, RenewalState, WaitingTicket};
 use crate::error::{BackendErrorKind, LockError};
 use crate::manager::LockManager;
 use crate::report::{self, time};
@@ -63,7 +63,12 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
     } else if code == NOT_HELD {
         hint(locks, key, "show", screen).await?;
     }
-    for (index, held) in snapshot.held.iter().chain(&snapshot.beside).enumerate() {
+    for (index, held) in snapshot
+        .held
+        .iter()
+        .chain(&snapshot.other_holders)
+        .enumerate()
+    {
         if index > 0 {
             writeln!(screen.out)?;
         }
@@ -74,8 +79,8 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
     if !why.is_empty() {
         writeln!(screen.out, "\n{why}")?;
     }
-    let holders = snapshot.held.iter().chain(&snapshot.beside);
-    for held in holders.filter(|held| !matches!(held.pulse(), Pulse::Renewed)) {
+    let holders = snapshot.held.iter().chain(&snapshot.other_holders);
+    for held in holders.filter(|held| !matches!(held.renewal_state(), RenewalState::Renewed)) {
         writeln!(
             screen.out,
             "To release it now: lockctl release {} --owner {}",
@@ -116,15 +121,15 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
     add("lease", cell(format!("{lease}, {} left", time(held.left))));
     add(
         "holder",
-        match held.pulse() {
-            Pulse::Renewed => {
+        match held.renewal_state() {
+            RenewalState::Renewed => {
                 let renewed = held.lease.unwrap_or_default().saturating_sub(held.left);
                 // after a handoff, the lease is short until the first renewal
                 let renewed = renewed.min(held.age);
                 let text = format!("last renewed {} ago; renewals are on time", time(renewed));
                 toned(&text, Tone::Good)
             }
-            Pulse::Overdue { unrenewed } => toned(
+            RenewalState::Overdue { unrenewed } => toned(
                 format!(
                     "no renewal for {}: it is dead, paused or disconnected, or its lease isn't renewed (watchdog = false, min_hold); the lock is free in {}",
                     time(unrenewed),
@@ -132,7 +137,7 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
                 ),
                 Tone::Bad,
             ),
-            Pulse::Unknown => cell("unknown: its record has no lease"),
+            RenewalState::Unknown => cell("unknown: its record has no lease"),
         },
     );
     if !held.sharing.is_alone() {

@@ -208,7 +208,7 @@ impl HeldLock {
     pub(crate) async fn release_with(&self, watchdog: &Watchdog) -> Result<(), LockError> {
         let release = async |key: &KeyHold| {
             let lost = key.acquisition.ended(clock::now());
-            let lost = lost.filter(|reason| *reason != LossReason::GivenBack);
+            let lost = lost.filter(|reason| *reason != LossReason::Released);
             let ending = watchdog.release(&key.acquisition).await;
             key.released(ending, lost)
         };

@@ -86,7 +86,7 @@ impl LockManager {
     /// ```
     /// # async fn list(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
     /// for lock in locks.list("boleto:*").await?.locks {
-    ///     println!("{} is {:?}, {} wait", lock.key, lock.standing, lock.waiting);
+    ///     println!("{} is {:?}, {} wait", lock.key, lock.state, lock.waiting);
     /// }
     /// # Ok(()) }
     /// # let locks = lockruntime::LockManager::memory();
@@ -188,8 +188,12 @@ impl LockManager {
         key: &str,
         owner: OwnerToken,
     ) -> Result<(Option<Held>, Released), LockError> {
-        let Snapshot { held, beside, .. } = self.snapshot(key).await?;
-        let mut holders = held.into_iter().chain(beside);
+        let Snapshot {
+            held,
+            other_holders,
+            ..
+        } = self.snapshot(key).await?;
+        let mut holders = held.into_iter().chain(other_holders);
         let held = holders.find(|held| held.owner == owner);
         let released = match &held {
             Some(_) => self.evict(key, owner).await?,

@@ -130,6 +130,6 @@ fn cause(reason: LossReason) -> &'static str {
         LossReason::ShutDown => "shut_down",
         LossReason::WatchdogEnded => "watchdog_ended",
         LossReason::CapReached => "cap_reached",
-        LossReason::GivenBack => "given_back",
+        LossReason::Released => "released",
     }
 }

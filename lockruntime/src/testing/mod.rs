@@ -105,7 +105,7 @@ impl TestLocks {
     }
 
     /// From now on, requests of this process are executed, but their replies are lost. Each request times out.
-    pub fn lose_answers(&self) {
+    pub fn lose_replies(&self) {
         lock(&self.faults.now).loses_replies = true;
     }
 
@@ -120,8 +120,8 @@ impl TestLocks {
     }
 
     /// Ends all faults of this process. It reconnects, and checks its held locks at once.
-    pub fn mend(&self) {
-        self.faults.mend();
+    pub fn heal(&self) {
+        self.faults.heal();
     }
 
     /// The storage loses this lock with its holders and its queue, for all processes. The holder notices with its next renewal.

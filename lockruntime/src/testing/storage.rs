@@ -32,7 +32,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn mend(&self) {
+    pub(super) fn heal(&self) {
         *lock(&self.now) = Faulty::default();
         if let Some(notifier) = &*lock(&self.notifier) {
             notifier.reconnected();

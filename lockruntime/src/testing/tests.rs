@@ -68,11 +68,11 @@ async fn a_process_that_is_cut_off_is_stopped_before_the_next_one_enters() {
 async fn an_outcome_that_nobody_knows_is_undone() {
     let ours = TestLocks::new();
     let theirs = ours.another_process();
-    ours.lose_answers();
+    ours.lose_replies();
     let call = ours.manager().lock("boleto:42").wait(MINUTE).acquire();
     let error = call.await.unwrap_err();
     assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
-    ours.mend();
+    ours.heal();
     // much less than a lease: the lock was released if it had been granted
     tokio::time::sleep(Duration::from_secs(2)).await;
     let guard = theirs.manager().lock("boleto:42").try_acquire().await;

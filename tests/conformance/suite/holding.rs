@@ -298,7 +298,7 @@ pub(crate) async fn vain_extension<P: Place>(scene: Scene<P>) {
         matches!(
             error,
             LockError::Lost {
-                reason: LossReason::GivenBack,
+                reason: LossReason::Released,
                 ..
             }
         ),
@@ -316,7 +316,7 @@ pub(crate) async fn early_release<P: Place>(scene: Scene<P>) {
         hold.release().await.unwrap();
         assert!(!hold.is_held() && hold.remaining().is_zero());
         hold.release().await.unwrap();
-        assert_eq!(hold.lost().await, LossReason::GivenBack);
+        assert_eq!(hold.lost().await, LossReason::Released);
         let second = other.lock(&scene.key).try_acquire().await.unwrap();
         assert!(second.fencing_token() > hold.fencing_token());
         // this call no longer runs under the function's lock, so it has to wait like any other

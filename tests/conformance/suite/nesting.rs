@@ -69,7 +69,7 @@ pub(crate) async fn outlives_its_outer<P: Place>(scene: Scene<P>) {
         let next = next.await.unwrap();
         go.notify_one();
         let error = timing::soon("it is stopped", nested).await.unwrap_err();
-        assert_lost(&error, LossReason::GivenBack, &scene.key);
+        assert_lost(&error, LossReason::Released, &scene.key);
         assert!(!ran.load(Ordering::SeqCst), "it ran beside the next one");
         assert!(next.is_held());
         next.release().await.unwrap();
@@ -93,7 +93,7 @@ pub(crate) async fn given_back_meanwhile<P: Place>(scene: Scene<P>) {
     let (running, waiting, released) = timing::soon("both are stopped", call).await.unwrap();
     released.unwrap();
     for error in [running.unwrap_err(), waiting.unwrap_err()] {
-        assert_lost(&error, LossReason::GivenBack, &scene.key);
+        assert_lost(&error, LossReason::Released, &scene.key);
     }
     scene.end(0).await;
 }

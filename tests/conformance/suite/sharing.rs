@@ -127,9 +127,12 @@ pub(crate) async fn readers_and_writers<P: Place>(scene: Scene<P>) {
         }
         scene.refused(&other, writer).await;
         let picture = manager.snapshot(&scene.key).await.unwrap();
-        assert_eq!((picture.held.is_some(), picture.beside.len()), (true, 2));
-        assert_eq!(picture.beside[0].sharing, Sharing::Read);
-        assert!(picture.beside[1].left <= timing::lease());
+        assert_eq!(
+            (picture.held.is_some(), picture.other_holders.len()),
+            (true, 2)
+        );
+        assert_eq!(picture.other_holders[0].sharing, Sharing::Read);
+        assert!(picture.other_holders[1].left <= timing::lease());
         for reader in readers {
             assert!(reader.is_held());
             reader.release().await.unwrap();
@@ -197,10 +200,17 @@ pub(crate) async fn permits_differ<P: Place>(scene: Scene<P>) {
     let holder = scene.taken(&manager, by_permit).await;
     let differs = |outcome: Outcome, wanted: Sharing| {
         let error = outcome.unwrap_err();
-        let LockError::PermitsDiffer { asked, present, .. } = &error else {
+        let LockError::PermitsDiffer {
+            requested, present, ..
+        } = &error
+        else {
             panic!("{error}")
         };
-        assert_eq!((*asked, *present), (wanted, Sharing::Permits(2)), "{error}");
+        assert_eq!(
+            (*requested, *present),
+            (wanted, Sharing::Permits(2)),
+            "{error}"
+        );
         assert!(!error.is_busy() && !error.is_retryable());
     };
     let request = || other.lock(&scene.key);

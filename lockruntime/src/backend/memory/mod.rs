@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, CallerRoute,
     CallerRoutes, Capabilities, FindRoute, Handoff, HeartbeatReply, HeartbeatRequest, Held, Holder,
-    Inventory, Listed, Listing, Notifier, Pending, RECORD_VERSION, ReleaseRequest, Released,
-    RenewRequest, Renewed, Replies, Snapshot, Standing, StoredResult, WaitingTicket,
+    Inventory, Listed, Listing, LockState, Notifier, Pending, RECORD_VERSION, ReleaseRequest,
+    Released, RenewRequest, Renewed, Replies, Snapshot, StoredResult, WaitingTicket,
     WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, Moment};
@@ -589,12 +589,11 @@ impl Backend for MemoryBackend {
             .filter_map(|(record, lock)| {
                 let key = listing.key_of(record)?.to_owned();
                 let owner = lock.owners.iter().find(|owner| owner.until > now);
-                let standing =
-                    owner.map_or(Standing::Free, |owner| Standing::Held(owner.held(now)));
+                let state = owner.map_or(LockState::Free, |owner| LockState::Held(owner.held(now)));
                 let waiting = lock.queue.len() as u64;
-                (standing != Standing::Free || waiting > 0).then(|| Listed {
+                (state != LockState::Free || waiting > 0).then(|| Listed {
                     key,
-                    standing,
+                    state,
                     waiting,
                     waits: lock
                         .queue
@@ -639,7 +638,7 @@ impl Backend for MemoryBackend {
         owners.sort_by_key(|owner| owner.until);
         let mut holders = owners.into_iter().take(SHOWN).map(|owner| owner.held(now));
         let held = holders.next();
-        let beside = holders.collect();
+        let other_holders = holders.collect();
         let waiting = lock
             .into_iter()
             .flat_map(|lock| lock.queue.iter())
@@ -656,7 +655,7 @@ impl Backend for MemoryBackend {
             });
         let snapshot = Snapshot {
             held,
-            beside,
+            other_holders,
             waiting: waiting.collect(),
         };
         drop(store);

@@ -7,7 +7,7 @@ use super::tally::majority;
 use super::{SNAPSHOT, Shared};
 use crate::backend::redis::Node;
 use crate::backend::{
-    Backend, BackendError, Held, Listed, Listing, ServerInfo, Snapshot, Standing,
+    Backend, BackendError, Held, Listed, Listing, LockState, ServerInfo, Snapshot,
 };
 use crate::clock;
 
@@ -81,16 +81,16 @@ impl Shared {
 
 /// Combines the nodes' entries for one lock.
 fn together(seen: Vec<Listed>, needed: usize) -> Option<Listed> {
-    let owner = |lock: &Listed| match &lock.standing {
-        Standing::Held(Held { owner, .. }) => Some(*owner),
-        Standing::Free | Standing::Broken { .. } => None,
+    let owner = |lock: &Listed| match &lock.state {
+        LockState::Held(Held { owner, .. }) => Some(*owner),
+        LockState::Free | LockState::Broken { .. } => None,
     };
     let decided = seen.iter().find(|lock| {
-        let broken = matches!(lock.standing, Standing::Broken { .. });
+        let broken = matches!(lock.state, LockState::Broken { .. });
         let same = seen.iter().filter(|other| owner(other) == owner(lock));
         broken || owner(lock).is_some() && same.count() >= needed
     });
-    let standing = decided.map_or(Standing::Free, |lock| lock.standing.clone());
+    let state = decided.map_or(LockState::Free, |lock| lock.state.clone());
     let queue = seen.into_iter().max_by_key(|lock| lock.waiting)?;
-    (standing != Standing::Free || queue.waiting > 0).then_some(Listed { standing, ..queue })
+    (state != LockState::Free || queue.waiting > 0).then_some(Listed { state, ..queue })
 }

@@ -11,7 +11,7 @@ use redis::Value;
 
 use super::record;
 use crate::backend::{
-    Acquired, Handoff, HeartbeatReply, Held, Listed, Released, Renewed, Snapshot, Standing,
+    Acquired, Handoff, HeartbeatReply, Held, Listed, LockState, Released, Renewed, Snapshot,
     WaitingTicket,
 };
 use crate::options::Sharing;
@@ -161,7 +161,7 @@ pub(super) fn snapshot(value: &Value) -> Option<Result<Snapshot, ()>> {
     }
     .into_iter();
     let held = holders.next();
-    let beside = holders.collect();
+    let other_holders = holders.collect();
     let waiting = tickets
         .chunks_exact(4)
         .map(|ticket| {
@@ -184,7 +184,7 @@ pub(super) fn snapshot(value: &Value) -> Option<Result<Snapshot, ()>> {
         .collect::<Option<_>>()?;
     Some(Ok(Snapshot {
         held,
-        beside,
+        other_holders,
         waiting,
     }))
 }
@@ -236,20 +236,20 @@ pub(super) fn listed(key: &str, value: &Value) -> Option<Option<Listed>> {
         record
     };
     let left = number(left);
-    let broken = |what: &str| Standing::Broken {
+    let broken = |what: &str| LockState::Broken {
         what: what.to_owned(),
         left: left.map(Duration::from_millis),
     };
-    let standing = match (bytes(record), left) {
+    let state = match (bytes(record), left) {
         (None, _) => broken("not a text, so no record"),
-        (Some(b""), _) => Standing::Free,
+        (Some(b""), _) => LockState::Free,
         (Some(json), left) => match held(json, left.unwrap_or(0), micros) {
             Some(_) if left.is_none() => broken("a record without an expiry, which no lock has"),
-            Some(held) => Standing::Held(held),
+            Some(held) => LockState::Held(held),
             None => broken("not a record that this version can read"),
         },
     };
-    if standing == Standing::Free && waiting == 0 {
+    if state == LockState::Free && waiting == 0 {
         return Some(None);
     }
     let waits = places
@@ -257,7 +257,7 @@ pub(super) fn listed(key: &str, value: &Value) -> Option<Option<Listed>> {
         .map(|place| Some(since(number(place)?, micros)));
     Some(Some(Listed {
         key: key.to_owned(),
-        standing,
+        state,
         waiting,
         waits: waits.collect::<Option<_>>()?,
     }))

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::backend::{Held, Listed, Pulse, Standing};
+use crate::backend::{Held, Listed, LockState, RenewalState};
 use crate::clock::{self, Moment};
 
 /// The bounds of the histogram in milliseconds, the same as in the page.
@@ -40,9 +40,9 @@ impl Seen {
     /// Compares the locks with the previous ones. If a lock is gone, or has another fencing token, it has ended. If its renewal was
     /// overdue, it was lost.
     pub(super) fn note(&mut self, listed: &[Listed]) {
-        let held = listed.iter().filter_map(|lock| match &lock.standing {
-            Standing::Held(held) => Some((lock.key.clone(), held.clone())),
-            Standing::Free | Standing::Broken { .. } => None,
+        let held = listed.iter().filter_map(|lock| match &lock.state {
+            LockState::Held(held) => Some((lock.key.clone(), held.clone())),
+            LockState::Free | LockState::Broken { .. } => None,
         });
         let before = std::mem::replace(&mut self.present, held.collect());
         for (key, held) in before {
@@ -59,7 +59,7 @@ impl Seen {
             if let Some(count) = self.ended.get_mut(class.unwrap_or(BOUNDS.len())) {
                 *count += 1;
             }
-            if let Pulse::Overdue { .. } = held.pulse() {
+            if let RenewalState::Overdue { .. } = held.renewal_state() {
                 let holder = held.holder.as_ref();
                 let holder =
                     holder.map(|holder| format!("{} ({})", holder.host_name, holder.process_id));
