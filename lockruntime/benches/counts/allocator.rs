@@ -1,4 +1,4 @@
-//! The system's allocator, with a count.
+//! Wraps the system allocator and counts allocations.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +18,7 @@ fn add(size: usize) {
 
 #[expect(
     unsafe_code,
-    reason = "an allocator can't be had otherwise; all calls go on as they are"
+    reason = "an allocator needs unsafe code; every call is forwarded unchanged"
 )]
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

@@ -11,7 +11,7 @@ use crate::{Caller, runtime};
 const FEW: u32 = 640;
 const MANY: u32 = 2_560;
 
-/// The process that is counted: so many calls of one side, by so many tasks.
+/// Runs in the measured process. The arguments give the side, and the numbers of calls and tasks.
 pub(crate) fn make_calls(arguments: &[String]) {
     let [side, calls, tasks, address] = arguments else {
         panic!("what `calls` passes: {arguments:?}");

@@ -2,7 +2,7 @@
 //! `cargo bench` runs it by itself; the benchmark `lock` runs it for its table.
 #![expect(
     clippy::disallowed_methods,
-    reason = "a caller's waits and tasks, as any application has them"
+    reason = "the benchmark sleeps and spawns tasks like an application"
 )]
 
 mod allocator;
@@ -40,7 +40,7 @@ impl Caller {
     async fn new(side: &str, address: &str) -> Self {
         let manager = || {
             let url = format!("redis://{address}");
-            LockManager::from_url(&url).expect("the kit's address")
+            LockManager::from_url(&url).expect("the test server's address is valid")
         };
         match side {
             "raw commands" => Self::Raw(Floor::connect(address).await),
@@ -56,7 +56,7 @@ impl Caller {
             Self::Guard(manager) => {
                 let key = format!("boleto:{id}");
                 let guard = manager.lock(&key).acquire().await.expect("it is free");
-                guard.release().await.expect("it is ours");
+                guard.release().await.expect("the lock is held");
             }
             Self::Attribute(manager) => pay(manager, id).await.expect("it is free"),
         }
@@ -102,7 +102,7 @@ async fn allocations(side: &str, address: &str) -> (f64, f64) {
     for _ in 0..CALLS {
         caller.call(42).await;
     }
-    // what the last of them left for others to do
+    // lets the background work of the last calls finish
     tokio::time::sleep(Duration::from_millis(100)).await;
     let before = Count::now();
     for _ in 0..CALLS {

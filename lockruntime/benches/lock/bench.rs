@@ -9,21 +9,21 @@ use crate::peers::Peers;
 use crate::report::Report;
 
 pub(crate) struct Bench {
-    /// Of callers: multi-threaded, as in most services.
+    /// The callers' runtime. It is multi-threaded, as in most services.
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) peers: Option<Peers>,
     pub(crate) report: Report,
-    /// A look whether all of it works, not a measurement.
+    /// Only checks that the benchmarks work. The numbers aren't reliable.
     pub(crate) quick: bool,
 }
 
 impl Bench {
-    /// How many windows: so many, or two.
+    /// The number of measurement windows: `full`, or two in a quick run.
     pub(crate) fn windows(&self, full: usize) -> usize {
         if self.quick { 2 } else { full }
     }
 
-    /// How long a window is: so many milliseconds, or a quarter of them.
+    /// The length of a window: `full` milliseconds, or a quarter of that in a quick run.
     pub(crate) fn length(&self, full: u64) -> Duration {
         Duration::from_millis(if self.quick { full / 4 } else { full })
     }

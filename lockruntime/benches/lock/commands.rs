@@ -1,4 +1,4 @@
-//! What clients send for a lock that many want, as the server's `MONITOR` shows it.
+//! Counts the commands that clients send for a contended lock, with the server's `MONITOR`.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::contender::manager;
 use crate::driver::Driver;
 use crate::peers::DEFAULTS;
 use crate::report::Goal;
-use crate::work::{Order, Work, count};
+use crate::work::{Job, Work, count};
 
 const TASKS: usize = 16;
 /// The time between two heartbeats, at the defaults.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(bench: &mut Bench) {
     let mut drivers = vec![("attribute", Driver::ourselves(&["serve"]))];
@@ -24,7 +24,7 @@ pub(crate) fn run(bench: &mut Bench) {
     for (who, driver) in &mut drivers {
         let server = RedisServer::start();
         let monitor = server.monitor();
-        let order = |work, key: &str, tasks, length| Order {
+        let job = |work, key: &str, tasks, length| Job {
             who: (*who).to_owned(),
             work,
             address: server.address(),
@@ -34,9 +34,9 @@ pub(crate) fn run(bench: &mut Bench) {
             start: Duration::ZERO,
         };
         // connects, and loads scripts
-        driver.ask(&order(Work::Alone, "bench-warm", 1, bench.length(100)));
+        driver.request(&job(Work::Alone, "bench-warm", 1, bench.length(100)));
         let mark = monitor.mark();
-        let answer = driver.ask(&order(Work::Turns, "bench-loop", TASKS, bench.length(300)));
+        let answer = driver.request(&job(Work::Turns, "bench-loop", TASKS, bench.length(300)));
         let sent = count(sent(&monitor.since(mark)));
         let ours = *who == "attribute";
         let goal = ours.then_some(Goal::at_most(3.0, 3.0));
@@ -45,11 +45,11 @@ pub(crate) fn run(bench: &mut Bench) {
         let each = sent / count(answer.entries.len());
         bench.report.row(what, who, each, "", detail, goal);
 
-        let burst = order(Work::Burst, "bench-held", TASKS, Duration::ZERO);
+        let burst = job(Work::Burst, "bench-held", TASKS, Duration::ZERO);
         let waiting = if ours {
             let (manager, runtime) = (manager(&server.address()), &bench.runtime);
             let guard = runtime.block_on(manager.lock(&burst.key).acquire());
-            let guard = guard.expect("nobody has it");
+            let guard = guard.expect("the lock is free");
             let waiting = while_waiting(driver, &burst, &monitor);
             let snapshot = runtime.block_on(manager.snapshot(&burst.key));
             let queued = snapshot.expect("the server runs").waiting.len();
@@ -72,14 +72,14 @@ pub(crate) fn run(bench: &mut Bench) {
     }
 }
 
-/// Commands of all waiters in each second, while somebody else has the lock.
-fn while_waiting(driver: &mut Driver, burst: &Order, monitor: &Monitor) -> f64 {
-    let beats = 8;
-    driver.tell(burst);
-    std::thread::sleep(BEAT);
+/// Commands per second of all waiters, while another caller holds the lock.
+fn while_waiting(driver: &mut Driver, burst: &Job, monitor: &Monitor) -> f64 {
+    let heartbeats = 8;
+    driver.send(burst);
+    std::thread::sleep(HEARTBEAT);
     let mark = monitor.mark();
-    std::thread::sleep(BEAT * beats);
-    count(sent(&monitor.since(mark))) / (BEAT * beats).as_secs_f64()
+    std::thread::sleep(HEARTBEAT * heartbeats);
+    count(sent(&monitor.since(mark))) / (HEARTBEAT * heartbeats).as_secs_f64()
 }
 
 fn sent(seen: &[Seen]) -> usize {

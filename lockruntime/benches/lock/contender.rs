@@ -1,4 +1,4 @@
-//! Who takes and gives back a lock, of ours.
+//! This crate's contenders, and the raw commands that they are compared with.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use lockruntime::{LockError, LockGuard, LockManager, distributed_lock};
 
 use crate::field::FLOOR;
 use crate::floor::Floor;
-use crate::work::{self, Answer, Holds, Locks, Plan, Program};
+use crate::work::{self, Answer, GuardLock, Locks, Plan, Program};
 
-// A machine that others use may keep a call from its answer in time; like a peer whose tries ran out, it is made again.
+// On a busy machine a reply can come too late. The call is then repeated, like that of a peer that has run out of retries.
 
-/// As long as the peers' here.
+/// The same lease as the peers use.
 const LEASE: Duration = Duration::from_secs(30);
 
 pub(crate) enum Contender {
@@ -31,9 +31,10 @@ pub(crate) async fn annotated<T>(
     Ok(body.await)
 }
 
-/// A manager at its defaults.
+/// A manager with default settings.
 pub(crate) fn manager(address: &str) -> LockManager {
-    LockManager::from_url(&format!("redis://{address}")).expect("the address is the kit's")
+    LockManager::from_url(&format!("redis://{address}"))
+        .expect("the test server's address is valid")
 }
 
 impl Contender {
@@ -45,7 +46,7 @@ impl Contender {
         }
     }
 
-    /// All of them, on the server at `address` (`127.0.0.1:port`).
+    /// Connects all contenders to the server at `address` (`127.0.0.1:port`).
     pub(crate) async fn all(address: &str) -> Vec<Self> {
         vec![
             Self::Floor(Floor::connect(address).await),
@@ -108,13 +109,13 @@ impl Program for Contender {
     }
 }
 
-/// By the guard.
+/// This crate's guard API.
 struct Ours {
     manager: LockManager,
     lease: Duration,
 }
 
-impl Holds for Ours {
+impl GuardLock for Ours {
     type Guard = LockGuard;
 
     async fn connect(address: &str, lease: Duration) -> Self {
@@ -124,7 +125,7 @@ impl Holds for Ours {
         }
     }
 
-    async fn take(&self, key: &str) -> LockGuard {
+    async fn acquire(&self, key: &str) -> LockGuard {
         loop {
             let request = self.manager.lock(key).lease(self.lease);
             if let Ok(guard) = request.acquire().await {
@@ -133,8 +134,8 @@ impl Holds for Ours {
         }
     }
 
-    async fn give(&self, guard: LockGuard) {
-        // one whose release was cut off has an answer as well
+    async fn release(&self, guard: LockGuard) {
+        // an interrupted release isn't a failure of the benchmark
         drop(guard.release().await);
     }
 }

@@ -1,4 +1,4 @@
-//! What a locked call costs in allocations and instructions, counted by a program of its own.
+//! The allocations and instructions of a locked call. The separate program `counts` measures them.
 
 use std::process::{Command, Stdio};
 

@@ -1,4 +1,4 @@
-//! Thousands wait for one lock: what each script takes the server, by its own clock (`SLOWLOG`).
+//! Measures how long each script runs on the server (`SLOWLOG`) while thousands of callers wait for one lock.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -74,8 +74,8 @@ async fn window(size: usize) -> Times {
         .presence_timeout(Duration::from_secs(60))
         .claim_timeout(Duration::from_secs(60))
         .lease(Duration::from_secs(120));
-    let manager = manager.build().expect("the kit's URL is valid");
-    let guard = manager.lock(KEY).acquire().await.expect("nobody has it");
+    let manager = manager.build().expect("the test server's URL is valid");
+    let guard = manager.lock(KEY).acquire().await.expect("the lock is free");
     // how many may release the lock when they have it
     let turns = Arc::new(Semaphore::new(0));
     let wait = || {
@@ -147,8 +147,8 @@ fn logged(raw: &Raw) -> Vec<(f64, Vec<String>)> {
 /// The times of one kind of request.
 fn of(verb: Verb, logged: Vec<(f64, Vec<String>)>) -> Vec<f64> {
     let is = |words: &[String]| Verb::of_arguments(words.get(1..)?);
-    let wanted = logged
+    let matching = logged
         .into_iter()
         .filter(|(_, words)| is(words) == Some(verb));
-    wanted.map(|(micros, _)| micros).collect()
+    matching.map(|(micros, _)| micros).collect()
 }

@@ -1,4 +1,4 @@
-//! Another process that does what it is told: contenders of a program of their own, or ours once more.
+//! Controls a child process that runs jobs: the peers' program, or another instance of this one.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tests::Child;
 
-use crate::work::{Answer, Order};
+use crate::work::{Answer, Job};
 
 pub(crate) struct Driver {
     child: Child,
-    orders: ChildStdin,
+    jobs: ChildStdin,
     answers: BufReader<ChildStdout>,
 }
 
@@ -23,46 +23,46 @@ impl Driver {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut child = Child::start(command).expect("the program was just built");
-        let orders = child.pipes().stdin.take().expect("it was asked for");
-        let answers = child.pipes().stdout.take().expect("it was asked for");
+        let jobs = child.pipes().stdin.take().expect("it is piped");
+        let answers = child.pipes().stdout.take().expect("it is piped");
         Self {
             child,
-            orders,
+            jobs,
             answers: BufReader::new(answers),
         }
     }
 
-    /// This program, with these arguments.
+    /// Starts another instance of this program.
     pub(crate) fn ourselves(arguments: &[&str]) -> Self {
-        let program = std::env::current_exe().expect("the system says it");
+        let program = std::env::current_exe().expect("the program has a path");
         Self::start(&program, arguments)
     }
 
-    pub(crate) fn tell(&mut self, order: &Order) {
-        let line = serde_json::to_string(order).expect("plain data");
-        self.tell_line(&line);
+    pub(crate) fn send(&mut self, job: &Job) {
+        let line = serde_json::to_string(job).expect("plain data");
+        self.send_line(&line);
     }
 
-    pub(crate) fn tell_line(&mut self, line: &str) {
-        writeln!(self.orders, "{line}").expect("it reads its orders");
+    pub(crate) fn send_line(&mut self, line: &str) {
+        writeln!(self.jobs, "{line}").expect("the process reads its jobs");
     }
 
-    /// The next answer; waits for it.
+    /// Waits for the next answer.
     pub(crate) fn answer(&mut self) -> Answer {
         let mut line = String::new();
         self.answers
             .read_line(&mut line)
             .expect("it writes its answers");
         serde_json::from_str(&line)
-            .unwrap_or_else(|error| panic!("the process ended or said {line:?}: {error}"))
+            .unwrap_or_else(|error| panic!("the process ended or printed {line:?}: {error}"))
     }
 
-    pub(crate) fn ask(&mut self, order: &Order) -> Answer {
-        self.tell(order);
+    pub(crate) fn request(&mut self, job: &Job) -> Answer {
+        self.send(job);
         self.answer()
     }
 
-    /// How long it was on a processor so far.
+    /// The CPU time that the process has used.
     pub(crate) fn busy(&self) -> Duration {
         self.child.busy()
     }

@@ -1,4 +1,4 @@
-//! All contenders on one server, in interleaved windows.
+//! Runs all contenders on one server, in interleaved windows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::contender::Contender;
 use crate::driver::Driver;
 use crate::peers::{DEFAULTS, Peers, TUNED};
 use crate::statistics::median;
-use crate::work::{self, Answer, Order, Work};
+use crate::work::{self, Answer, Job, Work};
 
 pub(crate) const FLOOR: &str = "raw commands";
 
@@ -39,9 +39,9 @@ impl Field {
         }
     }
 
-    /// What is asked of one contender; the name is filled in later.
-    pub(crate) fn order(&self, work: Work, key: &str, tasks: usize, length: Duration) -> Order {
-        Order {
+    /// Creates a job. The contender's name is filled in later.
+    pub(crate) fn job(&self, work: Work, key: &str, tasks: usize, length: Duration) -> Job {
+        Job {
             who: String::new(),
             work,
             address: self.address.clone(),
@@ -52,18 +52,18 @@ impl Field {
         }
     }
 
-    /// Windows of all contenders in turn, in an order of its own each time; the first round warms up. A contender without an
-    /// order is left out.
+    /// Runs one window per contender in each round, in a new order each time. The first round warms up. Skips contenders that have no
+    /// job.
     pub(crate) fn windows(
         &mut self,
         rounds: usize,
-        order: impl Fn(&'static str) -> Option<Order>,
+        job: impl Fn(&'static str) -> Option<Job>,
     ) -> Windows {
         let names = self.names.clone();
         let mut windows = Windows(
             names
                 .iter()
-                .filter(|name| order(name).is_some())
+                .filter(|name| job(name).is_some())
                 .map(|name| (*name, Vec::new()))
                 .collect(),
         );
@@ -74,8 +74,8 @@ impl Field {
                 let Some((name, answers)) = windows.0.get_mut(*index) else {
                     continue;
                 };
-                let order = order(name).expect("it had one before");
-                let answer = self.window(name, order);
+                let job = job(name).expect("the contender has a job");
+                let answer = self.window(name, job);
                 if round > 0 {
                     answers.push(answer);
                 }
@@ -84,14 +84,14 @@ impl Field {
         windows
     }
 
-    pub(crate) fn window(&mut self, name: &'static str, mut order: Order) -> Answer {
-        name.clone_into(&mut order.who);
+    pub(crate) fn window(&mut self, name: &'static str, mut job: Job) -> Answer {
+        name.clone_into(&mut job.who);
         if let Some(contender) = self.here.iter().find(|here| here.name() == name) {
             let contender = Arc::clone(contender);
-            return self.runtime.block_on(work::run(contender, &order));
+            return self.runtime.block_on(work::run(contender, &job));
         }
-        let peers = self.peers.as_mut().expect("else it had no name");
-        peers.ask(&order)
+        let peers = self.peers.as_mut().expect("the name belongs to a peer");
+        peers.request(&job)
     }
 }
 
@@ -114,7 +114,7 @@ impl Windows {
     }
 }
 
-/// A number of an answer.
+/// Reads the number called `name` from an answer.
 pub(crate) fn number(name: &str) -> impl Fn(&Answer) -> f64 + Copy {
     move |answer| answer.numbers.get(name).copied().unwrap_or(f64::NAN)
 }

@@ -1,4 +1,4 @@
-//! The first lock of a fresh process, in round trips, counted over a link on which nothing else takes time.
+//! Counts the round trips for the first lock of a new process. A proxy adds so much delay that other costs don't matter.
 
 use std::time::{Duration, Instant};
 
@@ -13,9 +13,9 @@ use crate::report::Goal;
 use crate::statistics::median;
 use crate::work::{Answer, micros};
 
-const EACH_WAY: Duration = Duration::from_millis(20);
+const ONE_WAY_DELAY: Duration = Duration::from_millis(20);
 
-/// A process that takes one lock, or only connects, and says how long that took it.
+/// Runs in the child process: acquires one lock, or only connects, and prints how long that took.
 #[expect(clippy::print_stdout, reason = "the benchmark reads it")]
 pub(crate) fn take(arguments: &[String]) {
     let [who, address] = arguments else {
@@ -31,11 +31,11 @@ pub(crate) fn take(arguments: &[String]) {
                     .lock("bench:first")
                     .acquire()
                     .await
-                    .expect("nobody has it"),
+                    .expect("the lock is free"),
             );
         } else {
             let client = redis::Client::open(format!("redis://{address}/?protocol=resp3"));
-            let connecting = client.expect("the kit's address");
+            let connecting = client.expect("the test server's address is valid");
             drop(
                 connecting
                     .get_multiplexed_async_connection()
@@ -51,11 +51,11 @@ pub(crate) fn take(arguments: &[String]) {
 pub(crate) fn run(bench: &mut Bench) {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
-    proxy.delay(EACH_WAY);
+    proxy.delay(ONE_WAY_DELAY);
     let (mut connects, mut fresh, mut known) = (Vec::new(), Vec::new(), Vec::new());
     let trips = |who: &str| {
         let mut process = Driver::ourselves(&["take-first", who, &proxy.address()]);
-        number("took")(&process.answer()) / micros(EACH_WAY * 2)
+        number("took")(&process.answer()) / micros(ONE_WAY_DELAY * 2)
     };
     for _ in 0..bench.windows(5) {
         connects.push(trips("connect"));

@@ -1,4 +1,4 @@
-//! Sixteen tasks of one process want the same lock: how fast it goes from one to the next, and how fair.
+//! Measures the speed and fairness of handoffs while sixteen tasks of one process contend for a lock.
 
 use tests::RedisServer;
 
@@ -15,15 +15,15 @@ const TASKS: usize = 16;
 pub(crate) fn run(bench: &mut Bench) {
     let server = RedisServer::start();
     let mut field = Field::new(&bench.runtime, &server.address(), bench.peers.as_ref());
-    let pair = field.order(Work::Alone, "bench-raw", 1, bench.length(200));
-    let burst = field.order(Work::Burst, "bench-burst", TASKS, bench.length(0));
-    let order = |name: &str| Some(if name == FLOOR { &pair } else { &burst }.clone());
-    let bursts = field.windows(bench.windows(7), order);
+    let pair = field.job(Work::Alone, "bench-raw", 1, bench.length(200));
+    let burst = field.job(Work::Burst, "bench-burst", TASKS, bench.length(0));
+    let job = |name: &str| Some(if name == FLOOR { &pair } else { &burst }.clone());
+    let bursts = field.windows(bench.windows(7), job);
     burst_rows(bench, &bursts);
 
-    let turns = field.order(Work::Turns, "bench-loop", TASKS, bench.length(800));
-    let order = |name: &str| Some(if name == FLOOR { &pair } else { &turns }.clone());
-    let loops = field.windows(bench.windows(5), order);
+    let turns = field.job(Work::Turns, "bench-loop", TASKS, bench.length(800));
+    let job = |name: &str| Some(if name == FLOOR { &pair } else { &turns }.clone());
+    let loops = field.windows(bench.windows(5), job);
     turn_rows(bench, "16 waiters", &loops, 1.0, 1.3);
 }
 
@@ -54,7 +54,7 @@ fn burst_rows(bench: &mut Bench, windows: &Windows) {
     }
 }
 
-/// Of windows in which all take turns.
+/// Adds the rows for windows in which all tasks take turns.
 pub(crate) fn turn_rows(bench: &mut Bench, what: &str, windows: &Windows, goal: f64, gate: f64) {
     let pair = windows.median(FLOOR, number("p50"));
     let passings: Vec<_> = (windows.names().into_iter())

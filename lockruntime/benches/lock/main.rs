@@ -1,11 +1,11 @@
-//! How fast locks are taken, given back and handed over, what keeping them costs, and what becomes of them when their section
-//! doesn't end by itself: against the raw commands and two peers, in interleaved windows. See `benches/README.md`.
+//! Measures acquisitions, releases, handoffs and renewals, and what happens to a lock if its critical section is interrupted.
+//! Compares with the raw commands and two other crates (the peers), in interleaved windows. See `benches/README.md`.
 //!
 //! `cargo bench -p lockruntime --features quorum` starts its own servers, prints a table, and writes `target/bench/lock.json` and
 //! two pictures; with `-- uncontended` it runs the sections whose names contain the word.
 #![expect(
     clippy::disallowed_methods,
-    reason = "a caller's tasks and stopwatches, as any application has them"
+    reason = "the benchmark spawns tasks and reads the clock like an application"
 )]
 
 mod bench;
@@ -37,7 +37,7 @@ use bench::Bench;
 use peers::Peers;
 use report::Report;
 
-/// A part of the run: its name, and whether it has the peers.
+/// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
 
 const SECTIONS: [Section; 13] = [
@@ -59,7 +59,7 @@ const SECTIONS: [Section; 13] = [
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     if let [verb, arguments @ ..] = &words[..] {
-        // this program once more, as another process
+        // this program also runs as its own child process
         match verb.as_str() {
             "serve" => work::serve::<contender::Contender>(&bench::runtime()),
             "hold" => renewing::hold(arguments),
@@ -74,8 +74,8 @@ fn main() -> ExitCode {
 fn measure(words: &[String]) -> ExitCode {
     let has = |flag: &str| words.iter().any(|word| word == flag);
     let names: Vec<_> = words.iter().filter(|word| !word.starts_with('-')).collect();
-    let wanted = |name: &str| names.is_empty() || names.iter().any(|word| name.contains(*word));
-    let sections = || SECTIONS.iter().filter(|section| wanted(section.0));
+    let selected = |name: &str| names.is_empty() || names.iter().any(|word| name.contains(*word));
+    let sections = || SECTIONS.iter().filter(|section| selected(section.0));
     let with_peers = sections().any(|section| section.1) && !has("--no-peers");
     let mut bench = Bench {
         runtime: bench::runtime(),

@@ -12,7 +12,7 @@ use crate::report::Goal;
 use crate::statistics::median;
 use crate::work::count;
 
-/// Calls between two looks at the clock.
+/// The number of calls between two readings of the clock.
 const SLICE: usize = 100;
 
 #[derive(Default)]
@@ -42,7 +42,7 @@ pub(crate) fn run(bench: &mut Bench) {
                     .acquire()
                     .await
                     .expect("it is free");
-                guard.release().await.expect("it is ours");
+                guard.release().await.expect("the lock is held");
             };
             guard.push(each(length, taken).await);
             let called = async || {

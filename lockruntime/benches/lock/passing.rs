@@ -1,4 +1,4 @@
-//! How a lock went from one to the next, by who entered and left when.
+//! Computes handoff times and fairness from the times at which tasks entered and left.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ pub(crate) struct Passing {
 }
 
 impl Passing {
-    /// Tasks that never entered have their share too: none.
+    /// A task that never entered counts with a share of zero.
     pub(crate) fn of(mut entries: Vec<Entry>, tasks: usize) -> Self {
         entries.sort_unstable_by_key(|entry| entry.entered);
         let mut overs = Vec::new();
@@ -27,7 +27,7 @@ impl Passing {
             }
         }
         let waits: Vec<_> = (entries.iter())
-            .map(|entry| micros(entry.entered.saturating_sub(entry.asked)))
+            .map(|entry| micros(entry.entered.saturating_sub(entry.requested)))
             .collect();
         let mut shares: HashMap<usize, f64> = (0..tasks).map(|task| (task, 0.0)).collect();
         for entry in &entries {
@@ -44,7 +44,7 @@ impl Passing {
     }
 }
 
-/// Of nanoseconds.
+/// Converts nanoseconds to microseconds.
 #[expect(clippy::cast_precision_loss, reason = "differences of some seconds")]
 fn micros(nanos: u64) -> f64 {
     nanos as f64 / 1e3

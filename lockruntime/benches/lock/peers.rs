@@ -1,4 +1,4 @@
-//! The program of the peers, built when it is wanted.
+//! Builds the peers' program on demand, and starts it.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -6,15 +6,15 @@ use std::process::{Command, Stdio};
 use crate::driver::Driver;
 use crate::report::say;
 
-/// At their defaults.
+/// The peers with default settings.
 pub(crate) const DEFAULTS: [&str; 2] = ["rslock", "async-redis-lock"];
-/// With a millisecond between two tries, and tries enough.
+/// The peers with a retry every millisecond, and enough retries.
 pub(crate) const TUNED: [&str; 2] = ["rslock, tuned", "async-redis-lock, tuned"];
 
 pub(crate) struct Peers(PathBuf);
 
 impl Peers {
-    /// `None` where they can't be built; the run goes on without them.
+    /// Returns `None` if the build fails. The run then continues without the peers.
     pub(crate) fn build() -> Option<Self> {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
         let target = folder.join("../target/peers");
@@ -31,7 +31,7 @@ impl Peers {
             Some(Self(target.join("release/peers")))
         } else {
             say(
-                "the peers could not be built (are their crates at hand?): their rows are left out",
+                "the peers could not be built (are their crates available?): their rows are left out",
             );
             None
         }

@@ -1,4 +1,4 @@
-//! Four processes with four tasks each want the same lock.
+//! Four processes with four tasks each contend for one lock.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::passing::Passing;
 use crate::peers::DEFAULTS;
 use crate::report::Goal;
 use crate::statistics::median;
-use crate::work::{Order, Work, now};
+use crate::work::{Job, Work, now};
 
 const PROCESSES: usize = 4;
 const TASKS: usize = 4;
@@ -20,8 +20,8 @@ const TASKS: usize = 4;
 pub(crate) fn run(bench: &mut Bench) {
     let server = RedisServer::start();
     let mut field = Field::new(&bench.runtime, &server.address(), None);
-    let pair = field.order(Work::Alone, "bench-raw", 1, bench.length(200));
-    let turns = field.order(Work::Turns, "bench-processes", TASKS, bench.length(800));
+    let pair = field.job(Work::Alone, "bench-raw", 1, bench.length(200));
+    let turns = field.job(Work::Turns, "bench-processes", TASKS, bench.length(800));
     let mut crowds: Vec<(&str, Vec<Driver>)> = vec![("attribute", ours())];
     if let Some(peers) = &bench.peers {
         crowds.extend(DEFAULTS.map(|peer| (peer, (0..PROCESSES).map(|_| peers.start()).collect())));
@@ -33,7 +33,7 @@ pub(crate) fn run(bench: &mut Bench) {
         let passed: Vec<_> = crowds
             .map(|(who, drivers)| (*who, window(who, drivers, &turns)))
             .collect();
-        // the first warms up
+        // the first window warms up
         if round > 0 {
             pairs.push(number("p50")(&answer));
             for (who, passing) in passed {
@@ -73,14 +73,14 @@ fn ours() -> Vec<Driver> {
 }
 
 /// All processes begin at once.
-fn window(who: &str, drivers: &mut [Driver], turns: &Order) -> Passing {
-    let order = Order {
+fn window(who: &str, drivers: &mut [Driver], turns: &Job) -> Passing {
+    let job = Job {
         who: who.to_owned(),
         start: Duration::from_nanos(now()) + Duration::from_millis(50),
         ..turns.clone()
     };
     for driver in &mut *drivers {
-        driver.tell(&order);
+        driver.send(&job);
     }
     let mut entries = Vec::new();
     for (process, driver) in drivers.iter_mut().enumerate() {

@@ -1,4 +1,4 @@
-//! Five masters: what an outage of two of them costs, one dead and one that says nothing.
+//! Measures a quorum of five masters while one is dead and another one doesn't reply.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,10 +20,10 @@ pub(crate) fn run(bench: &mut Bench) {
     let report = &mut bench.report;
     let (all, mut rest) = (Masters::start(5), Masters::start(5));
     let managers = [all.proxied_url(), rest.proxied_url()]
-        .map(|url| LockManager::from_url(&url).expect("the kit's URLs are valid"));
+        .map(|url| LockManager::from_url(&url).expect("the test servers' URLs are valid"));
     let [up, down] = &managers;
     runtime.block_on(async {
-        // in use before two fail
+        // uses the quorum before the two masters fail
         for manager in &managers {
             pairs(manager).await;
         }
@@ -76,12 +76,12 @@ async fn pairs(manager: &LockManager) -> Samples {
             .await
             .expect("a majority is there");
         times.push(begin.elapsed());
-        guard.release().await.expect("it is ours");
+        guard.release().await.expect("the lock is held");
     }
     times
 }
 
-/// The middle time from a release to the entry of the next, of two that take turns, in microseconds.
+/// The median handoff time between two callers that take turns, in microseconds.
 async fn turns(manager: &LockManager) -> f64 {
     let mut times = Samples::default();
     for _ in 0..TURNS {
@@ -95,7 +95,7 @@ async fn turns(manager: &LockManager) -> f64 {
         let waiting = tokio::spawn(async move {
             let guard = next.lock(key).acquire().await.expect("its turn comes");
             let entered = Instant::now();
-            guard.release().await.expect("it is ours");
+            guard.release().await.expect("the lock is held");
             entered
         });
         while manager
@@ -108,7 +108,7 @@ async fn turns(manager: &LockManager) -> f64 {
             tokio::time::sleep(Duration::from_micros(200)).await;
         }
         let left = Instant::now();
-        guard.release().await.expect("it is ours");
+        guard.release().await.expect("the lock is held");
         times.push(waiting.await.expect("it doesn't panic") - left);
     }
     times.at(50)

@@ -1,4 +1,4 @@
-//! What becomes of a lock whose section doesn't end by itself: ours beside the peers', at their defaults.
+//! Measures what happens to a lock if its critical section is interrupted. The peers use their default settings.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +11,11 @@ use crate::field::number;
 use crate::peers::DEFAULTS;
 use crate::report::Goal;
 use crate::statistics::median;
-use crate::work::{Ending, Order, Work, count};
+use crate::work::{Ending, Job, Work, count};
 
 const SHORT: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(20);
-/// As long as a lock is waited for that isn't given back.
+/// The longest wait for a lock to be released.
 const LIMIT: Duration = Duration::from_millis(1_500);
 
 pub(crate) fn run(bench: &mut Bench) {
@@ -39,7 +39,7 @@ pub(crate) fn run(bench: &mut Bench) {
             let kept: Vec<_> = (0..rounds)
                 .map(|_| share_kept(who, driver, ending))
                 .collect();
-            // the worst round is the figure
+            // reports the worst round
             let kept = kept.into_iter().fold(1.0, f64::min);
             let goal = (*who == "guard").then_some(Goal::at_least(1.0, 1.0));
             let what = format!("{what}, share of the time");
@@ -75,8 +75,8 @@ pub(crate) fn run(bench: &mut Bench) {
     }
 }
 
-fn order(who: &str, ending: Ending, address: &str, tasks: usize, lease: Duration) -> Order {
-    Order {
+fn job(who: &str, ending: Ending, address: &str, tasks: usize, lease: Duration) -> Job {
+    Job {
         who: who.to_owned(),
         work: Work::End(ending),
         address: address.to_owned(),
@@ -93,27 +93,27 @@ fn keys(raw: &Raw) -> usize {
     keys.iter().filter(|key| !key.ends_with(":n")).count()
 }
 
-/// The share of looks at which the lock was there.
+/// The share of samples in which the lock existed.
 fn share_kept(who: &str, driver: &mut Driver, ending: Ending) -> f64 {
     let server = RedisServer::start();
     let raw = server.raw();
-    driver.tell(&order(who, ending, &server.address(), 1, SHORT));
+    driver.send(&job(who, ending, &server.address(), 1, SHORT));
     assert!(driver.answer().held);
-    let (begin, mut looks, mut there) = (Instant::now(), 0, 0);
+    let (begin, mut samples, mut there) = (Instant::now(), 0, 0);
     while begin.elapsed() < SHORT * 29 / 10 {
-        looks += 1;
+        samples += 1;
         there += keys(&raw).min(1);
         std::thread::sleep(Duration::from_millis(20));
     }
     driver.answer();
-    count(there) / count(looks)
+    count(there) / count(samples)
 }
 
 /// Milliseconds until the lock is gone; at most the limit.
 fn release(who: &str, driver: &mut Driver, ending: Ending) -> f64 {
     let server = RedisServer::start();
     let raw = server.raw();
-    driver.tell(&order(who, ending, &server.address(), 1, LONG));
+    driver.send(&job(who, ending, &server.address(), 1, LONG));
     assert!(driver.answer().held);
     let begin = Instant::now();
     while keys(&raw) > 0 && begin.elapsed() < LIMIT {
@@ -123,12 +123,12 @@ fn release(who: &str, driver: &mut Driver, ending: Ending) -> f64 {
     begin.elapsed().min(LIMIT).as_secs_f64() * 1e3
 }
 
-/// Keys left half a second after the last was cut, and how many were.
+/// Returns how many keys are left half a second after the last cancellation, and how many callers were cancelled.
 fn cancel(who: &str, driver: &mut Driver, own: bool, callers: usize) -> (usize, f64) {
     let server = RedisServer::start();
     let raw = server.raw();
     let ending = Ending::Cancelled { own };
-    let answer = driver.ask(&order(who, ending, &server.address(), callers, LONG));
+    let answer = driver.request(&job(who, ending, &server.address(), callers, LONG));
     std::thread::sleep(Duration::from_millis(500));
     (keys(&raw), number("cut")(&answer))
 }

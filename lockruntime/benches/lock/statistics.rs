@@ -1,19 +1,19 @@
-//! Numbers of windows.
+//! Statistics over measurement windows.
 
-/// The middle one.
+/// The 50th percentile.
 pub(crate) fn median(mut numbers: Vec<f64>) -> f64 {
     numbers.sort_unstable_by(f64::total_cmp);
     numbers.get(numbers.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// The number below which so many percent of them are.
+/// The given percentile.
 pub(crate) fn at(mut numbers: Vec<f64>, percent: usize) -> f64 {
     numbers.sort_unstable_by(f64::total_cmp);
     let index = (numbers.len() * percent / 100).min(numbers.len().saturating_sub(1));
     numbers.get(index).copied().unwrap_or(f64::NAN)
 }
 
-/// 1 where all have the same share.
+/// Jain's fairness index. It is 1 if all shares are equal.
 pub(crate) fn jain(shares: &[f64]) -> f64 {
     let (sum, squares): (f64, f64) = (
         shares.iter().sum(),

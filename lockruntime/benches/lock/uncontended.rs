@@ -1,4 +1,4 @@
-//! Nobody else wants the lock: what taking it and giving it back costs on top of the two commands.
+//! Measures what acquiring and releasing an uncontended lock costs on top of the two raw commands.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ pub(crate) fn run(bench: &mut Bench) {
     let length = bench.length(300);
 
     let mut field = Field::new(&bench.runtime, &server.address(), bench.peers.as_ref());
-    let alone = field.order(Work::Alone, "bench-alone", 1, length);
+    let alone = field.job(Work::Alone, "bench-alone", 1, length);
     let windows = field.windows(rounds, |name| plain(name).then(|| alone.clone()));
     let goal = Goal::at_least(0.76, 0.65);
     rows(bench, "uncontended, one task, p50", &windows, one, goal);
 
     let mut field = Field::new(&bench.runtime, &server.address(), bench.peers.as_ref());
-    let many = field.order(Work::Many, "bench-own", TASKS, length);
+    let many = field.job(Work::Many, "bench-own", TASKS, length);
     let windows = field.windows(rounds, |name| plain(name).then(|| many.clone()));
     let what = "64 tasks, own keys, pairs a second";
     let goal = Goal::at_least(0.76, 0.30);
@@ -34,23 +34,23 @@ pub(crate) fn run(bench: &mut Bench) {
     let proxy = Proxy::before(&server.address());
     proxy.delay(Duration::from_micros(500));
     let mut field = Field::new(&bench.runtime, &proxy.address(), bench.peers.as_ref());
-    let far = field.order(Work::Alone, "bench-alone", 1, length);
+    let far = field.job(Work::Alone, "bench-alone", 1, length);
     let windows = field.windows(rounds, |name| plain(name).then(|| far.clone()));
     let what = "the same over 0.5 ms of delay";
     rows(bench, what, &windows, one, Goal::at_least(0.98, 0.95));
 }
 
-/// Tuning is about waiting: here nobody waits.
+/// Excludes the tuned peers: tuning only affects waiting, and no caller waits here.
 fn plain(name: &str) -> bool {
     !name.ends_with("tuned")
 }
 
-/// Pairs a second of one task, by the middle of its times.
+/// Acquire-release pairs per second of one task, from its median time.
 fn one(answer: &crate::work::Answer) -> f64 {
     1e6 / number("p50")(answer)
 }
 
-/// Speeds beside the floor's in the same round. The goal is the attribute's.
+/// Adds each speed relative to the raw commands of the same round. The goal applies to the attribute.
 fn rows(
     bench: &mut Bench,
     what: &str,

@@ -1,12 +1,12 @@
-//! One task, one key, nobody else.
+//! One task locks one key, without contention.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Answer, Locks, Order, Samples, count};
+use super::{Answer, Job, Locks, Samples, count};
 
-pub(crate) async fn run<L: Locks>(locks: Arc<L>, order: &Order) -> Answer {
-    let (key, length) = (order.key.clone(), order.length);
+pub(crate) async fn run<L: Locks>(locks: Arc<L>, job: &Job) -> Answer {
+    let (key, length) = (job.key.clone(), job.length);
     let task = tokio::spawn(async move {
         let (start, mut times) = (Instant::now(), Samples::default());
         while start.elapsed() < length {

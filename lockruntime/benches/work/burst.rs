@@ -1,18 +1,18 @@
-//! All ask for one lock at once, each once.
+//! All tasks request one lock at the same time, once each.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use tokio::sync::Barrier;
 
-use super::{Answer, Locks, Order, micros};
+use super::{Answer, Job, Locks, micros};
 
-pub(crate) async fn run<L: Locks>(locks: Arc<L>, order: &Order) -> Answer {
-    let start = Arc::new(Barrier::new(order.tasks + 1));
-    let tasks: Vec<_> = (0..order.tasks)
+pub(crate) async fn run<L: Locks>(locks: Arc<L>, job: &Job) -> Answer {
+    let start = Arc::new(Barrier::new(job.tasks + 1));
+    let tasks: Vec<_> = (0..job.tasks)
         .map(|_| {
             let (locks, start) = (Arc::clone(&locks), Arc::clone(&start));
-            let key = order.key.clone();
+            let key = job.key.clone();
             tokio::spawn(async move {
                 start.wait().await;
                 locks.locked(&key, || (), || ()).await;

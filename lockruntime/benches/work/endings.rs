@@ -1,4 +1,4 @@
-//! Sections that don't end by themselves.
+//! Critical sections that are blocked or interrupted.
 
 use std::future::pending;
 use std::sync::mpsc::{Sender, channel};
@@ -9,16 +9,16 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::{Answer, Ending, count};
 
-/// A lock by its guard.
-pub(crate) trait Holds: Send + Sync + Sized + 'static {
+/// A lock with a guard API.
+pub(crate) trait GuardLock: Send + Sync + Sized + 'static {
     type Guard: Send + 'static;
 
     fn connect(address: &str, lease: Duration) -> impl Future<Output = Self> + Send;
-    fn take(&self, key: &str) -> impl Future<Output = Self::Guard> + Send;
-    fn give(&self, guard: Self::Guard) -> impl Future<Output = ()> + Send;
+    fn acquire(&self, key: &str) -> impl Future<Output = Self::Guard> + Send;
+    fn release(&self, guard: Self::Guard) -> impl Future<Output = ()> + Send;
 }
 
-/// What happens to whom.
+/// The parameters of one scenario.
 #[derive(Clone, Copy)]
 pub(crate) struct Plan<'a> {
     pub(crate) ending: Ending,
@@ -30,7 +30,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) held: fn(),
 }
 
-pub(crate) fn run<H: Holds>(plan: Plan<'_>) -> Answer {
+pub(crate) fn run<H: GuardLock>(plan: Plan<'_>) -> Answer {
     match plan.ending {
         Ending::BlockedAlone => blocked::<H>(plan, &current_thread()),
         Ending::BlockedWorkers => blocked::<H>(plan, &workers()),
@@ -50,18 +50,18 @@ fn workers() -> Runtime {
     builder.build().expect("a runtime can be made")
 }
 
-fn blocked<H: Holds>(plan: Plan<'_>, runtime: &Runtime) -> Answer {
+fn blocked<H: GuardLock>(plan: Plan<'_>, runtime: &Runtime) -> Answer {
     let length = plan.lease * 3;
     runtime.block_on(async {
         let locks = H::connect(plan.address, plan.lease).await;
-        let guard = locks.take(plan.key).await;
-        // a worker that still waits for a task is no harm: the tasks that matter are on those that are blocked
+        let guard = locks.acquire(plan.key).await;
+        // an idle worker does no harm, because the tasks that matter are on the blocked workers
         let workers = runtime.metrics().num_workers();
         let (ready, started) = channel();
         for _ in 0..if workers > 1 { workers } else { 0 } {
             let ready: Sender<()> = ready.clone();
             tokio::spawn(async move {
-                ready.send(()).expect("it is waited for");
+                ready.send(()).expect("the receiver waits");
                 std::thread::sleep(length);
             });
         }
@@ -70,27 +70,27 @@ fn blocked<H: Holds>(plan: Plan<'_>, runtime: &Runtime) -> Answer {
         }
         (plan.held)();
         std::thread::sleep(length);
-        locks.give(guard).await;
+        locks.release(guard).await;
     });
     Answer::default()
 }
 
-fn ended<H: Holds>(plan: Plan<'_>) -> Answer {
+fn ended<H: GuardLock>(plan: Plan<'_>) -> Answer {
     let runtime = workers();
     let (address, key) = (plan.address.to_owned(), plan.key.to_owned());
     let (held, is_held) = channel();
     let task = runtime.spawn(async move {
         let locks = H::connect(&address, plan.lease).await;
-        let _guard = locks.take(&key).await;
-        held.send(()).expect("it is waited for");
+        let _guard = locks.acquire(&key).await;
+        held.send(()).expect("the receiver waits");
         if plan.ending == Ending::Panic {
-            // so that nobody is told of a fault that is none
+            // the panic is intended, so don't print it
             std::panic::set_hook(Box::new(|_| ()));
-            panic!("as the plan has it");
+            panic!("an intended panic");
         }
         pending::<()>().await;
     });
-    is_held.recv().expect("the lock can be had");
+    is_held.recv().expect("the lock can be acquired");
     (plan.held)();
     if plan.ending == Ending::Shutdown {
         drop(runtime);
@@ -100,21 +100,21 @@ fn ended<H: Holds>(plan: Plan<'_>) -> Answer {
         task.abort();
     }
     drop(runtime.block_on(task));
-    // other tasks of the program go on
+    // the program's other tasks keep running
     std::mem::forget(runtime);
     Answer::default()
 }
 
-/// Each takes and gives back once, and is aborted at a random moment of it.
-fn cancelled<H: Holds>(plan: Plan<'_>, own: bool) -> Answer {
+/// Each caller acquires and releases once, and is aborted at a random moment.
+fn cancelled<H: GuardLock>(plan: Plan<'_>, own: bool) -> Answer {
     let runtime = workers();
     let mut cut = 0;
     runtime.block_on(async {
         let locks = std::sync::Arc::new(H::connect(plan.address, plan.lease).await);
         let pair = async |key: &str| {
             let begin = Instant::now();
-            let guard = locks.take(key).await;
-            locks.give(guard).await;
+            let guard = locks.acquire(key).await;
+            locks.release(guard).await;
             begin.elapsed()
         };
         let mut longest = Duration::ZERO;
@@ -127,8 +127,8 @@ fn cancelled<H: Holds>(plan: Plan<'_>, own: bool) -> Answer {
             let place = if own { caller } else { caller % 8 };
             let (locks, key) = (locks.clone(), format!("{}-{place}", plan.key));
             let task = tokio::spawn(async move {
-                let guard = locks.take(&key).await;
-                locks.give(guard).await;
+                let guard = locks.acquire(&key).await;
+                locks.release(guard).await;
             });
             let (begin, until) = (
                 Instant::now(),

@@ -1,15 +1,15 @@
-//! Many tasks, each with a key of its own, by what they get done.
+//! Measures the throughput of many tasks, each with its own key.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Answer, Locks, Order, count};
+use super::{Answer, Job, Locks, count};
 
-pub(crate) async fn run<L: Locks>(locks: Arc<L>, order: &Order) -> Answer {
-    let (start, length) = (Instant::now(), order.length);
-    let tasks: Vec<_> = (0..order.tasks)
+pub(crate) async fn run<L: Locks>(locks: Arc<L>, job: &Job) -> Answer {
+    let (start, length) = (Instant::now(), job.length);
+    let tasks: Vec<_> = (0..job.tasks)
         .map(|task| {
-            let (locks, key) = (Arc::clone(&locks), format!("{}-{task}", order.key));
+            let (locks, key) = (Arc::clone(&locks), format!("{}-{task}", job.key));
             tokio::spawn(async move {
                 let mut pairs = 0;
                 while start.elapsed() < length {

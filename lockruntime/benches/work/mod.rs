@@ -1,4 +1,4 @@
-//! What the contenders do, the same for all of them; also compiled into the program of the peers.
+//! The workloads, which are the same for all contenders. The peers' program includes this module too.
 
 mod alone;
 mod burst;
@@ -11,14 +11,14 @@ mod turns;
 
 use std::sync::Arc;
 
-pub(crate) use endings::{Holds, Plan, run as end};
-pub(crate) use order::{Answer, Ending, Entry, Order, Work, now};
+pub(crate) use endings::{GuardLock, Plan, run as end};
+pub(crate) use order::{Answer, Ending, Entry, Job, Work, now};
 pub(crate) use samples::{Samples, count, micros};
 pub(crate) use serve::{Program, serve};
 
-/// Who takes and gives back a lock.
+/// A lock implementation to measure.
 pub(crate) trait Locks: Send + Sync + 'static {
-    /// Takes the lock, calls `entered`, then `leaving`, gives the lock back.
+    /// Acquires the lock, calls `entered` and then `leaving`, and releases the lock.
     fn locked(
         &self,
         key: &str,
@@ -27,13 +27,13 @@ pub(crate) trait Locks: Send + Sync + 'static {
     ) -> impl Future<Output = ()> + Send;
 }
 
-/// One window.
-pub(crate) async fn run<L: Locks>(locks: Arc<L>, order: &Order) -> Answer {
-    match order.work {
-        Work::Alone => alone::run(locks, order).await,
-        Work::Many => many::run(locks, order).await,
-        Work::Burst => burst::run(locks, order).await,
-        Work::Turns => turns::run(locks, order).await,
+/// Runs one measurement window.
+pub(crate) async fn run<L: Locks>(locks: Arc<L>, job: &Job) -> Answer {
+    match job.work {
+        Work::Alone => alone::run(locks, job).await,
+        Work::Many => many::run(locks, job).await,
+        Work::Burst => burst::run(locks, job).await,
+        Work::Turns => turns::run(locks, job).await,
         Work::End(_) => Answer::default(),
     }
 }

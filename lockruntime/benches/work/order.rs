@@ -1,4 +1,4 @@
-//! What a program of contenders is told, one line of JSON each, and what it answers.
+//! The jobs that a child process receives, and its answers. Each is one line of JSON.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -7,32 +7,32 @@ use serde::{Deserialize, Serialize};
 
 /// One window of one contender.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct Job {
     /// The contender.
     pub(crate) who: String,
     pub(crate) work: Work,
-    /// `127.0.0.1:port` of the server, or of a proxy before it.
+    /// `127.0.0.1:port` of the server, or of a proxy in front of it.
     pub(crate) address: String,
     /// Without a colon, which the attribute would escape.
     pub(crate) key: String,
     /// How many tasks, or callers.
     pub(crate) tasks: usize,
     pub(crate) length: Duration,
-    /// Since 1970; the tasks of several processes begin at once.
+    /// The start time since 1970, so that the tasks of several processes begin together.
     pub(crate) start: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Work {
-    /// One task takes and gives back one key.
+    /// One task acquires and releases one lock.
     Alone,
-    /// Each task its own key.
+    /// Each task has its own key.
     Many,
-    /// All tasks ask for one key at once, each once.
+    /// All tasks request one lock at the same time, once each.
     Burst,
-    /// All tasks take and give back one key, as fast as they can.
+    /// All tasks acquire and release one lock, as fast as they can.
     Turns,
-    /// A section that doesn't end by itself.
+    /// A critical section is blocked or interrupted.
     End(Ending),
 }
 
@@ -41,7 +41,7 @@ pub(crate) enum Work {
 pub(crate) enum Ending {
     /// The only thread of its runtime is blocked for three leases.
     BlockedAlone,
-    /// All workers of its runtime are.
+    /// All workers of its runtime are blocked for three leases.
     BlockedWorkers,
     Panic,
     Abort,
@@ -56,14 +56,14 @@ pub(crate) enum Ending {
 pub(crate) struct Answer {
     pub(crate) numbers: BTreeMap<String, f64>,
     pub(crate) entries: Vec<Entry>,
-    /// The lock is held: what the order is about happens now, and another answer follows.
+    /// The lock is held and the job's [`Ending`] happens now. Another answer follows.
     pub(crate) held: bool,
 }
 
 /// One acquisition; times in nanoseconds since 1970.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    pub(crate) asked: u64,
+    pub(crate) requested: u64,
     pub(crate) entered: u64,
     pub(crate) left: u64,
     pub(crate) task: usize,

@@ -1,4 +1,4 @@
-//! Numbers of many measurements.
+//! Collects measured times and computes percentiles.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ impl Samples {
         self.0.len()
     }
 
-    /// The time below which so many percent of the samples are, in microseconds.
+    /// The given percentile, in microseconds.
     pub(crate) fn at(&mut self, percent: usize) -> f64 {
         self.0.sort_unstable();
         let index = (self.0.len() * percent / 100).min(self.0.len().saturating_sub(1));
@@ -27,7 +27,7 @@ pub(crate) fn micros(time: Duration) -> f64 {
     time.as_secs_f64() * 1e6
 }
 
-/// A count as a factor.
+/// Converts a count to a float.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
 pub(crate) fn count(number: usize) -> f64 {
     number as f64

@@ -1,19 +1,19 @@
-//! A program that does what it is told: orders on standard input, answers on standard output.
+//! The main loop of a child process: reads jobs from standard input and writes answers to standard output.
 
 use std::collections::HashMap;
 use std::io::{BufRead, Write};
 use std::sync::Arc;
 
-use super::{Answer, Locks, Order, Plan, Work};
+use super::{Answer, Job, Locks, Plan, Work};
 
 /// The contenders of a program.
 pub(crate) trait Program {
     type Locks: Locks;
 
-    /// A contender by its name, connected to a server; in the runtime where it will work.
+    /// Connects the named contender to a server. Call this in the runtime that will use the contender.
     fn connect(who: &str, address: &str) -> impl Future<Output = Self::Locks>;
 
-    /// What happens when a section doesn't end by itself.
+    /// Runs a critical section that is blocked or interrupted.
     fn end(who: &str, plan: Plan<'_>) -> Answer;
 }
 
@@ -21,14 +21,14 @@ pub(crate) fn serve<P: Program>(runtime: &tokio::runtime::Runtime) {
     let mut connected = HashMap::new();
     for line in std::io::stdin().lock().lines() {
         let line = line.expect("the benchmark writes text");
-        let order: Order = serde_json::from_str(&line).expect("the benchmark writes orders");
-        if let Work::End(ending) = order.work {
+        let job: Job = serde_json::from_str(&line).expect("the benchmark writes jobs");
+        if let Work::End(ending) = job.work {
             let plan = Plan {
                 ending,
-                address: &order.address,
-                key: &order.key,
-                lease: order.length,
-                callers: order.tasks,
+                address: &job.address,
+                key: &job.key,
+                lease: job.length,
+                callers: job.tasks,
                 held: || {
                     let held = true;
                     say(&Answer {
@@ -37,17 +37,17 @@ pub(crate) fn serve<P: Program>(runtime: &tokio::runtime::Runtime) {
                     });
                 },
             };
-            say(&P::end(&order.who, plan));
+            say(&P::end(&job.who, plan));
             continue;
         }
         let answer = runtime.block_on(async {
-            let name = (order.who.clone(), order.address.clone());
+            let name = (job.who.clone(), job.address.clone());
             if !connected.contains_key(&name) {
-                let locks = P::connect(&order.who, &order.address).await;
+                let locks = P::connect(&job.who, &job.address).await;
                 connected.insert(name.clone(), Arc::new(locks));
             }
             let locks = connected.get(&name).expect("it has just been put there");
-            super::run(Arc::clone(locks), &order).await
+            super::run(Arc::clone(locks), &job).await
         });
         say(&answer);
     }

@@ -1,4 +1,4 @@
-//! The least that keeps locks: owners in a queue by the time they are due, and one script over five hundred keys.
+//! The baseline for renewals: a queue of locks sorted by due time, and one script call per 500 keys.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ pub(super) fn hold(locks: usize, lease: Duration, address: &str) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build().expect("a runtime can be made");
     let times = Arc::new(Times::new(locks, lease));
-    let client = redis::Client::open(format!("redis://{address}")).expect("the kit's address");
+    let client = redis::Client::open(format!("redis://{address}"))
+        .expect("the test server's address is valid");
     let mut connection = runtime
         .block_on(client.get_multiplexed_async_connection())
         .expect("the server runs");
@@ -37,19 +38,19 @@ pub(super) fn hold(locks: usize, lease: Duration, address: &str) {
     let renewing = move || {
         runtime.block_on(async {
             let mut queue = take(locks, lease, &mut connection, &kept).await;
-            ready.send(()).expect("it is waited for");
+            ready.send(()).expect("the receiver waits");
             keep(&mut queue, lease, &mut connection, &kept).await;
         });
     };
     let thread = std::thread::Builder::new().name("renewing".to_owned());
     let thread = thread.spawn(renewing).expect("a thread can be started");
-    is_ready.recv().expect("the locks can be had");
+    is_ready.recv().expect("the locks can be acquired");
     report(locks, before, 0, &times);
     drop(thread);
     std::process::exit(0);
 }
 
-/// In pipelines, so faster than ours: they fall due closer together, which makes fuller batches and is the cheaper case.
+/// Acquires the locks in pipelines, which is faster than this crate. Their renewals are due closer together, so batches are fuller and cheaper.
 async fn take(
     locks: usize,
     lease: Duration,
@@ -77,7 +78,9 @@ async fn take(
             });
             times.renewed(number);
         }
-        pipe.query_async::<()>(connection).await.expect("it is up");
+        pipe.query_async::<()>(connection)
+            .await
+            .expect("the server runs");
     }
     queue
 }
@@ -102,7 +105,10 @@ async fn keep(
         for lock in queue.iter().take(due) {
             call.key(&*lock.key).arg(&*lock.owner);
         }
-        let kept: usize = call.invoke_async(connection).await.expect("it is up");
+        let kept: usize = call
+            .invoke_async(connection)
+            .await
+            .expect("the server runs");
         assert_eq!(kept, due, "none is lost");
         for _ in 0..due {
             if let Some(mut lock) = queue.pop_front() {

@@ -1,4 +1,4 @@
-//! Somebody with a lock of his own on the same server, some two hundred times a second.
+//! An unrelated client of the same server. It acquires its own lock about 200 times a second.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What both holders measure of themselves, and how they report it.
+//! The measurements that both kinds of holder process take and report.
 
 use std::io::BufRead;
 use std::sync::{Mutex, PoisonError};
@@ -21,7 +21,7 @@ struct Kept {
 
 impl Times {
     pub(super) fn new(locks: usize, lease: Duration) -> Self {
-        // written to now, so that it is in memory before the locks are
+        // touches the pages now, so that they don't count as memory of the locks
         let kept = Kept {
             last: vec![Some(Duration::MAX); locks],
             late: vec![f32::MAX; locks * 4],
@@ -38,7 +38,7 @@ impl Times {
         times
     }
 
-    /// A lock was taken or renewed.
+    /// Records that a lock was acquired or renewed.
     pub(super) fn renewed(&self, lock: usize) {
         let (now, mut kept) = (self.start.elapsed(), self.kept());
         let Some(last) = kept.last.get_mut(lock) else {
@@ -69,10 +69,10 @@ impl Times {
     }
 }
 
-/// Reports that the locks are held, and how late their renewals were once that is asked for.
+/// Reports that the locks are held. Then, on request, reports how late their renewals were.
 #[expect(clippy::print_stdout, reason = "the benchmark reads it")]
 pub(super) fn report(locks: usize, before: u64, tasks: usize, times: &Times) {
-    // what is given back in the background is through
+    // lets background releases finish
     std::thread::sleep(Duration::from_millis(500));
     let grown = tests::memory::resident()
         .unwrap_or(0)
@@ -86,10 +86,10 @@ pub(super) fn report(locks: usize, before: u64, tasks: usize, times: &Times) {
     ];
     let line = |answer: &Answer| serde_json::to_string(answer).expect("plain data");
     println!("{}", line(&Answer::of(numbers)));
-    let mut order = String::new();
+    let mut job = String::new();
     std::io::stdin()
         .lock()
-        .read_line(&mut order)
+        .read_line(&mut job)
         .expect("the benchmark writes");
     println!("{}", line(&times.answer()));
 }

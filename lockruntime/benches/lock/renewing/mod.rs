@@ -1,4 +1,4 @@
-//! Very many locks held at once: what keeping them costs their holder, and everybody else on the server.
+//! Measures what renewing many locks costs their holder and the server's other clients.
 
 mod bare;
 mod bystander;
@@ -15,7 +15,7 @@ use crate::statistics::median;
 use crate::work::{Answer, count};
 use bystander::Bystander;
 
-/// A process that holds locks, as its arguments say.
+/// Runs in the child process that holds the locks.
 pub(crate) fn hold(arguments: &[String]) {
     let [who, count, lease, address] = arguments else {
         panic!(
@@ -37,7 +37,7 @@ pub(crate) fn run(bench: &mut Bench, locks: usize) {
     rows(bench, locks, &windows);
 }
 
-/// Not for a quick look.
+/// Skipped in a quick run.
 pub(crate) fn run_100k(bench: &mut Bench) {
     if !bench.quick {
         run(bench, 100_000);
@@ -62,14 +62,14 @@ fn window(bench: &Bench, locks: usize) -> Window {
         let mut holder = Driver::ourselves(&arguments);
         let mut answer = holder.answer();
         let busy = holder.busy();
-        let beside = bystander.p99();
+        let loaded = bystander.p99();
         let used = (holder.busy() - busy).as_secs_f64();
-        holder.tell_line("end");
+        holder.send_line("end");
         answer.numbers.extend(holder.answer().numbers);
         answer.numbers.insert("cpu".to_owned(), used);
         drop(holder);
         server.raw().run::<()>(&["FLUSHALL"]);
-        (answer, beside)
+        (answer, loaded)
     };
     Window {
         alone,
@@ -92,7 +92,7 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
             get("threads"),
             get("tasks")
         );
-        // of a thousand locks the buffers of the connection are a part
+        // with only a thousand locks, the connection's buffers are a noticeable part of the memory
         let limit = (locks > 1_000)
             .then(|| goal(Goal::at_most(1.1, 1.3)))
             .flatten();
@@ -133,7 +133,7 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
     // each was renewed twice
     let each = |seconds: f64| seconds * 1e6 / count(locks) / 2.0;
     let detail = format!("bare renewals {:.1} us", each(cpu(bare)));
-    // few locks cost nothing that could be measured
+    // the cost of a few locks is too small to measure
     let goal = (locks >= 10_000).then_some(Goal::at_most(2.5, 5.0));
     let time = each(cpu(ours));
     (bench.report).row(

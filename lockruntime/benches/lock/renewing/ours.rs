@@ -8,23 +8,23 @@ use tokio::task::JoinSet;
 
 use super::held::{Times, report};
 
-/// Taken at a time.
+/// How many locks are acquired concurrently.
 const AT_ONCE: usize = 64;
 
 pub(super) fn hold(locks: usize, lease: Duration, address: &str) {
     let runtime = crate::bench::runtime();
     let times = Arc::new(Times::new(locks, lease));
-    let told = Arc::clone(&times);
+    let recorded = Arc::clone(&times);
     let manager = LockManager::builder()
         .url(&format!("redis://{address}"))
         .on_event(move |event| {
             if let Event::Acquired { lock, .. } | Event::Renewed { lock, .. } = event {
                 let number = lock.key.as_str().rsplit(':').next();
                 let number = number.and_then(|number| number.parse().ok());
-                told.renewed(number.unwrap_or(usize::MAX));
+                recorded.renewed(number.unwrap_or(usize::MAX));
             }
         });
-    let manager = manager.build().expect("the address is the kit's");
+    let manager = manager.build().expect("the test server's address is valid");
     let take = async |number: usize| {
         let (manager, mut taking) = (manager.clone(), JoinSet::new());
         for number in number..(number + AT_ONCE).min(locks) {
@@ -36,7 +36,7 @@ pub(super) fn hold(locks: usize, lease: Duration, address: &str) {
                     .lease(lease)
                     .acquire()
                     .await
-                    .expect("nobody has it")
+                    .expect("the lock is free")
             });
         }
         taking.join_all().await
@@ -46,8 +46,8 @@ pub(super) fn hold(locks: usize, lease: Duration, address: &str) {
             .lock("bench:warm")
             .acquire()
             .await
-            .expect("nobody has it");
-        warm.release().await.expect("it is ours");
+            .expect("the lock is free");
+        warm.release().await.expect("the lock is held");
         (
             tests::memory::resident().unwrap_or(0),
             Vec::with_capacity(locks),

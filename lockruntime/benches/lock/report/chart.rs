@@ -1,4 +1,4 @@
-//! The figures as two pictures, for a light page and for a dark one.
+//! Draws the results as two charts, for light and dark pages.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -7,7 +7,7 @@ use super::Row;
 use super::goal::Verdict;
 use super::table::{Scale, figure};
 
-/// What goes into the pictures; the rest is in the table.
+/// The rows that the charts show. The table has all rows.
 const SHOWN: [&str; 7] = [
     "uncontended, one task, p50",
     "64 tasks, own keys, pairs a second",
@@ -53,7 +53,7 @@ const PALETTES: [Palette; 2] = [
     },
 ];
 
-/// Writes `lock-light.svg` and `lock-dark.svg`; nothing where no row is for them.
+/// Writes `lock-light.svg` and `lock-dark.svg`, unless there are no rows to show.
 pub(super) fn write(rows: &[Row], folder: &Path) {
     let groups: Vec<Vec<&Row>> = (SHOWN.iter())
         .map(|what| {

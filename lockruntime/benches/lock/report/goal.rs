@@ -1,4 +1,4 @@
-//! What a figure should be, and what it has to be.
+//! The limits of a result: the goal that it should meet, and the gate that it must meet.
 
 use serde::Serialize;
 
@@ -9,7 +9,7 @@ pub(crate) struct Goal {
     pub(super) more_is_better: bool,
 }
 
-/// How a figure stands to its goal.
+/// How a result compares with its goal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Verdict {
     Met,
@@ -34,7 +34,7 @@ impl Goal {
         }
     }
 
-    /// A figure that couldn't be had is missed.
+    /// A result that couldn't be measured misses its goal.
     pub(super) fn verdict(self, value: f64) -> Verdict {
         let reaches = |bound| {
             if self.more_is_better {

@@ -1,4 +1,4 @@
-//! The figures of a run: for people, for machines, and as pictures.
+//! Reports the results of a run as a table, as JSON and as charts.
 
 mod chart;
 mod goal;
@@ -13,26 +13,26 @@ use serde_json::json;
 pub(crate) use goal::Goal;
 use goal::Verdict;
 
-/// One figure.
+/// One result.
 #[derive(Serialize)]
 struct Row {
     what: String,
     who: String,
-    /// Nothing where it couldn't be had.
+    /// Empty if it couldn't be measured.
     value: Option<f64>,
     unit: String,
     detail: String,
     goal: Option<Goal>,
 }
 
-/// All figures of a run.
+/// All results of a run.
 #[derive(Default)]
 pub(crate) struct Report {
     rows: Vec<Row>,
 }
 
 impl Report {
-    /// A figure of ours with its goal, or another's without one.
+    /// Adds a result. Only this crate's results have goals.
     pub(crate) fn row(
         &mut self,
         what: &str,
@@ -50,12 +50,12 @@ impl Report {
             detail,
             goal,
         };
-        // whoever watches sees how far it is
+        // shows progress
         say(&table::line(&row));
         self.rows.push(row);
     }
 
-    /// Writes the files, shows the table. Where gates count, one that wasn't met is a failure.
+    /// Writes the files and prints the table. With `gates_count`, fails if a result misses its gate.
     pub(crate) fn finish(self, quick: bool, gates_count: bool) -> ExitCode {
         let folder = folder();
         std::fs::create_dir_all(&folder).expect("the target folder is writable");
@@ -65,7 +65,7 @@ impl Report {
         chart::write(&self.rows, &folder);
         say(&table::whole(&self.rows));
         say(&format!(
-            "written: {}, lock-light.svg and lock-dark.svg beside it",
+            "written: {}, lock-light.svg and lock-dark.svg in the same folder",
             folder.join("lock.json").display()
         ));
         say("what the attribute costs the compiler: tests/compile_cost/run");

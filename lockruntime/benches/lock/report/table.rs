@@ -1,4 +1,4 @@
-//! The figures as lines of text, with bars.
+//! Formats the results as text, with bars.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use super::Row;
 
 const WIDTH: usize = 24;
 
-/// One figure in a line.
+/// Formats one result as a line.
 pub(super) fn line(row: &Row) -> String {
     let mut line = format!("{}: {} {}", row.what, row.who, figure(row));
     if let Some(goal) = row.goal {
@@ -18,7 +18,7 @@ pub(super) fn line(row: &Row) -> String {
     line
 }
 
-/// All of them, those of one kind below each other.
+/// Formats all results, grouped by what they measure.
 pub(super) fn whole(rows: &[Row]) -> String {
     let mut text = String::new();
     let mut write = |line: String| {
@@ -69,7 +69,7 @@ pub(super) fn figure(row: &Row) -> String {
         .to_owned()
 }
 
-/// How long bars are: by value, or where the values are far apart by their logarithm.
+/// The scale of the bars: linear, or logarithmic if the values are far apart.
 #[derive(Clone, Copy)]
 pub(super) struct Scale {
     least: f64,
@@ -90,7 +90,7 @@ impl Scale {
     /// From 0 to 1.
     pub(super) fn part(self, value: f64) -> f64 {
         if self.logarithmic {
-            // the shortest is seen as well
+            // keeps the shortest bar visible
             let decades = (self.most / self.least).log10();
             ((value / self.least).log10() + 0.3) / (decades + 0.3)
         } else if self.most > 0.0 {

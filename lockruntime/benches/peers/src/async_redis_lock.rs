@@ -1,11 +1,11 @@
-//! async-redis-lock. At its defaults it tries every 100 ms for a second; whoever runs out asks again. Lease and renewals are as
-//! long as ours.
+//! async-redis-lock. By default it retries every 100 ms for a second; after that, the benchmark calls it again. The lease and the renewal
+//! interval are the same as for `lockruntime`.
 
 use std::time::Duration;
 
 use ::async_redis_lock::{Lock, Locker, Options};
 
-use crate::work::Holds;
+use crate::work::GuardLock;
 
 pub(crate) struct AsyncRedisLock {
     locker: Locker,
@@ -26,14 +26,14 @@ impl AsyncRedisLock {
     }
 }
 
-impl Holds for AsyncRedisLock {
+impl GuardLock for AsyncRedisLock {
     type Guard = Lock;
 
     async fn connect(address: &str, lease: Duration) -> Self {
         Self::new(address, lease, None).await
     }
 
-    async fn take(&self, key: &str) -> Lock {
+    async fn acquire(&self, key: &str) -> Lock {
         loop {
             let taken = self.locker.acquire_with_options(&self.options, key);
             if let Ok(guard) = taken.await {
@@ -42,7 +42,7 @@ impl Holds for AsyncRedisLock {
         }
     }
 
-    async fn give(&self, guard: Lock) {
+    async fn release(&self, guard: Lock) {
         drop(guard.release().await);
     }
 }

@@ -1,5 +1,5 @@
-//! Other crates' locks, for the benchmark beside this folder. A program and a workspace of its own: what the peers need of the
-//! crate `redis` would change the features of ours.
+//! Other crates' locks, for the benchmark `lock`. This is a separate workspace, because the peers would enable other features of the
+//! crate `redis` than `lockruntime` does.
 
 #[path = "../../work/mod.rs"]
 mod work;
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use work::{Answer, Locks, Plan, Program};
 
-/// As long as ours.
+/// The same lease as `lockruntime` uses.
 const LEASE: Duration = Duration::from_secs(30);
-/// What the tuned ones wait between two tries.
+/// The retry interval of the tuned peers.
 const PAUSE: Duration = Duration::from_millis(1);
 
 enum Peer {
@@ -36,7 +36,7 @@ impl Program for Peer {
                 let locks = async_redis_lock::AsyncRedisLock::new(address, LEASE, Some(PAUSE));
                 Self::AsyncRedisLock(locks.await)
             }
-            _ => panic!("{who} is not here"),
+            _ => panic!("unknown contender {who}"),
         }
     }
 
@@ -44,7 +44,7 @@ impl Program for Peer {
         match who {
             "rslock" => work::end::<rs_lock::RsLock>(plan),
             "async-redis-lock" => work::end::<async_redis_lock::AsyncRedisLock>(plan),
-            _ => panic!("{who} is not here"),
+            _ => panic!("unknown contender {who}"),
         }
     }
 }
@@ -56,20 +56,20 @@ impl Locks for Peer {
         entered: impl FnOnce() + Send,
         leaving: impl FnOnce() + Send,
     ) {
-        use work::Holds;
+        use work::GuardLock;
 
         match self {
             Self::RsLock(locks) => {
-                let guard = locks.take(key).await;
+                let guard = locks.acquire(key).await;
                 entered();
                 leaving();
-                locks.give(guard).await;
+                locks.release(guard).await;
             }
             Self::AsyncRedisLock(locks) => {
-                let guard = locks.take(key).await;
+                let guard = locks.acquire(key).await;
                 entered();
                 leaving();
-                locks.give(guard).await;
+                locks.release(guard).await;
             }
         }
     }

@@ -1,10 +1,10 @@
-//! rslock: the guard form. At its defaults three retries, each after a random time up to 200 ms; whoever runs out asks again.
+//! rslock's guard API. By default it retries three times, each after a random time up to 200 ms; after that, the benchmark calls it again.
 
 use std::time::Duration;
 
 use rslock::{LockGuard, LockManager};
 
-use crate::work::Holds;
+use crate::work::GuardLock;
 
 pub(crate) struct RsLock {
     manager: LockManager,
@@ -21,14 +21,14 @@ impl RsLock {
     }
 }
 
-impl Holds for RsLock {
+impl GuardLock for RsLock {
     type Guard = LockGuard;
 
     async fn connect(address: &str, lease: Duration) -> Self {
         Self::new(address, lease, None)
     }
 
-    async fn take(&self, key: &str) -> LockGuard {
+    async fn acquire(&self, key: &str) -> LockGuard {
         loop {
             if let Ok(guard) = self.manager.acquire(key, self.lease).await {
                 return guard;
@@ -36,7 +36,7 @@ impl Holds for RsLock {
         }
     }
 
-    async fn give(&self, guard: LockGuard) {
+    async fn release(&self, guard: LockGuard) {
         guard.release().await;
     }
 }
