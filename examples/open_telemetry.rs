@@ -104,10 +104,10 @@ fn show(request: &Value) {
         };
         let fields = list(&span, "attributes").into_iter().filter_map(|field| {
             let name = field.get("key")?.as_str()?;
-            let wanted = ["key", "mode", "outcome", "wait", "hold", "fencing_token"];
+            let shown = ["key", "mode", "outcome", "wait", "hold", "fencing_token"];
             // {"stringValue": "…"} or {"doubleValue": …}
             let value = field.get("value")?.as_object()?.values().next()?;
-            wanted.contains(&name).then(|| format!("{name}={value}"))
+            shown.contains(&name).then(|| format!("{name}={value}"))
         });
         let fields: Vec<_> = fields.collect();
         println!("collector: {inside}: {} {}", text("name"), fields.join(" "));

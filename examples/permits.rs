@@ -47,7 +47,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .await?;
     match locks.lock("scanner:east").permits(5).acquire().await {
         Err(error @ LockError::PermitsDiffer { .. }) => say(&error.to_string()),
-        outcome => return Err(format!("five permits beside two: {outcome:?}").into()),
+        outcome => {
+            return Err(format!("five permits while the holders use two: {outcome:?}").into());
+        }
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ));
     }
     guard.release().await?;
-    say("given back");
+    say("released");
     locks.shutdown(Duration::from_secs(2)).await;
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::client::{Answer, Call};
 
 pub(super) async fn run(address: SocketAddr) -> Result<(), Box<dyn Error>> {
     println!(
-        "\nThe same boleto three times at once, one after the other; another boleto beside them."
+        "\nThe same boleto three times at once, one after the other; another boleto in parallel."
     );
     let paths = [
         "/boletos/42/pay",

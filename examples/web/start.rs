@@ -9,7 +9,7 @@ use lockruntime::LockManager;
 
 use crate::demo;
 
-/// How long running requests may take after the program was told to stop: 10 s, or `BUDGET_MS`.
+/// How long running requests may take after the stop signal: 10 s, or `BUDGET_MS`.
 #[must_use]
 pub fn budget() -> Duration {
     millis("BUDGET_MS", 10_000)
@@ -93,7 +93,7 @@ pub fn locks() -> Result<LockManager, Box<dyn Error>> {
     }
 }
 
-/// Ctrl-C, or what a container is told to stop with.
+/// Ctrl-C, or the SIGTERM that stops a container.
 #[cfg(unix)]
 async fn signal() -> std::io::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};

@@ -216,7 +216,7 @@ impl Args {
     fn check_once(&self, errors: &mut Vec<Error>) {
         let Some(once) = self.span("once") else {
             errors.extend(self.span("fingerprint").map(|span| {
-                let message = "`fingerprint` tells repeated requests from others, so it needs `once`: `once = \"24h\"`";
+                let message = "`fingerprint` distinguishes repeated requests from others, so it needs `once`: `once = \"24h\"`";
                 Error::new(span, message)
             }));
             return;

@@ -70,7 +70,7 @@ pub(crate) fn with_uses(block: &Group, used: &dyn Fn(&Ident) -> bool) -> Group {
         let ends = matches!(&token, TokenTree::Punct(punct) if punct.as_char() == ';');
         statement.push(token);
         if ends {
-            let name = bound_anew(&statement).filter(|name| used(name)).cloned();
+            let name = rebound(&statement).filter(|name| used(name)).cloned();
             tokens.extend(statement.drain(..));
             if let Some(name) = name {
                 quote_spanned!(Span::mixed_site()=> let _ = &#name;).to_tokens(&mut tokens);
@@ -82,7 +82,7 @@ pub(crate) fn with_uses(block: &Group, used: &dyn Fn(&Ident) -> bool) -> Group {
 }
 
 /// The name of `let id = id;` or `let mut id = id;`.
-fn bound_anew(statement: &[TokenTree]) -> Option<&Ident> {
+fn rebound(statement: &[TokenTree]) -> Option<&Ident> {
     let (first, rest) = statement.split_first()?;
     let rest = match rest {
         [word, rest @ ..] if is(word, "mut") => rest,

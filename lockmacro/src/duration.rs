@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn holds_have_limits_of_their_own() {
+    fn hold_times_have_their_own_limits() {
         assert_eq!(parse("1ms", Use::MaxHold), Ok(1));
         assert_eq!(parse("48h", Use::MaxHold), Ok(48 * 3_600_000));
         assert_eq!(parse("24h", Use::MinHold), Ok(24 * 3_600_000));

@@ -224,11 +224,11 @@ fn inner_attributes(attributes: &mut Vec<Attribute>) -> Vec<Attribute> {
     copies
 }
 
-/// Whether the tokens contain an identifier for which `wanted` returns true.
-pub(crate) fn mentions(tokens: TokenStream, wanted: &dyn Fn(&Ident) -> bool) -> bool {
+/// Whether the tokens contain an identifier for which `predicate` returns true.
+pub(crate) fn mentions(tokens: TokenStream, predicate: &dyn Fn(&Ident) -> bool) -> bool {
     tokens.into_iter().any(|token| match token {
-        TokenTree::Ident(word) => wanted(&word),
-        TokenTree::Group(group) => mentions(group.stream(), wanted),
+        TokenTree::Ident(word) => predicate(&word),
+        TokenTree::Group(group) => mentions(group.stream(), predicate),
         TokenTree::Punct(_) | TokenTree::Literal(_) => false,
     })
 }
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_names_are_bound_anew() {
+    fn plain_names_are_rebound() {
         assert_eq!(
             expanded("fn f(id: u64, mut n: u8)", false),
             (

@@ -50,12 +50,12 @@ pub fn run<R, F: Future<Output = R>>(
     body: Pin<Box<F>>,
     refused: fn(LockError) -> R,
 ) -> impl Future<Output = R> {
-    Run::new(AwaitedCall::of(call, told_by(refused)), body)
+    Run::new(AwaitedCall::of(call, or_refusal(refused)), body)
 }
 
 /// Converts the result of a call. This is generic over the output and not over the body, so it is compiled once for all functions with the
 /// same output.
-fn told_by<R>(refused: impl FnOnce(LockError) -> R) -> impl FnOnce(Result<R, LockError>) -> R {
+fn or_refusal<R>(refused: impl FnOnce(LockError) -> R) -> impl FnOnce(Result<R, LockError>) -> R {
     |outcome| outcome.unwrap_or_else(refused)
 }
 
@@ -85,7 +85,7 @@ pub fn run_or<R, F: Future<Output = R>, O: FnOnce(LockError) -> R>(
     call: Call,
     body: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
-    Run::new(AwaitedCall::of(call, told_by(or_else)), body)
+    Run::new(AwaitedCall::of(call, or_refusal(or_else)), body)
 }
 
 /// Like [`run`], for a function that returns `impl IntoResponse` or `impl Responder`. A `LockError` can't be converted to such a type, but
@@ -106,7 +106,7 @@ pub fn run_in_background<R, F: Future<Output = R>>(
     body: Pin<Box<F>>,
     refused: fn(LockError) -> R,
 ) -> impl Future<Output = R> {
-    RunInBackground::new(BackgroundCall::of(call, told_by(refused)), body)
+    RunInBackground::new(BackgroundCall::of(call, or_refusal(refused)), body)
 }
 
 /// Like [`run_or`] with `release = "background"`.
@@ -115,7 +115,7 @@ pub fn run_or_in_background<R, F: Future<Output = R>, O: FnOnce(LockError) -> R>
     call: Call,
     body: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
-    RunInBackground::new(BackgroundCall::of(call, told_by(or_else)), body)
+    RunInBackground::new(BackgroundCall::of(call, or_refusal(or_else)), body)
 }
 
 /// Like [`run_opaque`] with `release = "background"`.

@@ -78,7 +78,7 @@ pub enum LockError {
         /// The limit that was reached.
         cap: Duration,
     },
-    /// The call is inside a function that already holds the key, and it can't run under that lock. For example, it asks for a guard, it has
+    /// The call is inside a function that already holds the key, and it can't run under that lock. For example, it requests a guard, it has
     /// `reentrant = false`, or it wants to write while the outer function only reads. No request was sent.
     #[non_exhaustive]
     SelfDeadlock {
@@ -578,10 +578,10 @@ impl BackendErrorKind {
 
 /// An error of the storage. Its message contains the address, and never a password.
 #[derive(Debug)]
-pub struct BackendError(Box<Inner>);
+pub struct BackendError(Box<BackendErrorInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct BackendErrorInner {
     kind: BackendErrorKind,
     message: String,
     source: Option<Box<dyn Error + Send + Sync>>,
@@ -602,7 +602,7 @@ impl BackendError {
     /// For backends. The message should contain the address, and what to do.
     #[must_use]
     pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
-        Self(Box::new(Inner {
+        Self(Box::new(BackendErrorInner {
             kind,
             message: message.into(),
             source: None,

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 type Answer<T = u64> = Result<T, LockError>;
 
 /// The number of acquire requests and releases while `call` ran.
-async fn asked_by<T>(monitor: &Monitor, call: impl Future<Output = T>) -> (T, usize, usize) {
+async fn requests_of<T>(monitor: &Monitor, call: impl Future<Output = T>) -> (T, usize, usize) {
     let mark = monitor.mark();
     let value = call.await;
     let seen = monitor.since(mark);
@@ -185,20 +185,20 @@ async fn b82_every_way_to_call_is_seen_by_the_server() {
     let dynamic: &dyn Dynamic = &Service;
     let calls = async {
         pay(1).await.unwrap();
-        let (_, asks, releases) = asked_by(&monitor, pay(1)).await;
-        assert_eq!((asks, releases), (1, 1), "by name");
-        let (_, asks, releases) = asked_by(&monitor, Service.through_self()).await;
-        assert_eq!((asks, releases), (1, 1), "through self");
-        let (_, asks, releases) = asked_by(&monitor, dynamic.pay()).await;
-        assert_eq!((asks, releases), (1, 1), "through a trait object");
-        let (_, asks, releases) = asked_by(&monitor, pointer(1)).await;
-        assert_eq!((asks, releases), (1, 1), "through a function pointer");
-        let (_, asks, releases) = asked_by(&monitor, closure(1)).await;
-        assert_eq!((asks, releases), (1, 1), "through a closure");
-        let (_, asks, releases) = asked_by(&monitor, deep(3)).await;
-        assert_eq!((asks, releases), (3, 3), "recursion over three keys");
-        let (unpolled, asks, releases) = asked_by(&monitor, async { Some(pay(1)) }).await;
-        assert_eq!((asks, releases), (0, 0), "not polled");
+        let (_, acquires, releases) = requests_of(&monitor, pay(1)).await;
+        assert_eq!((acquires, releases), (1, 1), "by name");
+        let (_, acquires, releases) = requests_of(&monitor, Service.through_self()).await;
+        assert_eq!((acquires, releases), (1, 1), "through self");
+        let (_, acquires, releases) = requests_of(&monitor, dynamic.pay()).await;
+        assert_eq!((acquires, releases), (1, 1), "through a trait object");
+        let (_, acquires, releases) = requests_of(&monitor, pointer(1)).await;
+        assert_eq!((acquires, releases), (1, 1), "through a function pointer");
+        let (_, acquires, releases) = requests_of(&monitor, closure(1)).await;
+        assert_eq!((acquires, releases), (1, 1), "through a closure");
+        let (_, acquires, releases) = requests_of(&monitor, deep(3)).await;
+        assert_eq!((acquires, releases), (3, 3), "recursion over three keys");
+        let (unpolled, acquires, releases) = requests_of(&monitor, async { Some(pay(1)) }).await;
+        assert_eq!((acquires, releases), (0, 0), "not polled");
         drop(unpolled);
     };
     manager.scope(calls).await;
@@ -243,13 +243,13 @@ async fn b85_work_that_outlives_the_body_is_outside_of_the_lock() {
 }
 
 #[distributed_lock(key = "boleto:b92", lease = "30s")]
-async fn in_seconds(look: impl Fn() -> Duration) -> Answer<Duration> {
-    Ok(look())
+async fn in_seconds(lease_left: impl Fn() -> Duration) -> Answer<Duration> {
+    Ok(lease_left())
 }
 
 #[distributed_lock(key = "boleto:b92", lease = "30000ms")]
-async fn in_millis(look: impl Fn() -> Duration) -> Answer<Duration> {
-    Ok(look())
+async fn in_millis(lease_left: impl Fn() -> Duration) -> Answer<Duration> {
+    Ok(lease_left())
 }
 
 #[distributed_lock(key = "boleto:b92", lease = length)]
@@ -263,11 +263,11 @@ async fn computed(length: Duration) -> Answer<()> {
 async fn b92_a_lease_is_what_it_says() {
     let server = RedisServer::start();
     let (manager, monitor, raw) = (server.manager(), server.monitor(), server.raw());
-    let look = || raw.left(&wire::record("boleto:b92")).unwrap();
+    let lease_left = || raw.left(&wire::record("boleto:b92")).unwrap();
     let leases = async {
         [
-            in_seconds(look).await.unwrap(),
-            in_millis(look).await.unwrap(),
+            in_seconds(lease_left).await.unwrap(),
+            in_millis(lease_left).await.unwrap(),
         ]
     };
     for left in manager.scope(leases).await {
@@ -295,7 +295,7 @@ async fn b92_a_lease_is_what_it_says() {
 
 #[distributed_lock(key = "boleto:b94-<lease_ms>", lease = Duration::from_millis(lease_ms))]
 async fn hold_for(lease_ms: u64, length: Duration, inside: &AtomicU64) -> Answer<()> {
-    /// Leaves on every way out.
+    /// Records the exit, however the function ends.
     struct Inside<'a>(&'a AtomicU64);
     impl Drop for Inside<'_> {
         fn drop(&mut self) {

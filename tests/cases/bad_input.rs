@@ -28,7 +28,7 @@ async fn refused(manager: &LockManager, id: &str) -> [LockError; 2] {
 
 /// Panics unless the text contains every word.
 #[track_caller]
-fn assert_says(error: &LockError, words: &[&str]) {
+fn assert_mentions(error: &LockError, words: &[&str]) {
     let text = error.to_string();
     for word in words {
         assert!(
@@ -49,7 +49,7 @@ async fn an_unreachable_server() {
         };
         assert_eq!(source.kind(), BackendErrorKind::Unreachable, "{error}");
         assert!(error.is_retryable());
-        assert_says(&error, &[&address]);
+        assert_mentions(&error, &[&address]);
     }
 }
 
@@ -63,7 +63,7 @@ async fn a_wrong_password() {
         for error in refused(&manager, "password").await {
             assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
             assert!(!error.is_retryable());
-            assert_says(&error, &[&server.address(), "password"]);
+            assert_mentions(&error, &[&server.address(), "password"]);
             assert!(
                 !error.to_string().contains("wrong") || credentials != ":wrong@",
                 "the password stands in {error}"
@@ -101,7 +101,7 @@ async fn a_foreign_value_at_our_key() {
             };
             assert_eq!(source.kind(), BackendErrorKind::Foreign, "{error}");
             assert!(!error.is_retryable());
-            assert_says(&error, &[&server.address(), "boleto:foreign", "remove"]);
+            assert_mentions(&error, &[&server.address(), "boleto:foreign", "remove"]);
         }
         assert_eq!(raw.run::<Vec<u8>>(&["DUMP", &record]), before);
         assert_eq!(raw.run::<i64>(&["PTTL", &record]), -1, "it got an expiry");

@@ -18,7 +18,7 @@ async fn without_a_manager(id: &str) -> Result<(), LockError> {
 /// Eleven causes, from a busy lock to a missing manager, have eleven variants. Each has key and mode, and errors of the storage also have
 /// its message.
 #[tokio::test(flavor = "multi_thread")]
-async fn b90_causes_not_told_apart() {
+async fn b90_causes_not_distinguished() {
     let server =
         RedisServer::with(Settings::default().line("user poor on >word ~* &* +@connection"));
     let locks = server.manager();

@@ -57,7 +57,7 @@ async fn b09_one_bad_node_starves_all_renewals() {
     let again = locks.lock("boleto:b09").acquire();
     let again = timing::soon("it is back", again).await.unwrap();
     again.release().await.unwrap();
-    timing::soon("it shuts down", locks.shutdown(timing::patience())).await;
+    timing::soon("it shuts down", locks.shutdown(timing::timeout())).await;
     end(&cluster, "boleto:b09", theirs).await;
 }
 
@@ -81,7 +81,7 @@ fn odd_names() -> Vec<String> {
 }
 
 /// Acquires, renews and inspects a lock, and hands it off to three waiters.
-async fn whole_life(locks: LockManager, key: String) {
+async fn lifecycle(locks: LockManager, key: String) {
     let lease = timing::short_lease();
     let guard = locks.lock(&key).lease(lease).acquire().await.unwrap();
     let seen = locks.snapshot(&key).await.unwrap().held.unwrap();
@@ -115,7 +115,7 @@ async fn b29_braces_control_or_odd_characters() {
     let locks = cluster.manager();
     let mut lives = JoinSet::new();
     for name in odd_names() {
-        lives.spawn(whole_life(locks.clone(), name));
+        lives.spawn(lifecycle(locks.clone(), name));
     }
     timing::soon("all lived", lives.join_all()).await;
     let masters = cluster.masters();
@@ -152,7 +152,7 @@ async fn b33_crossslot() {
     let locks = cluster.manager();
     let mut lives = JoinSet::new();
     for number in 0..6 {
-        lives.spawn(whole_life(locks.clone(), format!("boleto:b33:{number}")));
+        lives.spawn(lifecycle(locks.clone(), format!("boleto:b33:{number}")));
     }
     timing::soon("all lived", lives.join_all()).await;
     let waits = locks.lock("boleto:b33").acquire().await.unwrap();
@@ -289,7 +289,7 @@ async fn b66_redirect_storm() {
         guard.release().await.unwrap();
     }
     timing::soon("all had their turn", waiting.join_all()).await;
-    timing::soon("it shuts down", locks.shutdown(timing::patience())).await;
+    timing::soon("it shuts down", locks.shutdown(timing::timeout())).await;
     end(&cluster, "boleto:b66", 0).await;
 }
 

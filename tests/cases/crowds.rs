@@ -47,7 +47,7 @@ async fn b35_different_keys_share_a_local_lock() {
             }
         });
     }
-    let limit = timing::patience() * 10;
+    let limit = timing::timeout() * 10;
     let ended = tokio::time::timeout(limit, tasks.join_all()).await;
     assert!(ended.is_ok(), "not within {limit:?}: a deadlock");
     assert_eq!(queued.end(), Vec::<String>::new(), "they waited");
@@ -71,7 +71,7 @@ async fn d08_a_crowd_waits_for_its_own_requests() {
             locks.lock(&key).run(async {}).await
         });
     }
-    let done = tokio::time::timeout(timing::patience() * 3, calls.join_all());
+    let done = tokio::time::timeout(timing::timeout() * 3, calls.join_all());
     let done = done.await.expect("they don't hold each other up");
     let failed = done.iter().find_map(|call| call.as_ref().err());
     assert!(failed.is_none(), "{failed:?}");
@@ -94,7 +94,7 @@ async fn a_result_is_fetched_once_for_all() {
     let managers = [(); 3].map(|()| {
         server
             .manager_builder()
-            .heartbeat(timing::patience() / 8)
+            .heartbeat(timing::timeout() / 8)
             .build()
             .unwrap()
     });
@@ -113,7 +113,7 @@ async fn a_result_is_fetched_once_for_all() {
         });
     }
     let waiting = || server.raw().run::<usize>(&["ZCARD", &wire::queue(key)]) == 3 * CALLS;
-    timing::until("all wait", timing::patience(), waiting).await;
+    timing::until("all wait", timing::timeout(), waiting).await;
     let monitor = server.monitor();
     let start = monitor.mark();
     first.release().await.unwrap();
@@ -189,8 +189,8 @@ async fn b95_memory_per_key() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let said: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let [before, after] = ["before", "after"].map(|name| said[name].as_u64().unwrap());
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let [before, after] = ["before", "after"].map(|name| report[name].as_u64().unwrap());
     assert!(
         after <= before + before / 20,
         "{before} KiB after a quarter of {keys} keys, {after} KiB after all"

@@ -175,7 +175,7 @@ async fn release_fails(fault: Fault, end: End) {
             .await
             .unwrap();
     }
-    timing::until("the failure is told", timing::patience(), || {
+    timing::until("the failure is reported", timing::timeout(), || {
         !tests::logs::notices_about(&key).is_empty()
     })
     .await;

@@ -11,7 +11,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tests::fault::{Close, Proxy};
 use tests::history::What;
-use tests::process::{Body, Door, Holder, Setup};
+use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::wire::Verb;
 use tests::{RedisServer, check, tidy, timing, wire};
@@ -22,7 +22,7 @@ use super::{HOLDER, variant};
 
 /// A function that never ends is dropped after `max_hold`, although its lease is renewed, and the next waiter gets the lock.
 #[tokio::test]
-async fn b11_no_cap_on_the_hold() {
+async fn b11_no_cap_on_the_hold_time() {
     let server = RedisServer::start();
     let (manager, other) = (server.manager(), server.manager());
     let (lease, cap) = (timing::millis(600), timing::millis(2_000));
@@ -83,10 +83,10 @@ async fn b83_self_deadlock() {
 
     let outer = async {
         let start = monitor.mark();
-        let asked = Instant::now();
+        let requested = Instant::now();
         let strict = manager.lock("boleto:b83").reentrant(false);
         let error = strict.run(async {}).await.unwrap_err();
-        let took = asked.elapsed();
+        let took = requested.elapsed();
         assert_eq!(variant(&error), "SelfDeadlock", "{error}");
         assert!(took < timing::millis(10), "{took:?}");
         let guard = manager.lock("boleto:b83").acquire().await.unwrap_err();
@@ -103,7 +103,7 @@ async fn b83_self_deadlock() {
         });
         let queue = wire::queue("boleto:b83");
         let raw = server.raw();
-        timing::until("the spawned task queues", timing::patience(), || {
+        timing::until("the spawned task queues", timing::timeout(), || {
             raw.has(&queue)
         })
         .await;
@@ -151,17 +151,17 @@ async fn b97_local_state_stuck_after_remote_expiry() {
     let (manager, raw) = (server.manager_at(&proxy.address()), server.raw());
     let record = wire::record("boleto:b97");
     for loss in ["deleted", "expired", "release failed"] {
-        for door in ["same task", "another task", "another runtime"] {
+        for api in ["same task", "another task", "another runtime"] {
             let guard = manager.lock("boleto:b97").acquire().await.unwrap();
             match loss {
                 "deleted" => {
                     raw.run::<()>(&["DEL", &record]);
-                    timing::soon("it is told", guard.lost()).await;
+                    timing::soon("the loss is reported", guard.lost()).await;
                 }
                 "expired" => {
                     proxy.black_hole();
-                    timing::soon("it is told", guard.lost()).await;
-                    timing::until("the server's lease ends", timing::patience(), || {
+                    timing::soon("the loss is reported", guard.lost()).await;
+                    timing::until("the server's lease ends", timing::timeout(), || {
                         !raw.has(&record)
                     })
                     .await;
@@ -184,7 +184,7 @@ async fn b97_local_state_stuck_after_remote_expiry() {
                     start.elapsed()
                 }
             };
-            let took = match door {
+            let took = match api {
                 "same task" => again.await,
                 "another task" => tokio::spawn(again).await.unwrap(),
                 _ => std::thread::spawn(|| {
@@ -196,7 +196,7 @@ async fn b97_local_state_stuck_after_remote_expiry() {
             };
             // includes the time for a new connection, and for the second attempt of a release
             let bound = timing::moment() * 2;
-            assert!(took < bound, "{loss}, {door}: {took:?}");
+            assert!(took < bound, "{loss}, {api}: {took:?}");
         }
     }
     tidy::end(&server, "boleto:b97", timing::lease(), 6).await;
@@ -205,7 +205,7 @@ async fn b97_local_state_stuck_after_remote_expiry() {
 /// A short job with `min_hold`: its call returns at once. The next caller gets the lock when `min_hold` is over, and calls in reject mode
 /// are refused until then. Nothing is renewed after the return. If the process dies, the key isn't locked for longer.
 #[tokio::test]
-async fn b107_minimum_hold() {
+async fn b107_min_hold() {
     let least = timing::millis(2_000);
     for death in ["none", "after the return", "in the body"] {
         let (server, register) = (RedisServer::start(), Register::start());
@@ -214,20 +214,20 @@ async fn b107_minimum_hold() {
         let (mut first, mut second) =
             (Holder::start(HOLDER, &setup), Holder::start(HOLDER, &setup));
         let body = match death {
-            "in the body" => Body::UntilTold,
+            "in the body" => Body::UntilFinish,
             _ => Body::For(timing::millis(10)),
         };
         let called = Instant::now();
-        first.call("first", "b107", Door::AtLeast(least), body);
+        first.call("first", "b107", Api::AtLeast(least), body);
         let (owner, token) = first.entered("first");
         second.call(
             "second",
             "b107",
-            Door::Queue,
+            Api::Queue,
             Body::For(timing::short_body()),
         );
         let queue = wire::queue("boleto:b107");
-        timing::block_until("the second queues", timing::patience(), || raw.has(&queue));
+        timing::block_until("the second queues", timing::timeout(), || raw.has(&queue));
         if death != "in the body" {
             assert_eq!(first.returned("first"), "");
             let took = called.elapsed();
@@ -255,7 +255,7 @@ async fn b107_minimum_hold() {
             }
             refused += 1;
             timing::pass(timing::tick()).await;
-            assert!(called.elapsed() < timing::patience());
+            assert!(called.elapsed() < timing::timeout());
         };
         assert!(refused > 10, "{refused}");
         assert_eq!(second.returned("second"), "");
@@ -272,7 +272,7 @@ async fn b107_minimum_hold() {
             // its lease ends, as ever
             assert!(
                 after < timing::lease() + timing::moment() * 2,
-                "a death stretched the hold to {after:?}"
+                "a death kept the lock held for {after:?}"
             );
         } else {
             // the register records the first entry a little after the lock was acquired
@@ -410,7 +410,7 @@ async fn not_even_for_a_moment(server: &RedisServer, managers: &[LockManager; 2]
         .await
         .unwrap();
     assert!(error.is_lost() && error.key() == b, "{error:?}");
-    timing::until("the other is given back", timing::moment(), || {
+    timing::until("the other is released", timing::moment(), || {
         !raw.has(&wire::record(a))
     })
     .await;
@@ -452,7 +452,7 @@ async fn b110_double_release() {
     let (manager, other) = (server.manager(), server.manager());
     let (raw, monitor) = (server.raw(), server.monitor());
     let record = wire::record("boleto:b110");
-    for way in [
+    for ending in [
         "release, drop",
         "twice",
         "dropped while releasing",
@@ -460,18 +460,18 @@ async fn b110_double_release() {
     ] {
         let start = monitor.mark();
         let lock = manager.lock("boleto:b110");
-        let guard = match way {
+        let guard = match ending {
             "in the body" => {
                 let body = async {
-                    let hold = lockruntime::current().unwrap();
-                    hold.release().await.unwrap();
+                    let held_lock = lockruntime::current().unwrap();
+                    held_lock.release().await.unwrap();
                     other.lock("boleto:b110").acquire().await.unwrap()
                 };
                 lock.run(body).await.unwrap()
             }
             "dropped while releasing" => {
                 let guard = lock.acquire().await.unwrap();
-                let hold = guard.held_lock();
+                let held_lock = guard.held_lock();
                 {
                     let mut releasing = std::pin::pin!(guard.release());
                     // the release is sent, but has no reply yet
@@ -481,30 +481,30 @@ async fn b110_double_release() {
                     assert!(first.await.is_pending());
                 }
                 let next = other.lock("boleto:b110").acquire().await.unwrap();
-                hold.release().await.unwrap();
+                held_lock.release().await.unwrap();
                 next
             }
-            way => {
+            ending => {
                 let guard = lock.acquire().await.unwrap();
-                let hold = guard.held_lock();
-                if way == "twice" {
+                let held_lock = guard.held_lock();
+                if ending == "twice" {
                     guard.release().await.unwrap();
                 } else {
-                    hold.release().await.unwrap();
+                    held_lock.release().await.unwrap();
                     drop(guard);
                 }
                 let next = other.lock("boleto:b110").acquire().await.unwrap();
-                hold.release().await.unwrap();
+                held_lock.release().await.unwrap();
                 next
             }
         };
         let before: String = raw.run(&["GET", &record]);
-        assert!(guard.is_held(), "{way}");
+        assert!(guard.is_held(), "{ending}");
         assert_eq!(wire::owner_of(&before).0, guard.owner_token().to_string());
         let releases = wire::executed(&monitor.since(start), Verb::Release);
         // if the caller drops its release, the manager's thread may send it once more; that doesn't affect the new owner
-        let most = 1 + usize::from(way == "dropped while releasing");
-        assert!((1..=most).contains(&releases), "{way}: {releases}");
+        let most = 1 + usize::from(ending == "dropped while releasing");
+        assert!((1..=most).contains(&releases), "{ending}: {releases}");
         guard.release().await.unwrap();
     }
     tidy::end(&server, "boleto:b110", timing::lease(), 0).await;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use lockruntime::{LockError, LossReason};
 use tests::fault::{Flow, Proxy};
 use tests::history::What;
-use tests::process::{Body, Door, Holder, Setup};
+use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::server::{Raw, Seen};
 use tests::wire::Verb;
@@ -76,7 +76,7 @@ async fn b04_releases_anothers_lock() {
             End::Panic => assert!(ended.unwrap_err().is_panic()),
             End::Cancelled => assert!(ended.unwrap_err().is_cancelled()),
         }
-        timing::until("its release has come", timing::patience(), || {
+        timing::until("its release has come", timing::timeout(), || {
             let seen = monitor.since(ending);
             seen.iter()
                 .any(|seen| Verb::of_seen(seen) == Some(Verb::Release) && seen.has(&record))
@@ -96,7 +96,7 @@ async fn b04_releases_anothers_lock() {
 
 /// The same while the old holder still runs. It notices with its next renewal, which doesn't affect the new holder.
 #[tokio::test]
-async fn b04_a_running_holder_is_told() {
+async fn b04_a_running_holder_is_notified() {
     let server = RedisServer::start();
     let (old, new, raw) = (server.manager(), server.manager(), server.raw());
     let record = wire::record("boleto:running-b04");
@@ -118,7 +118,7 @@ async fn b04_a_running_holder_is_told() {
         .unwrap();
     let before = raw.run::<String>(&["GET", &record]);
     let start = Instant::now();
-    let error = timing::soon("the old holder is told", call)
+    let error = timing::soon("the old holder is notified", call)
         .await
         .unwrap()
         .unwrap_err();
@@ -170,7 +170,7 @@ async fn b06_renewal_revives_a_lost_lock() {
     });
     // the server must know the script, or the late call would do nothing anyway
     let renewed = || wire::renewals(&monitor.since(start), "boleto:b06") > 0;
-    timing::until("the lock is renewed", timing::patience(), renewed).await;
+    timing::until("the lock is renewed", timing::timeout(), renewed).await;
     proxy.flow(Flow::Hold, Flow::Pass);
     let held = Instant::now();
     // when this call gets the lock, the first function must have ended
@@ -187,19 +187,14 @@ async fn b06_renewal_revives_a_lost_lock() {
     assert_eq!(
         ticks.load(Ordering::SeqCst),
         at_entry,
-        "the first body ran beside the second"
+        "the first body overlapped the second"
     );
     timing::pass((timing::lease() * 2).saturating_sub(held.elapsed())).await;
     assert!(!raw.has(&record));
     let open = monitor.mark();
     proxy.heal();
     let renewed = || wire::executed(&monitor.since(open), Verb::Renew) > 0;
-    timing::until(
-        "the late renewals are executed",
-        timing::patience(),
-        renewed,
-    )
-    .await;
+    timing::until("the late renewals are executed", timing::timeout(), renewed).await;
     // not even until the late release arrives
     let set = |seen: &Seen| seen.by_script && seen.name() == "set" && seen.has(&record);
     let late = monitor.since(open);
@@ -214,21 +209,16 @@ async fn b06_renewal_revives_a_lost_lock() {
 /// During a partition that silently drops everything, the old function ends before the new one begins. Its call returns an error within a
 /// lease.
 #[tokio::test]
-async fn b14_holder_not_told_of_the_loss() {
+async fn b14_holder_not_notified_of_the_loss() {
     let (server, register) = (RedisServer::start(), Register::start());
     let proxy = Proxy::before(&server.address());
     let lease = timing::crash_lease();
     let near = Setup::new(&server, &register).lease(lease);
     let mut first = Holder::start(HOLDER, &near.clone().through(&server, &proxy.address()));
     let mut second = Holder::start(HOLDER, &near);
-    first.call("first", "b14", Door::Queue, Body::UntilTold);
+    first.call("first", "b14", Api::Queue, Body::UntilFinish);
     let (_, token) = first.entered("first");
-    second.call(
-        "second",
-        "b14",
-        Door::Queue,
-        Body::For(timing::short_body()),
-    );
+    second.call("second", "b14", Api::Queue, Body::For(timing::short_body()));
     timing::pass(timing::millis(300)).await;
     proxy.black_hole();
     let cut = Instant::now();
@@ -236,7 +226,7 @@ async fn b14_holder_not_told_of_the_loss() {
     assert!(error.starts_with("Lost: "), "{error}");
     assert!(
         cut.elapsed() <= lease + timing::moment(),
-        "told after {:?}",
+        "notified after {:?}",
         cut.elapsed()
     );
     let (_, next) = second.entered("second");
@@ -286,7 +276,7 @@ async fn b71_server_slow_or_blocked() {
             manager.lock("boleto:b71").run(body).await.map(|(): ()| ())
         }
     });
-    timing::until("the body runs", timing::patience(), || {
+    timing::until("the body runs", timing::timeout(), || {
         ticks.load(Ordering::SeqCst) > 0
     })
     .await;

@@ -23,7 +23,7 @@ async fn b05_an_operator_releases_what_he_saw_and_nothing_else() {
     let owner = seen.owner_token().to_string();
     seen.release().await.unwrap();
 
-    let body = timing::patience();
+    let body = timing::timeout();
     let holder = {
         let locks = second.clone();
         tokio::spawn(async move { locks.lock(key).run(timing::pass(body)).await })
@@ -36,8 +36,8 @@ async fn b05_an_operator_releases_what_he_saw_and_nothing_else() {
         }
     })
     .await;
-    let said = lockctl(&server.url(), &["release", key, "--owner", &owner]);
-    assert_eq!(said.code, NOT_HELD, "{said:?}");
+    let output = lockctl(&server.url(), &["release", key, "--owner", &owner]);
+    assert_eq!(output.code, NOT_HELD, "{output:?}");
     assert_eq!(
         first.snapshot(key).await.unwrap().held.unwrap().owner,
         held.owner
@@ -51,8 +51,8 @@ async fn b05_an_operator_releases_what_he_saw_and_nothing_else() {
         timing::pass(timing::millis(2)).await;
     }
     let owner = held.owner.to_string();
-    let said = lockctl(&server.url(), &["release", key, "--owner", &owner]);
-    assert_eq!(said.code, SUCCESS, "{said:?}");
+    let output = lockctl(&server.url(), &["release", key, "--owner", &owner]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
     let guard = timing::soon("the head enters", head)
         .await
         .unwrap()
@@ -98,8 +98,8 @@ async fn b74_time_zones_do_not_matter() {
             .all(|(since, _)| *since == seen[0].0 && since.ends_with('Z')),
         "{seen:?}"
     );
-    let patience = u64::try_from(timing::patience().as_millis()).unwrap();
-    assert!(seen.iter().all(|(_, age)| *age < patience), "{seen:?}");
+    let timeout = u64::try_from(timing::timeout().as_millis()).unwrap();
+    assert!(seen.iter().all(|(_, age)| *age < timeout), "{seen:?}");
     guard.release().await.unwrap();
     tidy::end(&server, "b74", timing::lease(), 0).await;
 }
@@ -299,8 +299,8 @@ async fn b104_inspection_neither_disturbs_nor_lies() {
             taken
         }
     });
-    let beside = lockctl(&server.url(), &["ls", "b104:*", "--json"]);
-    assert_eq!(beside.code, SUCCESS, "{beside:?}");
+    let others = lockctl(&server.url(), &["ls", "b104:*", "--json"]);
+    assert_eq!(others.code, SUCCESS, "{others:?}");
     over.store(true, Ordering::SeqCst);
     assert!(timing::soon("the load ends", load).await.unwrap() > 0);
     for key in raw.keys(&wire::record("b104:*")) {

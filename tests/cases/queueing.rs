@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tests::fault::Proxy;
 use tests::history::{self, What};
-use tests::process::{Body, Door, Holder, Setup};
+use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::server::manager_builder;
 use tests::wire::Verb;
@@ -23,24 +23,24 @@ async fn b36_dead_waiter_at_the_head() {
         let setup = Setup::new(&server, &register).lease(timing::long_lease());
         let queue = wire::queue(&format!("boleto:{id}"));
         let queued = |count: u64| {
-            timing::block_until("it is queued", timing::patience(), || {
+            timing::block_until("it is queued", timing::timeout(), || {
                 raw.run::<u64>(&["ZCARD", &queue]) == count
             })
         };
         let mut holders: Vec<_> = (0..4).map(|_| Holder::start(HOLDER, &setup)).collect();
-        holders[0].call("holder", &id, Door::Queue, Body::UntilTold);
+        holders[0].call("holder", &id, Api::Queue, Body::UntilFinish);
         let (_, token) = holders[0].entered("holder");
         for number in 1..=dead {
             holders[1].call(
                 &format!("dead {number}"),
                 &id,
-                Door::Queue,
+                Api::Queue,
                 Body::For(timing::short_body()),
             );
             queued(number);
         }
         for (index, number) in [(2, dead + 1), (3, dead + 2)] {
-            holders[index].call("alive", &id, Door::Queue, Body::For(timing::short_body()));
+            holders[index].call("alive", &id, Api::Queue, Body::For(timing::short_body()));
             queued(number);
         }
         holders[1].process().kill();
@@ -163,10 +163,10 @@ async fn b40_order_not_fifo() {
         holders[waiter * waiter % 5].call(
             &waiter.to_string(),
             "b40",
-            Door::Queue,
+            Api::Queue,
             Body::For(timing::short_body()),
         );
-        timing::block_until("it is queued", timing::patience(), || {
+        timing::block_until("it is queued", timing::timeout(), || {
             raw.run::<usize>(&["ZCARD", &queue]) == waiter + 1
         });
     }
@@ -235,7 +235,7 @@ async fn b46_missed_release_message() {
             manager.lock("boleto:b46").run(body).await.unwrap();
         });
         let queue = wire::queue("boleto:b46");
-        timing::until("it is queued", timing::patience(), || {
+        timing::until("it is queued", timing::timeout(), || {
             raw.run::<usize>(&["ZCARD", &queue]) == waiter + 1
         })
         .await;

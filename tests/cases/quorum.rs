@@ -15,17 +15,17 @@ use tokio::task::JoinSet;
 /// One of three masters fails in every possible way. Callers don't notice, and there is one warning.
 #[tokio::test(flavor = "multi_thread")]
 async fn b76_one_bad_node_fails_all() {
-    for way in ["refused", "black hole", "read-only", "full", "password"] {
+    for fault in ["refused", "black hole", "read-only", "full", "password"] {
         let masters = Masters::start(3);
         let (bad, proxy) = (&masters.servers[2], &masters.proxies[2]);
         let raw = bad.raw();
         let locks = masters.fragile_manager();
-        let key = format!("boleto:b76:{}", way.replace(' ', "-"));
+        let key = format!("boleto:b76:{}", fault.replace(' ', "-"));
         // use the quorum first, so that all nodes have written something
         let guard = locks.lock(&key).acquire().await.unwrap();
         guard.release().await.unwrap();
         let before = logs::notices_about(&proxy.address()).len();
-        match way {
+        match fault {
             "refused" => proxy.refuse(),
             "black hole" => proxy.black_hole(),
             "read-only" => raw.run(&["REPLICAOF", "127.0.0.1", "1"]),
@@ -38,18 +38,18 @@ async fn b76_one_bad_node_fails_all() {
         let guard = locks.lock(&key).acquire().await.unwrap();
         let token = guard.fencing_token();
         timing::pass(timing::lease() * 3 / 2).await;
-        assert!(guard.is_held(), "{way}: renewed");
+        assert!(guard.is_held(), "{fault}: renewed");
         guard.release().await.unwrap();
         let guard = locks.lock(&key).try_acquire().await.unwrap();
-        assert!(guard.fencing_token() > token, "{way}");
+        assert!(guard.fencing_token() > token, "{fault}");
         guard.release().await.unwrap();
         // calls don't wait for the failed node, so the warning may come later
-        timing::until("it is told", timing::patience(), || {
+        timing::until("the failure is logged", timing::timeout(), || {
             logs::notices_about(&proxy.address()).len() > before
         })
         .await;
-        let told = logs::notices_about(&proxy.address());
-        assert_eq!(told.len() - before, 1, "{way}: {told:?}");
+        let notices = logs::notices_about(&proxy.address());
+        assert_eq!(notices.len() - before, 1, "{fault}: {notices:?}");
         assert_eq!(logs::warnings_about(&[&key]), Vec::<String>::new());
         drop(locks);
         for good in &masters.servers[..2] {
@@ -100,7 +100,7 @@ async fn b79_minority_left_overs() {
     warm.release().await.unwrap();
     let long = Duration::from_secs(30);
     let held = rival.lock(KEY).lease(long).acquire().await.unwrap();
-    timing::until("the rival holds all five", timing::patience(), || {
+    timing::until("the rival holds all five", timing::timeout(), || {
         let has = |server: &tests::RedisServer| server.raw().has(&wire::record(KEY));
         masters.servers.iter().all(has)
     })
@@ -120,7 +120,7 @@ async fn b79_minority_left_overs() {
     );
     assert!(took < timing::millis(600), "{took:?}");
     // three refusals decide, whatever the other two nodes reply later
-    timing::until("both answers are lost", timing::patience(), || {
+    timing::until("both answers are lost", timing::timeout(), || {
         traps.iter().all(tests::fault::Trap::is_sprung)
     })
     .await;
@@ -227,7 +227,7 @@ async fn a_master_that_forgot_is_left_out() {
         let guard = first.lock(&key).lease(Duration::from_secs(30)).acquire();
         let guard = guard.await.unwrap();
         let is_renewed = || guard.remaining() > Duration::from_secs(20);
-        timing::until("it is renewed", timing::patience(), is_renewed).await;
+        timing::until("it is renewed", timing::timeout(), is_renewed).await;
         masters.proxies.iter().for_each(black_hole);
         masters.servers[0].kill();
         masters.servers[0].restart();
@@ -254,7 +254,7 @@ async fn a_shutdown_waits_for_no_dead_master() {
     masters.servers[0].kill();
     guard.release().await.unwrap();
     let start = Instant::now();
-    locks.shutdown(timing::patience()).await;
+    locks.shutdown(timing::timeout()).await;
     let took = start.elapsed();
     assert!(took < timing::millis(2_000), "{took:?}");
 }
@@ -305,7 +305,7 @@ async fn masters_that_forget_in_turn_are_no_new_quorum() {
     let guard = guard.await.unwrap();
     // the first renewal sets the full lease
     let is_renewed = || guard.remaining() > Duration::from_secs(20);
-    timing::until("it is renewed", timing::patience(), is_renewed).await;
+    timing::until("it is renewed", timing::timeout(), is_renewed).await;
     // cut the holder off, so that it doesn't notice
     masters
         .proxies
@@ -330,7 +330,7 @@ async fn masters_that_forget_in_turn_are_no_new_quorum() {
 }
 
 /// A manager that acquires locks on all masters, but gets no replies and can't release them.
-async fn unheard(masters: &Masters, key: &str) -> LockManager {
+async fn without_replies(masters: &Masters, key: &str) -> LockManager {
     let locks = masters.fragile_manager();
     let warm = locks.lock(key).acquire().await.unwrap();
     warm.release().await.unwrap();
@@ -348,7 +348,7 @@ async fn unheard(masters: &Masters, key: &str) -> LockManager {
 async fn a_request_that_nobody_ends_is_over_soon() {
     const KEY: &str = "boleto:quorum:half";
     let masters = Masters::start(5);
-    let (dead, locks) = (unheard(&masters, KEY).await, masters.manager());
+    let (dead, locks) = (without_replies(&masters, KEY).await, masters.manager());
     let request = dead.lock(KEY).lease(timing::long_lease()).try_acquire();
     request.await.unwrap_err();
     let start = Instant::now();
@@ -364,7 +364,7 @@ async fn a_request_in_passing_sends_nobody_to_sleep() {
     const KEY: &str = "boleto:quorum:passing";
     let masters = Masters::start(5);
     let (lease, heartbeat, presence) = timing::DEFAULTS;
-    let passing = unheard(&masters, KEY).await;
+    let passing = without_replies(&masters, KEY).await;
     let locks = manager_builder(&masters.url())
         .heartbeat(heartbeat)
         .presence_timeout(presence)
@@ -380,7 +380,7 @@ async fn a_request_in_passing_sends_nobody_to_sleep() {
             let request = passing.lock(KEY).lease(timing::short_lease());
             request.try_acquire().await.map(drop)
         });
-        timing::until("it has all votes", timing::patience(), || {
+        timing::until("it has all votes", timing::timeout(), || {
             raws.iter().all(has)
         })
         .await;
@@ -402,7 +402,7 @@ async fn a_request_in_passing_sends_nobody_to_sleep() {
 /// A caller is refused before all masters have replied. It releases its locks on the other masters at once, so that they don't block its
 /// next attempt.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_request_is_not_in_the_way_of_the_next() {
+async fn a_refused_request_does_not_block_the_next() {
     const KEY: &str = "boleto:quorum:lost";
     let masters = Masters::start(5);
     let (rival, locks) = (masters.manager(), masters.fragile_manager());
@@ -414,7 +414,7 @@ async fn a_refused_request_is_not_in_the_way_of_the_next() {
     let held = rival.lock(KEY).lease(long).acquire().await.unwrap();
     let raws: Vec<_> = masters.servers.iter().map(RedisServer::raw).collect();
     let has = |raw: &Raw| raw.has(&wire::record(KEY));
-    timing::until("the rival holds all", timing::patience(), || {
+    timing::until("the rival holds all", timing::timeout(), || {
         raws.iter().all(has)
     })
     .await;
@@ -468,7 +468,7 @@ async fn a_majority_decides_alone() {
         named && error.to_string().contains("2 are needed"),
         "{error:?}"
     );
-    timing::soon("the hold ends", guard.lost()).await;
+    timing::soon("the lock is lost", guard.lost()).await;
     let held = killed.elapsed();
     assert!(held < timing::lease() + timing::moment(), "{held:?}");
 }

@@ -26,16 +26,16 @@ async fn b08_watchdog_dies_after_one_error() {
     let first = manager.lock("boleto:b08-first").lease(lease);
     let start = Instant::now();
     let body = async {
-        let hold = lockruntime::current().unwrap();
+        let held_lock = lockruntime::current().unwrap();
         timing::pass(lease / 6).await;
         proxy.refuse();
         timing::pass(lease / 2).await;
         proxy.heal();
         timing::pass((lease * first_leases).saturating_sub(start.elapsed())).await;
-        assert!(hold.is_held());
-        hold
+        assert!(held_lock.is_held());
+        held_lock
     };
-    let hold = first.run(body).await.unwrap();
+    let held_lock = first.run(body).await.unwrap();
     let mark = monitor.mark();
     let second = manager.lock("boleto:b08-second").lease(lease);
     second
@@ -49,7 +49,7 @@ async fn b08_watchdog_dies_after_one_error() {
         "{renewals} in {second_leases} leases"
     );
     let next = manager.lock("boleto:b08-first").acquire().await.unwrap();
-    assert!(next.fencing_token() > hold.fencing_token());
+    assert!(next.fencing_token() > held_lock.fencing_token());
     next.release().await.unwrap();
     tidy::end(&server, "boleto:b08", lease, 0).await;
 }
@@ -85,11 +85,11 @@ async fn b10_many_locks_in_one_process() {
     }
     let before = raw.calls("pexpire");
     let start = Instant::now();
-    let (mut looks, mut late) = (0_u32, 0_u32);
+    let (mut samples, mut late) = (0_u32, 0_u32);
     while start.elapsed() < lease * leases {
         timing::pass(lease / 10).await;
         for guard in &guards {
-            looks += 1;
+            samples += 1;
             // if the renewal was confirmed before 0.6 of the lease was over, at least 0.4 is left
             late += u32::from(guard.remaining() < lease * 2 / 5);
         }
@@ -97,8 +97,8 @@ async fn b10_many_locks_in_one_process() {
     let periods = start.elapsed().as_secs_f64() / lease.as_secs_f64();
     let lost = guards.iter().filter(|guard| !guard.is_held()).count();
     assert!(
-        lost == 0 && late <= looks / 100,
-        "{lost} of {holds} were lost, {late} of {looks} looks found one renewed late"
+        lost == 0 && late <= samples / 100,
+        "{lost} of {holds} were lost, {late} of {samples} samples found one renewed late"
     );
     #[expect(clippy::cast_precision_loss, reason = "a count of renewals")]
     let renewals = (raw.calls("pexpire") - before) as f64 / holds as f64 / periods;
@@ -106,7 +106,7 @@ async fn b10_many_locks_in_one_process() {
     for guard in guards {
         drop(guard);
     }
-    timing::until("all are given back", timing::patience(), || {
+    timing::until("all are released", timing::timeout(), || {
         tidy::left_behind(&raw).is_empty()
     })
     .await;
@@ -116,7 +116,7 @@ async fn b10_many_locks_in_one_process() {
 /// Ten thousand functions end in the millisecond of a renewal, whose reply is late or lost with the connection. Each call returns its value
 /// or `Lost`, never both, and nothing panics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b12_two_paths_end_a_hold_at_once() {
+async fn b12_two_paths_release_a_lock_at_once() {
     const TASKS: usize = 200;
     let rounds = if timing::is_long() { 50 } else { 10 };
     let server = RedisServer::start();
@@ -198,14 +198,14 @@ async fn b16_loss_kills_the_process() {
             (number, call.await.unwrap_err())
         });
     }
-    timing::until("all are held", timing::patience(), || {
+    timing::until("all are held", timing::timeout(), || {
         let held = |number| raw.has(&wire::record(&format!("boleto:b16-{number}")));
         (0..10).all(held)
     })
     .await;
     raw.run::<()>(&["DEL", &wire::record("boleto:b16-3")]);
-    let told = timing::soon("the one is told", calls.join_next()).await;
-    let (number, error) = told.unwrap().expect("no task ends by a panic");
+    let joined = timing::soon("one call fails", calls.join_next()).await;
+    let (number, error) = joined.unwrap().expect("no task ends by a panic");
     assert_eq!(number, 3);
     assert!(error.is_lost(), "{error:?}");
 
@@ -215,16 +215,13 @@ async fn b16_loss_kills_the_process() {
     );
     timing::soon("a renewal times out", lost.sprung()).await;
     timing::pass(lease * 3 / 2).await;
-    assert!(
-        calls.try_join_next().is_none(),
-        "a lost answer ended a hold"
-    );
+    assert!(calls.try_join_next().is_none(), "a lost reply ended a lock");
 
     proxy.refuse();
     let start = Instant::now();
     let mut left = 0;
-    while let Some(told) = timing::soon("all are told", calls.join_next()).await {
-        let (_, error) = told.expect("no task ends by a panic");
+    while let Some(joined) = timing::soon("all calls fail", calls.join_next()).await {
+        let (_, error) = joined.expect("no task ends by a panic");
         assert!(error.is_lost(), "{error:?}");
         assert!(start.elapsed() < lease + timing::moment());
         left += 1;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use tests::process::{Door, Holder, Order, Setup};
+use tests::process::{Api, Holder, Instruction, Setup};
 use tests::register::Register;
 use tests::server::{Raw, Settings, manager_builder};
 use tests::{RedisServer, tidy, timing};
@@ -21,18 +21,18 @@ async fn b25_key_without_expiry() {
     let mut seen = 0;
     for _ in 0..timing::times(40, 500) {
         let mut holder = Holder::start(HOLDER, &setup);
-        holder.tell(&Order::Pay {
+        holder.send(&Instruction::Pay {
             tasks: 12,
             payments: 1_000,
             boletos: 3,
-            door: Door::Queue,
+            api: Api::Queue,
         });
         let micros = rand::rng().random_range(0..60_000);
         timing::pass(timing::micros(micros)).await;
         holder.process().kill();
         seen += all_expire(&raw);
     }
-    assert!(seen > 40, "only {seen} keys were there to look at");
+    assert!(seen > 40, "only {seen} keys were there to check");
     tidy::end(&server, "boleto:b25", timing::lease(), 0).await;
 }
 
@@ -80,7 +80,7 @@ async fn b49_subscription_leak() {
         let seen = clients(&raw);
         (3..=most).contains(&seen.connections) && (seen.subscribed, seen.channels) == (2, 2)
     };
-    timing::until("the managers are connected", timing::patience(), || {
+    timing::until("the managers are connected", timing::timeout(), || {
         settled(3)
     })
     .await;
@@ -139,7 +139,7 @@ async fn b50_too_many_connections_or_subscriptions() {
             waiter.lock(&key).run(async {}).await.unwrap();
         });
     }
-    timing::until("all of them queue", timing::patience(), || {
+    timing::until("all of them queue", timing::timeout(), || {
         raw.keys("lib_mutex_queue:*:w").len() == waiters
     })
     .await;

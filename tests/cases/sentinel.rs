@@ -31,7 +31,7 @@ async fn b62_talking_to_a_read_only_replica() {
 
 /// A master refuses writes because it has too few replicas. It doesn't count as a replica, and callers wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn too_few_replicas_are_told_as_that() {
+async fn too_few_replicas_are_reported() {
     let server = RedisServer::start();
     let (locks, raw) = (server.manager(), server.raw());
     raw.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -44,13 +44,13 @@ async fn too_few_replicas_are_told_as_that() {
         error.to_string().contains("min-replicas-to-write"),
         "{error}"
     );
-    let asking = tokio::spawn({
+    let acquiring = tokio::spawn({
         let locks = locks.clone();
         async move { locks.lock(KEY).acquire().await }
     });
     timing::pass(timing::moment()).await;
     raw.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
-    let guard = timing::soon("it enters", asking).await.unwrap().unwrap();
+    let guard = timing::soon("it enters", acquiring).await.unwrap().unwrap();
     guard.release().await.unwrap();
 }
 
@@ -72,7 +72,7 @@ async fn b62_demoted_under_sentinels() {
     let before = raw.calls("evalsha");
     let sentinel = topology.sentinels.first().unwrap().raw();
     sentinel.run::<()>(&["SENTINEL", "FAILOVER", MASTER]);
-    timing::until("another is the master", timing::patience(), || {
+    timing::until("another is the master", timing::timeout(), || {
         topology.master() != old
     })
     .await;
@@ -96,7 +96,7 @@ async fn b62_demoted_under_sentinels() {
 /// New sentinels count failovers from 0. They still replace what the earlier sentinels announced, and the connection to their master is
 /// kept.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sentinels_that_are_deployed_anew_are_believed() {
+async fn sentinels_that_are_redeployed_are_believed() {
     let mut topology = Sentinel::start();
     let locks = topology.manager();
     let take = || async {
@@ -107,7 +107,7 @@ async fn sentinels_that_are_deployed_anew_are_believed() {
     let first = topology.master();
     let sentinel = topology.sentinels.first().unwrap().raw();
     sentinel.run::<()>(&["SENTINEL", "FAILOVER", MASTER]);
-    timing::until("another is the master", timing::patience(), || {
+    timing::until("another is the master", timing::timeout(), || {
         topology.master() != first
     })
     .await;

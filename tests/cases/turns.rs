@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use lockruntime::LockError;
-use tests::process::{Body, Door, Holder, Setup};
+use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::server::Settings;
 use tests::wire::Verb;
@@ -49,7 +49,7 @@ async fn b41_newcomer_overtakes_the_queue() {
         });
     }
     let queue = wire::queue("boleto:b41");
-    timing::until("all five queue", timing::patience(), || {
+    timing::until("all five queue", timing::timeout(), || {
         raw.run::<u64>(&["ZCARD", &queue]) == 5
     })
     .await;
@@ -90,15 +90,15 @@ async fn b43_busy_loop_while_not_first() {
     let setup = Setup::new(&server, &register).lease(timing::long_lease());
     let queue = wire::queue("boleto:b43");
     let queued = |count: u64| {
-        timing::block_until("it is queued", timing::patience(), || {
+        timing::block_until("it is queued", timing::timeout(), || {
             raw.run::<u64>(&["ZCARD", &queue]) == count
         })
     };
     let guard = server.manager().lock("boleto:b43").acquire().await.unwrap();
     let [mut dead, mut alive] = [0, 1].map(|_| Holder::start(HOLDER, &setup));
-    dead.call("dead", "b43", Door::Queue, Body::For(timing::short_body()));
+    dead.call("dead", "b43", Api::Queue, Body::For(timing::short_body()));
     queued(1);
-    alive.call("alive", "b43", Door::Queue, Body::For(timing::short_body()));
+    alive.call("alive", "b43", Api::Queue, Body::For(timing::short_body()));
     queued(2);
     dead.process().kill();
     let (start, mark, busy) = (Instant::now(), monitor.mark(), alive.process().busy());
@@ -107,15 +107,15 @@ async fn b43_busy_loop_while_not_first() {
     alive.entered("alive");
     let (took, busy) = (start.elapsed(), alive.process().busy() - busy);
     let ticket = wire::arrivals(&monitor.since(mark)).pop().unwrap().1;
-    let asks = monitor
+    let acquires = monitor
         .since(mark)
         .into_iter()
         .filter(|seen| Verb::of_seen(seen) == Some(Verb::Acquire) && seen.has(&ticket));
-    let asks = asks.count();
+    let acquires = acquires.count();
     let lives = took.as_secs_f64() / timing::presence().as_secs_f64();
-    #[expect(clippy::cast_precision_loss, reason = "a count of asks")]
-    let rate = asks as f64 / lives.max(1.0);
-    assert!(rate <= 12.0, "{asks} asks in {took:?}");
+    #[expect(clippy::cast_precision_loss, reason = "a count of requests")]
+    let rate = acquires as f64 / lives.max(1.0);
+    assert!(rate <= 12.0, "{acquires} acquire requests in {took:?}");
     // allows for the normal work of a debug build, which is much less than a busy loop
     let allowed = took / 200 + timing::millis(15);
     assert!(busy <= allowed, "{busy:?} of {took:?}");
@@ -145,8 +145,7 @@ async fn b44_thundering_herd() {
         })
         .collect();
     let guard = managers[0].lock("boleto:b44").acquire().await.unwrap();
-    let (entered, told) = tokio::sync::mpsc::channel(1);
-    let mut entered_by = told;
+    let (entered, mut entered_by) = tokio::sync::mpsc::channel(1);
     let mut waiters = JoinSet::new();
     for waiter in 0..WAITERS {
         let (manager, entered) = (managers[waiter % 5].clone(), entered.clone());
@@ -157,7 +156,7 @@ async fn b44_thundering_herd() {
     }
     let raw = server.raw();
     let queue = wire::queue("boleto:b44");
-    timing::until("all queue", timing::patience(), || {
+    timing::until("all queue", timing::timeout(), || {
         raw.run::<usize>(&["ZCARD", &queue]) == WAITERS
     })
     .await;
@@ -234,12 +233,12 @@ async fn b45_script_cost_grows_with_the_queue() {
     let length = || raw.run::<usize>(&["ZCARD", &queue]);
     let few = timed(&raw, async || {
         enter(&mut waiters, &entered, 100);
-        timing::until("they queue", timing::patience(), || length() == 100).await;
+        timing::until("they queue", timing::timeout(), || length() == 100).await;
     });
     let few = few.await;
     let many = timed(&raw, async || {
         enter(&mut waiters, &entered, TICKETS - 100);
-        timing::until("they queue", timing::patience(), || length() == TICKETS).await;
+        timing::until("they queue", timing::timeout(), || length() == TICKETS).await;
     });
     let many = many.await;
     let full = timed(&raw, async || {
@@ -256,23 +255,23 @@ async fn b45_script_cost_grows_with_the_queue() {
             let error = call.acquire().await.unwrap_err();
             assert!(["WaitTimedOut", "Backend"].contains(&variant(&error).as_str()));
         }
-        timing::until("they are gone", timing::patience(), || length() == TICKETS).await;
+        timing::until("they are gone", timing::timeout(), || length() == TICKETS).await;
     });
     let given_up = given_up.await;
-    let handed_over = timed(&raw, async || {
+    let handoff = timed(&raw, async || {
         guard.release().await.unwrap();
-        timing::until("some enter", timing::patience(), || {
+        timing::until("some enter", timing::timeout(), || {
             entered.load(Ordering::SeqCst) >= 200
         })
         .await;
     });
-    let handed_over = handed_over.await;
+    let handoff = handoff.await;
     for (what, micros) in [
         ("enter, a few", few),
         ("enter, many", many),
         ("a full queue", full),
         ("give up", given_up),
-        ("hand over", handed_over),
+        ("handoff", handoff),
     ] {
         assert!(micros < 1_000.0, "{what}: {micros} microseconds a call");
         // other load on the machine affects all measurements alike
@@ -284,7 +283,7 @@ async fn b45_script_cost_grows_with_the_queue() {
     // all waiters die at once, and each call removes some of them
     waiters.abort_all();
     drop(waiters);
-    timing::until("all have left", timing::patience(), || length() == 0).await;
+    timing::until("all have left", timing::timeout(), || length() == 0).await;
     tidy::end(&server, "boleto:b45", timing::lease(), 0).await;
 }
 
@@ -357,7 +356,7 @@ async fn b47_pub_sub_connection_cut() {
         }
     }
     let disturbed = entered.load(Ordering::SeqCst);
-    timing::until("they enter again", timing::patience(), || {
+    timing::until("they enter again", timing::timeout(), || {
         entered.load(Ordering::SeqCst) > disturbed + 20
     })
     .await;
@@ -370,7 +369,7 @@ async fn b47_pub_sub_connection_cut() {
     for waiter in 0..20 {
         let manager = managers[(waiter + 1) % 2].clone();
         tasks.spawn(async move { manager.lock("boleto:b47").run(async {}).await.unwrap() });
-        timing::until("it queues", timing::patience(), || {
+        timing::until("it queues", timing::timeout(), || {
             raw.run::<usize>(&["ZCARD", &wire::queue("boleto:b47")]) == waiter + 1
         })
         .await;
@@ -404,7 +403,7 @@ async fn b51_own_ticket_vanishes_while_waiting() {
             let body = async { order.lock().unwrap().push(waiter) };
             far.lock("boleto:b51").run(body).await.unwrap();
         });
-        timing::until("it queues", timing::patience(), || {
+        timing::until("it queues", timing::timeout(), || {
             raw.run::<usize>(&["ZCARD", &queue]) == waiter + 1
         })
         .await;
@@ -414,7 +413,7 @@ async fn b51_own_ticket_vanishes_while_waiting() {
     let (member, number) = before[0].clone();
     raw.run::<()>(&["ZREM", &queue, &member]);
     let deleted = Instant::now();
-    timing::until("it queues again", timing::patience(), || list().len() == 2).await;
+    timing::until("it queues again", timing::timeout(), || list().len() == 2).await;
     let took = deleted.elapsed();
     assert!(
         took <= timing::heartbeat() + timing::moment() / 2,
@@ -448,10 +447,10 @@ async fn b53_wait_limit_ignored_or_cut_short() {
     for rival in 0..4 {
         let near = near.clone();
         rivals.spawn(async move {
-            let call = near.lock("boleto:b53").wait(timing::patience());
+            let call = near.lock("boleto:b53").wait(timing::timeout());
             call.run(timing::pass(timing::millis(500))).await.unwrap();
         });
-        timing::until("it queues", timing::patience(), || {
+        timing::until("it queues", timing::timeout(), || {
             raw.run::<usize>(&["ZCARD", &queue]) == rival + 1
         })
         .await;
@@ -465,7 +464,7 @@ async fn b53_wait_limit_ignored_or_cut_short() {
             (call.acquire().await.map(drop), start.elapsed())
         }
     });
-    timing::until("ours is the fifth", timing::patience(), || {
+    timing::until("ours is the fifth", timing::timeout(), || {
         raw.run::<usize>(&["ZCARD", &queue]) == 5
     })
     .await;
@@ -512,15 +511,15 @@ async fn b54_queue_data_left_behind() {
     let (heartbeat, presence) = (timing::millis(500), timing::millis(1_250));
     let mut setup = Setup::new(&server, &register).lease(timing::millis(3_000));
     (setup.heartbeat, setup.presence) = (heartbeat, presence);
-    let life = heartbeat * 4;
+    let expiry = heartbeat * 4;
     let mut holders = [0, 1].map(|_| Holder::start(HOLDER, &setup));
     for key in 0..KEYS {
         for waiter in 0..=WAITERS {
             let (name, id) = (format!("{key}-{waiter}"), format!("b54-{key}"));
-            holders[waiter % 2].call(&name, &id, Door::Queue, Body::For(timing::patience()));
+            holders[waiter % 2].call(&name, &id, Api::Queue, Body::For(timing::timeout()));
         }
     }
-    timing::block_until("all are there", timing::patience(), || {
+    timing::block_until("all are there", timing::timeout(), || {
         (0..KEYS).all(|key| {
             let key = format!("boleto:b54-{key}");
             let waiting: usize = raw.run(&["ZCARD", &wire::queue(&key)]);
@@ -530,7 +529,7 @@ async fn b54_queue_data_left_behind() {
     for holder in &mut holders {
         holder.process().kill();
     }
-    let limit = setup.lease.max(life * 2) + timing::millis(1_000);
+    let limit = setup.lease.max(expiry * 2) + timing::millis(1_000);
     tidy::gone_within(&server, limit).await;
     let keys = raw.keys("*");
     assert_eq!(keys.len(), KEYS, "a counter for each key, and nothing else");

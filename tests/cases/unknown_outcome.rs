@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 /// The server grants the lock, but the reply is lost and the call fails. The lock is released before its lease ends.
 #[tokio::test]
-async fn b20_acquired_reply_lost_caller_told_no() {
+async fn b20_acquired_reply_lost_caller_refused() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let (manager, monitor, raw) = (
@@ -43,7 +43,7 @@ async fn b20_acquired_reply_lost_caller_told_no() {
         "the lock was never granted, so nothing was tested"
     );
     proxy.heal();
-    timing::until("the lock is given back", timing::millis(1_000), || {
+    timing::until("the lock is released", timing::millis(1_000), || {
         !raw.has(&record)
     })
     .await;
@@ -154,7 +154,7 @@ async fn b23_cancelled_while_releasing() {
                 }
                 timing::pass(timing::millis(200)).await;
                 // allow for recent pauses of the machine
-                timing::until("it is given back", stall::lately(), || {
+                timing::until("it is released", stall::lately(), || {
                     !raw.has(&wire::record(&key))
                 })
                 .await;

@@ -1,4 +1,4 @@
-//! Short runs of the program `chaos`: every kind of fault once, and the control run that the judge must find out.
+//! Short runs of the program `chaos`: every kind of fault once, and the control run that must fail.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,20 +14,20 @@ fn chaos(arguments: &[&str]) -> (bool, String) {
     (output.status.success(), text.concat())
 }
 
-/// One run at a time, since they are about time; but those that mostly wait for servers to settle go beside each other.
+/// Runs depend on timing, so only one runs at a time. Runs that mostly wait for servers can run in parallel.
 static MACHINE: RwLock<()> = RwLock::new(());
 
 fn promises_hold(topology: &str, seconds: &str) {
     let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
-    hold(topology, seconds);
+    assert_promises_hold(topology, seconds);
 }
 
-fn promises_hold_beside_others(topology: &str, seconds: &str) {
-    let _beside = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
-    hold(topology, seconds);
+fn promises_hold_in_parallel(topology: &str, seconds: &str) {
+    let _shared = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
+    assert_promises_hold(topology, seconds);
 }
 
-fn hold(topology: &str, seconds: &str) {
+fn assert_promises_hold(topology: &str, seconds: &str) {
     let (held, report) = chaos(&["--topology", topology, "--seconds", seconds, "--seed", "1"]);
     assert!(held, "{report}");
 }
@@ -39,7 +39,7 @@ fn promises_hold_under_a_short_schedule_of_faults() {
 
 #[test]
 fn promises_hold_when_a_name_moves() {
-    promises_hold_beside_others("managed", "40");
+    promises_hold_in_parallel("managed", "40");
 }
 
 #[test]
@@ -49,15 +49,15 @@ fn promises_hold_on_a_quorum() {
 
 #[test]
 fn promises_hold_behind_sentinels() {
-    promises_hold_beside_others("sentinel", "40");
+    promises_hold_in_parallel("sentinel", "40");
 }
 
 #[test]
 fn promises_hold_in_a_cluster() {
-    promises_hold_beside_others("cluster", "40");
+    promises_hold_in_parallel("cluster", "40");
 }
 
-/// The counter-proof: the same work without locks overlaps and loses updates, and the same judge sees it.
+/// The control run: the same work without locks overlaps and loses updates, and the same judge sees it.
 #[test]
 fn without_locks_the_judge_finds_overlaps() {
     let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
@@ -97,7 +97,7 @@ fn bad_arguments_get_one_clear_sentence() {
     }
 }
 
-/// The planted bugs of `mutants/` fit the code as it is: what a patch takes away or leaves stands there.
+/// The patches in `mutants/` still apply to the code.
 #[test]
 fn planted_bugs_still_fit() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -130,5 +130,5 @@ fn planted_bugs_still_fit() {
             }
         }
     }
-    assert!(hunks >= 10, "{hunks} hunks were looked at");
+    assert!(hunks >= 10, "{hunks} hunks were checked");
 }

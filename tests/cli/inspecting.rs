@@ -24,9 +24,9 @@ async fn ls_and_show_say_who_holds_who_waits_and_why() {
         .unwrap();
     let next = waiter(&locks, "boleto:42").await;
 
-    let said = lockctl(&server.url(), &["ls"]);
-    assert_eq!(said.code, SUCCESS, "{said:?}");
-    let row = said
+    let output = lockctl(&server.url(), &["ls"]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
+    let row = output
         .out
         .lines()
         .find(|line| line.starts_with("boleto:42 "))
@@ -40,10 +40,10 @@ async fn ls_and_show_say_who_holds_who_waits_and_why() {
     ] {
         assert!(row.contains(word), "{word} in {row}");
     }
-    assert!(said.out.ends_with("1 held, 1 waiting\n"), "{said:?}");
+    assert!(output.out.ends_with("1 held, 1 waiting\n"), "{output:?}");
 
-    let said = lockctl(&server.url(), &["show", "boleto:42"]);
-    assert_eq!(said.code, SUCCESS, "{said:?}");
+    let output = lockctl(&server.url(), &["show", "boleto:42"]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
     for words in [
         "boleto:42  held",
         "ago; renewals are on time",
@@ -51,7 +51,7 @@ async fn ls_and_show_say_who_holds_who_waits_and_why() {
         "tests::wait",
         "waits for the holder, whose renewals are in time",
     ] {
-        assert!(said.out.contains(words), "{words} in {}", said.out);
+        assert!(output.out.contains(words), "{words} in {}", output.out);
     }
 
     let json = lockctl(&server.url(), &["ls", "boleto:*", "--json"]).json();
@@ -80,9 +80,9 @@ async fn ls_and_show_say_who_holds_who_waits_and_why() {
         .release()
         .await
         .unwrap();
-    let said = lockctl(&server.url(), &["show", "boleto:42"]);
+    let output = lockctl(&server.url(), &["show", "boleto:42"]);
     assert_eq!(
-        (said.code, said.out.as_str()),
+        (output.code, output.out.as_str()),
         (NOT_HELD, "boleto:42  free, and nobody waits\n")
     );
 }
@@ -97,12 +97,12 @@ async fn a_key_is_found_as_it_is_listed() {
         let json = lockctl(&server.url(), &["ls", "--json"]).json();
         let listed = json["locks"][0]["key"].as_str().unwrap();
         for name in [key, listed] {
-            let said = lockctl(&server.url(), &["show", name]);
-            assert_eq!(said.code, SUCCESS, "{name}: {said:?}");
+            let output = lockctl(&server.url(), &["show", name]);
+            assert_eq!(output.code, SUCCESS, "{name}: {output:?}");
         }
         let owner = guard.owner_token().to_string();
-        let said = lockctl(&server.url(), &["release", listed, "--owner", &owner]);
-        assert_eq!(said.code, SUCCESS, "{listed}: {said:?}");
+        let output = lockctl(&server.url(), &["release", listed, "--owner", &owner]);
+        assert_eq!(output.code, SUCCESS, "{listed}: {output:?}");
         drop(guard);
         assert_eq!(locks.list("*").await.unwrap().locks, []);
     }
@@ -116,20 +116,26 @@ async fn locks_of_another_system_are_hinted_at() {
     let locks = builder.build().unwrap();
     let guard = locks.lock("boleto:42").acquire().await.unwrap();
     let hint = |verb, key| format!("lockctl --app payments --env eu {verb} {key}\n");
-    let said = lockctl(&server.url(), &["show", "boleto:42"]);
-    assert_eq!(said.code, NOT_HELD, "{said:?}");
-    assert!(said.out.ends_with(&hint("show", "boleto:42")), "{said:?}");
-    let said = lockctl(&server.url(), &["ls", "boleto:*"]);
-    assert!(said.out.ends_with(&hint("ls", "'boleto:*'")), "{said:?}");
+    let output = lockctl(&server.url(), &["show", "boleto:42"]);
+    assert_eq!(output.code, NOT_HELD, "{output:?}");
+    assert!(
+        output.out.ends_with(&hint("show", "boleto:42")),
+        "{output:?}"
+    );
+    let output = lockctl(&server.url(), &["ls", "boleto:*"]);
+    assert!(
+        output.out.ends_with(&hint("ls", "'boleto:*'")),
+        "{output:?}"
+    );
     for other in ["boleto:4", "42"] {
-        let said = lockctl(&server.url(), &["show", other]);
-        assert!(!said.out.contains("payments"), "{said:?}");
+        let output = lockctl(&server.url(), &["show", other]);
+        assert!(!output.out.contains("payments"), "{output:?}");
     }
     guard.release().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_holder_that_no_longer_renews_is_told() {
+async fn a_holder_that_no_longer_renews_is_reported() {
     let server = RedisServer::start();
     let locks = server.manager();
     let lease = timing::millis(4_000);
@@ -146,10 +152,10 @@ async fn a_holder_that_no_longer_renews_is_told() {
             .contains("renewals are on time")
     );
     timing::pass(lease * 5 / 8).await;
-    let said = lockctl(&server.url(), &["show", "boleto:42"]);
-    assert!(said.out.contains("no renewal for"), "{}", said.out);
+    let output = lockctl(&server.url(), &["show", "boleto:42"]);
+    assert!(output.out.contains("no renewal for"), "{}", output.out);
     let fix = format!("lockctl release boleto:42 --owner {}", guard.owner_token());
-    assert!(said.out.contains(&fix), "{}", said.out);
+    assert!(output.out.contains(&fix), "{}", output.out);
     assert!(lockctl(&server.url(), &["ls"]).out.contains("overdue"));
     guard.release().await.unwrap();
 }
@@ -189,14 +195,14 @@ async fn what_is_broken_or_newer_is_shown_as_such() {
             ("newer", "held")
         ]
     );
-    let said = lockctl(&server.url(), &["ls"]);
+    let output = lockctl(&server.url(), &["ls"]);
     assert!(
-        said.out.contains("record of a newer version, 9"),
+        output.out.contains("record of a newer version, 9"),
         "{}",
-        said.out
+        output.out
     );
-    let said = lockctl(&server.url(), &["show", "broken"]);
-    assert!(said.out.contains("broken: "), "{said:?}");
+    let output = lockctl(&server.url(), &["show", "broken"]);
+    assert!(output.out.contains("broken: "), "{output:?}");
     // nothing was changed
     assert_eq!(raw.run::<String>(&["GET", &wire::record("newer")]), newer);
     assert_eq!(raw.keys("*").len(), 4);
@@ -216,14 +222,14 @@ fn a_queue_without_a_holder_is_shown_as_such() {
         (&json["locks"][0]["state"], &json["locks"][0]["waiting"]),
         (&"free".into(), &1.into())
     );
-    let said = lockctl(&server.url(), &["show", "left"]);
-    assert_eq!(said.code, SUCCESS, "{said:?}");
+    let output = lockctl(&server.url(), &["show", "left"]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
     for words in ["free, but others wait", "dead", "The first waiter is dead"] {
-        assert!(said.out.contains(words), "{words} in {}", said.out);
+        assert!(output.out.contains(words), "{words} in {}", output.out);
     }
 }
 
-/// Fails so after some writes, as a pager that was left or a disk that is full.
+/// Fails after some writes, like a closed pager or a full disk.
 struct Pager(u32, io::ErrorKind);
 
 impl io::Write for Pager {
@@ -238,13 +244,13 @@ impl io::Write for Pager {
 }
 
 #[test]
-fn watch_looks_again_and_ends_when_nobody_reads() {
+fn watch_refreshes_and_ends_when_nobody_reads() {
     let server = RedisServer::start();
-    let said = lockctl(&server.url(), &["watch", "--every", "50ms", "--times", "3"]);
+    let output = lockctl(&server.url(), &["watch", "--every", "50ms", "--times", "3"]);
     assert_eq!(
-        (said.code, said.out.lines().count()),
+        (output.code, output.out.lines().count()),
         (SUCCESS, 3),
-        "{said:?}"
+        "{output:?}"
     );
     let url = server.url();
     let ends = |kind| {
@@ -259,14 +265,14 @@ fn watch_looks_again_and_ends_when_nobody_reads() {
     assert!(complaints.contains("can't write"), "{complaints}");
 }
 
-/// A storage that is out of reach at every look is no success, and JSON stays JSON.
+/// `watch` fails if the storage is unreachable at every refresh. Its JSON output stays valid.
 #[test]
-fn watch_fails_when_no_look_had_an_answer() {
+fn watch_fails_when_no_refresh_had_a_reply() {
     let nobody = Port::claim();
     let url = format!("redis://127.0.0.1:{}", nobody.number());
-    let said = lockctl(&url, &["watch", "--times", "1", "--json"]);
-    assert_eq!(said.code, NO_REPLY, "{said:?}");
-    let error = said.json()["error"].as_str().unwrap().to_owned();
+    let output = lockctl(&url, &["watch", "--times", "1", "--json"]);
+    assert_eq!(output.code, NO_REPLY, "{output:?}");
+    let error = output.json()["error"].as_str().unwrap().to_owned();
     assert!(error.contains("can't be reached"), "{error}");
 }
 
@@ -284,15 +290,15 @@ async fn a_quorum_and_memory_list_their_locks_too() {
             (held.owner, held.token),
             (guard.owner_token(), guard.fencing_token())
         );
-        assert!(held.age < timing::patience(), "{held:?}");
+        assert!(held.age < timing::timeout(), "{held:?}");
         guard.release().await.unwrap();
         assert_eq!(locks.list("*").await.unwrap().locks, []);
     }
     let guard = masters.manager().lock("pix:7").acquire().await.unwrap();
-    let said = lockctl(&masters.url(), &["show", "pix:7"]);
+    let output = lockctl(&masters.url(), &["show", "pix:7"]);
     assert!(
-        said.out.contains(&guard.owner_token().to_string()),
-        "{said:?}"
+        output.out.contains(&guard.owner_token().to_string()),
+        "{output:?}"
     );
     // a quorum keeps no more of a waiter than its ticket, which names host and process
     let next = waiter(&masters.manager(), "pix:7").await;

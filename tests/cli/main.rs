@@ -15,7 +15,7 @@ use lockruntime::{LockGuard, LockManager};
 use tests::timing;
 use tokio::task::JoinHandle;
 
-/// Somebody who waits for `key`, and is seen in its queue.
+/// Starts a caller that waits for `key`, and returns when it is in the queue.
 async fn waiter(locks: &LockManager, key: &'static str) -> JoinHandle<LockGuard> {
     let before = locks.snapshot(key).await.unwrap().waiting.len();
     let waiting = locks.clone();

@@ -15,7 +15,7 @@ fn program() -> Command {
 }
 
 #[test]
-fn watch_ends_cleanly_when_told_to() {
+fn watch_ends_cleanly_on_a_signal() {
     let server = RedisServer::start();
     let mut command = program();
     command
@@ -23,7 +23,7 @@ fn watch_ends_cleanly_when_told_to() {
         .args(["watch", "--every", "50ms"]);
     let mut child = Child::start(command).unwrap();
     let mut lines = BufReader::new(child.pipes().stdout.take().unwrap()).lines();
-    // it looks, again and again
+    // it refreshes repeatedly
     for _ in 0..3 {
         assert_eq!(
             lines.next().unwrap().unwrap(),
@@ -34,7 +34,7 @@ fn watch_ends_cleanly_when_told_to() {
     assert_eq!(child.wait().code(), Some(0));
 }
 
-/// An empty variable is one that isn't set, and what is wrong with another names it.
+/// An empty variable counts as unset. The error for an invalid variable names it.
 #[test]
 fn d19_empty_variables() {
     let server = RedisServer::start();
@@ -49,8 +49,8 @@ fn d19_empty_variables() {
             .args(words)
             .output()
             .unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        (output.status.code(), said)
+        let errors = String::from_utf8(output.stderr).unwrap();
+        (output.status.code(), errors)
     };
     let url = server.url();
     let (plain, _) = url.split_once('?').unwrap();
@@ -69,8 +69,8 @@ fn d19_empty_variables() {
         (&[("LOCK_URL", plain), ("LOCK_APP", "a:b")], "LOCK_APP"),
         (&[("LOCK_URL", plain), ("LOCK_ENV", " ")], "LOCK_ENV"),
     ] {
-        let (code, said) = run(variables, &["ls"]);
-        assert_eq!(code, Some(2), "{variables:?}: {said}");
-        assert!(said.contains(name), "{variables:?}: {said}");
+        let (code, errors) = run(variables, &["ls"]);
+        assert_eq!(code, Some(2), "{variables:?}: {errors}");
+        assert!(errors.contains(name), "{variables:?}: {errors}");
     }
 }

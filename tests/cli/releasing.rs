@@ -1,4 +1,4 @@
-//! `release`: only the owner's, and the next in line enters.
+//! `release`: only the owner's, and the next waiter enters.
 
 use lockruntime::LockError;
 use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
@@ -14,19 +14,22 @@ async fn a_wrong_owner_changes_nothing() {
     let locks = server.manager();
     let guard = locks.lock("boleto:42").acquire().await.unwrap();
     let stranger = "0".repeat(32);
-    let said = lockctl(
+    let output = lockctl(
         &server.url(),
         &["release", "boleto:42", "--owner", &stranger],
     );
-    assert_eq!(said.code, NOT_HELD);
-    assert!(said.complaints.contains("changed meanwhile"), "{said:?}");
+    assert_eq!(output.code, NOT_HELD);
+    assert!(
+        output.complaints.contains("changed meanwhile"),
+        "{output:?}"
+    );
     assert!(guard.is_held());
     guard.release().await.unwrap();
-    let said = lockctl(&server.url(), &["release", "boleto:42", "--owner", "me"]);
-    assert_eq!(said.code, USAGE_ERROR);
+    let output = lockctl(&server.url(), &["release", "boleto:42", "--owner", "me"]);
+    assert_eq!(output.code, USAGE_ERROR);
     assert!(
-        said.complaints.contains("32 hexadecimal digits"),
-        "{said:?}"
+        output.complaints.contains("32 hexadecimal digits"),
+        "{output:?}"
     );
 }
 
@@ -41,17 +44,17 @@ async fn the_holder_is_lost_and_the_next_enters() {
         let guard = locks.lock("boleto:42").acquire().await.unwrap();
         let next = waiter(&locks, "boleto:42").await;
         let owner = guard.owner_token().to_string();
-        let said = lockctl(&url, &["release", "boleto:42", "--owner", &owner]);
-        assert_eq!(said.code, SUCCESS, "{said:?}");
+        let output = lockctl(&url, &["release", "boleto:42", "--owner", &owner]);
+        assert_eq!(output.code, SUCCESS, "{output:?}");
         let next = timing::soon("the next enters", next).await.unwrap();
         assert!(next.fencing_token() > guard.fencing_token());
-        timing::soon("the holder hears of it", guard.lost()).await;
+        timing::soon("the holder is notified", guard.lost()).await;
         assert!(matches!(guard.release().await, Err(LockError::Lost { .. })));
         next.release().await.unwrap();
     }
 }
 
-/// Of several who share a lock the one who is named loses it; what stands for all of them on the server can't be named.
+/// Only the named holder of a shared lock loses it. The owner token that stands for all holders is refused.
 #[tokio::test]
 async fn one_of_several_holders_is_taken_out() {
     let server = RedisServer::start();
@@ -63,7 +66,7 @@ async fn one_of_several_holders_is_taken_out() {
         let owner = guard.owner_token().to_string();
         assert!(shown.out.contains(&owner), "{shown:?}");
     }
-    // the list shows them as one, who can't be released and has no pulse
+    // the list has one entry for all holders, without an owner token or a renewal state
     let listed = lockctl(&url, &["ls"]);
     assert!(
         listed.out.contains("several, by access = \"read\""),
@@ -79,14 +82,14 @@ async fn one_of_several_holders_is_taken_out() {
     );
     let release = |owner: &str| lockctl(&url, &["release", "report:7", "--owner", owner]);
     assert_eq!(release(&"0".repeat(32)).code, NOT_HELD);
-    let said = release(&second.owner_token().to_string());
-    assert_eq!(said.code, SUCCESS, "{said:?}");
-    timing::soon("the holder hears of it", second.lost()).await;
+    let output = release(&second.owner_token().to_string());
+    assert_eq!(output.code, SUCCESS, "{output:?}");
+    timing::soon("the holder is notified", second.lost()).await;
     assert!(first.is_held());
     first.release().await.unwrap();
 }
 
-/// What a newer version writes is said to be that, and can be released all the same.
+/// A record of a newer version is marked as newer, and can still be released.
 #[tokio::test]
 async fn d24_a_lock_with_words_of_a_newer_version() {
     let server = RedisServer::start();

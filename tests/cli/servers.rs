@@ -7,10 +7,10 @@ use tests::server::{Port, Settings};
 use tests::{RedisServer, wire};
 
 #[test]
-fn doctor_finds_what_an_operator_should_look_at() {
+fn doctor_finds_what_an_operator_should_check() {
     let server = RedisServer::with(Settings::default().append_only());
-    let said = lockctl(&server.url(), &["doctor"]);
-    assert_eq!(said.code, SUCCESS, "{said:?}");
+    let output = lockctl(&server.url(), &["doctor"]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
     for topic in [
         "version",
         "memory",
@@ -21,19 +21,19 @@ fn doctor_finds_what_an_operator_should_look_at() {
         "expiry",
         "round trip",
     ] {
-        assert!(said.out.contains(topic), "{topic} in {}", said.out);
+        assert!(output.out.contains(topic), "{topic} in {}", output.out);
     }
-    assert!(said.out.ends_with("no problems\n"), "{}", said.out);
+    assert!(output.out.ends_with("no problems\n"), "{}", output.out);
 
     server
         .raw()
         .run::<()>(&["SET", &wire::record("endless"), "1"]);
-    let said = lockctl(&server.url(), &["doctor"]);
-    assert_eq!(said.code, PROBLEM);
+    let output = lockctl(&server.url(), &["doctor"]);
+    assert_eq!(output.code, PROBLEM);
     assert!(
-        said.out.contains("1 keys never end, such as lib_lock:"),
+        output.out.contains("1 keys never end, such as lib_lock:"),
         "{}",
-        said.out
+        output.out
     );
 
     let evicting = Settings::default()
@@ -52,7 +52,7 @@ fn doctor_finds_what_an_operator_should_look_at() {
 }
 
 #[test]
-fn doctor_looks_at_every_master_of_a_quorum() {
+fn doctor_checks_every_master_of_a_quorum() {
     let mut masters = Masters::start(3);
     masters.servers[1].kill();
     let json = lockctl(&masters.url(), &["doctor", "--json"]).json();
@@ -77,18 +77,18 @@ fn bench_measures_and_leaves_nothing() {
 
 #[test]
 fn what_cannot_be_done_has_its_exit_code_and_says_what_to_do() {
-    let said = lockctl("redis://user:secret@127.0.0.1:1", &["frobnicate"]);
-    assert_eq!(said.code, USAGE_ERROR, "{said:?}");
-    assert!(!said.complaints.contains("secret"), "{said:?}");
-    let said = lockctl("ftp://here", &["ls"]);
-    assert_eq!(said.code, USAGE_ERROR, "{said:?}");
+    let output = lockctl("redis://user:secret@127.0.0.1:1", &["frobnicate"]);
+    assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+    assert!(!output.complaints.contains("secret"), "{output:?}");
+    let output = lockctl("ftp://here", &["ls"]);
+    assert_eq!(output.code, USAGE_ERROR, "{output:?}");
     let nobody = Port::claim();
-    let said = lockctl(&format!("redis://127.0.0.1:{}", nobody.number()), &["ls"]);
-    assert_eq!(said.code, NO_REPLY, "{said:?}");
-    assert!(said.complaints.contains("can't be reached"), "{said:?}");
-    let said = lockctl("memory://", &["--help"]);
-    assert_eq!(said.code, SUCCESS);
-    assert!(said.out.contains("Exit codes:"), "{}", said.out);
-    let said = lockctl("memory://", &["completions", "bash"]);
-    assert!(said.out.contains("_lockctl"), "{}", said.out);
+    let output = lockctl(&format!("redis://127.0.0.1:{}", nobody.number()), &["ls"]);
+    assert_eq!(output.code, NO_REPLY, "{output:?}");
+    assert!(output.complaints.contains("can't be reached"), "{output:?}");
+    let output = lockctl("memory://", &["--help"]);
+    assert_eq!(output.code, SUCCESS);
+    assert!(output.out.contains("Exit codes:"), "{}", output.out);
+    let output = lockctl("memory://", &["completions", "bash"]);
+    assert!(output.out.contains("_lockctl"), "{}", output.out);
 }

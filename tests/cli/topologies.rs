@@ -1,4 +1,4 @@
-//! All verbs where several servers have the locks: a master of Sentinels, and a cluster, whole and with a hole.
+//! All subcommands with Sentinel, and with a cluster that is complete or lacks a master.
 
 use std::time::Duration;
 
@@ -26,12 +26,12 @@ fn act(url: &str, key: &str, owner: &str) {
     assert!(listed.out.contains(owner), "{listed:?}");
     let shown = lockctl(url, &["show", key]);
     assert!(shown.out.contains(owner), "{shown:?}");
-    let said = lockctl(url, &["release", key, "--owner", owner]);
-    assert_eq!(said.code, SUCCESS, "{said:?}");
+    let output = lockctl(url, &["release", key, "--owner", owner]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
 }
 
 #[tokio::test]
-async fn the_master_of_sentinels_is_asked() {
+async fn the_master_of_sentinels_is_used() {
     let sentinel = Sentinel::start();
     let url = sentinel.url_in(ENVIRONMENT);
     let guard = hold(&sentinel.manager(), "boleto:42").await;
@@ -40,7 +40,7 @@ async fn the_master_of_sentinels_is_asked() {
     assert_eq!(json["servers"].as_array().unwrap().len(), 1, "{json}");
 }
 
-/// A master without an answer, and a slot on its way, leave gaps that are told; everything else is listed.
+/// A master that doesn't reply and a migrating slot are reported as gaps. Everything else is listed.
 #[tokio::test]
 async fn a_cluster_is_listed_as_far_as_it_answers() {
     let mut cluster = Cluster::start();
@@ -59,10 +59,13 @@ async fn a_cluster_is_listed_as_far_as_it_answers() {
     cluster.move_slot(slot, from, (from + 1) % 3, || {
         seen.get_or_insert_with(|| lockctl(&url, &["ls"]));
     });
-    let said = seen.unwrap();
-    assert_eq!(said.code, NO_REPLY, "{said:?}");
-    assert!(said.complaints.contains("on their way"), "{said:?}");
-    assert!(said.out.ends_with("7 held, 0 waiting\n"), "{said:?}");
+    let output = seen.unwrap();
+    assert_eq!(output.code, NO_REPLY, "{output:?}");
+    assert!(
+        output.complaints.contains("are migrating between"),
+        "{output:?}"
+    );
+    assert!(output.out.ends_with("7 held, 0 waiting\n"), "{output:?}");
 
     let down = cluster.master_of("boleto:2");
     let keeps = |key: &String| cluster.master_of(key) != down;
@@ -72,20 +75,21 @@ async fn a_cluster_is_listed_as_far_as_it_answers() {
     cluster.server(replica).kill();
     let address = cluster.servers()[down].address();
     cluster.server(down).kill();
-    let said = lockctl(&url, &["ls", "--json"]);
-    assert_eq!(said.code, NO_REPLY, "{said:?}");
-    let json = said.json();
+    let output = lockctl(&url, &["ls", "--json"]);
+    assert_eq!(output.code, NO_REPLY, "{output:?}");
+    let json = output.json();
     let listed = json["locks"].as_array().unwrap().iter();
     let listed: Vec<_> = listed.map(|lock| lock["key"].as_str().unwrap()).collect();
     assert_eq!(listed, left);
     let gaps = json["gaps"].as_array().unwrap();
     assert!(gaps[0].as_str().unwrap().contains(&address), "{json}");
-    let said = lockctl(&url, &["doctor"]);
-    assert_eq!(said.code, PROBLEM, "{said:?}");
+    let output = lockctl(&url, &["doctor"]);
+    assert_eq!(output.code, PROBLEM, "{output:?}");
     assert!(
-        said.out
+        output
+            .out
             .contains(&format!("bad  connection  Redis at {address}")),
         "{}",
-        said.out
+        output.out
     );
 }

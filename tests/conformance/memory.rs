@@ -5,7 +5,7 @@ use lockruntime::backend::memory::MemoryBackend;
 use tests::fault::FaultyBackend;
 use tests::{logs, tidy, timing};
 
-use crate::suite::{Link, Place, conformance};
+use crate::suite::{Connection, Storage, conformance};
 
 struct Memory(MemoryBackend);
 
@@ -24,7 +24,7 @@ impl Memory {
     }
 }
 
-impl Place for Memory {
+impl Storage for Memory {
     fn start() -> Self {
         Self(MemoryBackend::new())
     }
@@ -33,7 +33,7 @@ impl Place for Memory {
         self.build(self.0.clone())
     }
 
-    fn fragile(&self) -> (LockManager, Box<dyn Link>) {
+    fn fragile(&self) -> (LockManager, Box<dyn Connection>) {
         let backend = FaultyBackend::around(self.0.clone());
         (self.build(backend.clone()), Box::new(backend))
     }
@@ -56,7 +56,7 @@ impl Place for Memory {
     }
 }
 
-impl Link for FaultyBackend<MemoryBackend> {
+impl Connection for FaultyBackend<MemoryBackend> {
     fn cut(&self) {
         FaultyBackend::cut(self);
     }

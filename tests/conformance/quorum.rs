@@ -9,9 +9,9 @@ use tests::wire::{APP, ENVIRONMENT};
 use tests::{tidy, timing};
 
 use crate::suite::processes::Reachable;
-use crate::suite::{Link, Place, conformance};
+use crate::suite::{Connection, Storage, conformance};
 
-impl Place for Masters {
+impl Storage for Masters {
     fn start() -> Self {
         let rights = documented_rights(APP, ENVIRONMENT).join(" ");
         let user = format!("user locks on >password {rights}");
@@ -22,7 +22,7 @@ impl Place for Masters {
         self.manager()
     }
 
-    fn fragile(&self) -> (LockManager, Box<dyn Link>) {
+    fn fragile(&self) -> (LockManager, Box<dyn Connection>) {
         (self.fragile_manager(), Box::new(Arc::clone(&self.proxies)))
     }
 

@@ -4,11 +4,11 @@ use lockruntime::LockManager;
 use tests::fault::Proxy;
 use tests::{RedisServer, tidy, timing};
 
-use crate::suite::{Link, Place, conformance};
+use crate::suite::{Connection, Storage, conformance};
 
 struct Redis(RedisServer);
 
-impl Place for Redis {
+impl Storage for Redis {
     fn start() -> Self {
         Self(RedisServer::start())
     }
@@ -17,7 +17,7 @@ impl Place for Redis {
         self.0.manager()
     }
 
-    fn fragile(&self) -> (LockManager, Box<dyn Link>) {
+    fn fragile(&self) -> (LockManager, Box<dyn Connection>) {
         let proxy = Proxy::before(&self.0.address());
         (self.0.manager_at(&proxy.address()), Box::new(proxy))
     }
@@ -27,7 +27,7 @@ impl Place for Redis {
     }
 }
 
-impl Link for Proxy {
+impl Connection for Proxy {
     fn cut(&self) {
         self.black_hole();
     }

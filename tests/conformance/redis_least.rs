@@ -6,7 +6,7 @@ use tests::server::{Settings, documented_rights, lock_url, manager_builder};
 use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, tidy, timing};
 
-use crate::suite::{Link, Place, conformance};
+use crate::suite::{Connection, Storage, conformance};
 
 struct Least(RedisServer);
 
@@ -19,7 +19,7 @@ impl Least {
     }
 }
 
-impl Place for Least {
+impl Storage for Least {
     fn start() -> Self {
         let rights = documented_rights(APP, ENVIRONMENT).join(" ");
         Self(RedisServer::with(
@@ -31,7 +31,7 @@ impl Place for Least {
         self.manager_at(&self.0.address())
     }
 
-    fn fragile(&self) -> (LockManager, Box<dyn Link>) {
+    fn fragile(&self) -> (LockManager, Box<dyn Connection>) {
         let proxy = Proxy::before(&self.0.address());
         (self.manager_at(&proxy.address()), Box::new(proxy))
     }

@@ -10,7 +10,7 @@ use tests::wire::APP;
 use tests::{tidy, timing};
 
 use crate::suite::processes::Reachable;
-use crate::suite::{Link, Place, conformance, new_environment};
+use crate::suite::{Connection, Storage, conformance, new_environment};
 
 struct Shared {
     environment: String,
@@ -25,7 +25,7 @@ fn topology() -> &'static Sentinel {
     })
 }
 
-impl Place for Shared {
+impl Storage for Shared {
     fn start() -> Self {
         topology();
         Self {
@@ -37,7 +37,7 @@ impl Place for Shared {
         manager_builder(&self.url()).build().unwrap()
     }
 
-    fn fragile(&self) -> (LockManager, Box<dyn Link>) {
+    fn fragile(&self) -> (LockManager, Box<dyn Connection>) {
         let network = Network::to_sentinel(topology());
         let url = network.url_in(&self.environment);
         (

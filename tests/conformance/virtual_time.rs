@@ -6,7 +6,7 @@ use lockruntime::LockManager;
 use lockruntime::testing::TestLocks;
 use tests::{logs, tidy, timing};
 
-use crate::suite::{Link, Place, conformance};
+use crate::suite::{Connection, Storage, conformance};
 
 /// The simulated processes.
 struct Virtual(Mutex<TestLocks>);
@@ -25,7 +25,7 @@ impl Virtual {
     }
 }
 
-impl Place for Virtual {
+impl Storage for Virtual {
     fn start() -> Self {
         logs::listen();
         Self(Mutex::new(TestLocks::new()))
@@ -35,7 +35,7 @@ impl Place for Virtual {
         self.process().manager().clone()
     }
 
-    fn fragile(&self) -> (LockManager, Box<dyn Link>) {
+    fn fragile(&self) -> (LockManager, Box<dyn Connection>) {
         let process = self.process();
         (process.manager().clone(), Box::new(process))
     }
@@ -53,7 +53,7 @@ impl Place for Virtual {
     }
 }
 
-impl Link for TestLocks {
+impl Connection for TestLocks {
     fn cut(&self) {
         TestLocks::cut(self);
     }

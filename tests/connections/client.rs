@@ -32,7 +32,7 @@ async fn a_client_is_taken_as_it_is() {
         redis::Client::open(format!("redis://worker:word@{}/2", server.address())).unwrap();
     let locks = over(&client);
     assert!(locks.health().await.unwrap().is_sound());
-    // the client library speaks RESP2 unless told otherwise: one connection, and one that hears
+    // the client library uses RESP2 by default: one connection for requests, and one for the subscription
     assert_eq!(connections(&raw), 2);
     let resp3 = redis::Client::open(format!(
         "redis://worker:word@{}/2?protocol=resp3",
@@ -46,7 +46,7 @@ async fn a_client_is_taken_as_it_is() {
     raw.run::<()>(&["SELECT", "2"]);
     assert!(raw.has(&wire::record("boleto:client")));
     guard.release().await.unwrap();
-    // the client goes on as if nothing had been
+    // the client still works
     let mut own = client.get_multiplexed_async_connection().await.unwrap();
     let pong: String = redis::cmd("PING").query_async(&mut own).await.unwrap();
     assert_eq!(pong, "PONG");

@@ -78,7 +78,7 @@ async fn d02_a_name_moves_to_another_master() {
             let guard = locks.lock(key).acquire().await.unwrap();
             guard.release().await.unwrap();
         }
-        timing::until("the replica has it", timing::patience(), || {
+        timing::until("the replica has it", timing::timeout(), || {
             servers[1]
                 .raw()
                 .has(&tests::wire::record("boleto:d02-held"))
@@ -89,7 +89,7 @@ async fn d02_a_name_moves_to_another_master() {
         proxy.lead_to(&servers[1].address());
         let guard = locks.lock(key).try_acquire().await.unwrap();
         guard.release().await.unwrap();
-        let queued = locks.lock(key).wait(timing::patience()).acquire().await;
+        let queued = locks.lock(key).wait(timing::timeout()).acquire().await;
         queued.unwrap().release().await.unwrap();
         held.release().await.unwrap();
         servers.swap(0, 1);
@@ -112,7 +112,7 @@ async fn passes(
     assert!(rejected.is_retryable(), "{what}: {rejected:?}");
     let waiting = {
         let (locks, key) = (locks.clone(), key.to_owned());
-        let limit = timing::patience();
+        let limit = timing::timeout();
         tokio::spawn(async move { locks.lock(&key).wait(limit).acquire().await })
     };
     timing::pass(timing::lease() / 2).await;
@@ -175,14 +175,14 @@ async fn d03_a_server_without_a_free_client() {
         let url = format!("{url}&protocol={protocol}");
         let locks = manager_builder(&url).build().unwrap();
         let refused = locks.lock("boleto:d03").try_acquire().await.unwrap_err();
-        let said = refused.to_string();
+        let message = refused.to_string();
         assert!(
-            refused.is_retryable() && (over_tls || said.contains("maxclients")),
-            "{said}"
+            refused.is_retryable() && (over_tls || message.contains("maxclients")),
+            "{message}"
         );
         let waiting = {
             let locks = locks.clone();
-            let limit = timing::patience();
+            let limit = timing::timeout();
             tokio::spawn(async move { locks.lock("boleto:d03").wait(limit).acquire().await })
         };
         timing::pass(timing::lease() / 2).await;
@@ -297,7 +297,7 @@ async fn d06_a_disabled_command_is_named_before_a_lock_is_taken() {
     }
 }
 
-/// An outage is one warning, with the address and the reason, and its end one line.
+/// An outage logs one warning, with the address and the reason. Its end logs one more line.
 #[tokio::test(flavor = "multi_thread")]
 async fn d22_an_outage_is_logged_once() {
     let mut server = RedisServer::start();
@@ -312,7 +312,7 @@ async fn d22_an_outage_is_logged_once() {
     );
     for outages in 1..=2 {
         server.kill();
-        timing::until("it is warned of", timing::patience(), || {
+        timing::until("it is warned of", timing::timeout(), || {
             !logs::outages_of(&address).is_empty()
         })
         .await;
@@ -323,7 +323,7 @@ async fn d22_an_outage_is_logged_once() {
         assert_eq!(warned.len(), outages, "{warned:?}");
         assert!(warned[0].contains("can't be reached"), "{warned:?}");
         server.restart();
-        let queued = locks.lock("boleto:d22").wait(timing::patience());
+        let queued = locks.lock("boleto:d22").wait(timing::timeout());
         queued.acquire().await.unwrap().release().await.unwrap();
         assert_eq!(logs::notices_about(&address).len(), 1 + outages);
     }

@@ -12,32 +12,32 @@ fn run(what: &str, url: &str) -> String {
         stdout,
         stderr,
     } = command.args([what, url]).output().unwrap();
-    let said = String::from_utf8_lossy(&stdout).into_owned();
+    let printed = String::from_utf8_lossy(&stdout).into_owned();
     let errors = String::from_utf8_lossy(&stderr);
-    assert!(status.success(), "{what}: {status}\n{said}\n{errors}");
-    said
+    assert!(status.success(), "{what}: {status}\n{printed}\n{errors}");
+    printed
 }
 
-/// A process builds a manager, then forks workers that build their own: each is somebody else.
+/// A process builds a manager, then forks workers that build their own: each has its own identity.
 #[tokio::test(flavor = "multi_thread")]
 async fn d07_forked_workers_enter_one_at_a_time() {
     let server = RedisServer::start();
-    let said = run("workers", &server.url());
-    let lines: Vec<_> = said.lines().collect();
-    assert_eq!(lines.len(), 6, "{said}");
+    let printed = run("workers", &server.url());
+    let lines: Vec<_> = printed.lines().collect();
+    assert_eq!(lines.len(), 6, "{printed}");
     let mut owners = HashSet::new();
     let mut tokens = HashSet::new();
     for turn in lines.chunks(2) {
         let [first, "out"] = turn else {
-            panic!("two functions at once:\n{said}");
+            panic!("two functions at once:\n{printed}");
         };
         let [_, owner, token] = first.split(' ').collect::<Vec<_>>()[..] else {
             panic!("{first}");
         };
-        assert!(owners.insert(owner), "the same owner twice:\n{said}");
+        assert!(owners.insert(owner), "the same owner twice:\n{printed}");
         assert!(
             tokens.insert(token),
-            "the same fencing token twice:\n{said}"
+            "the same fencing token twice:\n{printed}"
         );
     }
     tidy::end(&server, "boleto:forked", timing::lease(), 0).await;

@@ -1,4 +1,4 @@
-//! What a manager finds when it looks at its server, and that it warns of it at the start.
+//! The findings of a health check, and the warnings about them at startup.
 
 use std::net::TcpListener;
 
@@ -8,7 +8,7 @@ use tests::server::{Port, Settings, lock_url, manager_builder};
 use tests::{RedisServer, logs, timing};
 
 /// The findings, and the warnings that were logged of this server.
-async fn look(server: &RedisServer, locks: &LockManager) -> (Vec<Finding>, Vec<String>) {
+async fn check_health(server: &RedisServer, locks: &LockManager) -> (Vec<Finding>, Vec<String>) {
     let health = timing::soon("an answer", locks.health()).await.unwrap();
     assert!(
         health
@@ -18,7 +18,7 @@ async fn look(server: &RedisServer, locks: &LockManager) -> (Vec<Finding>, Vec<S
         "{health:?}"
     );
     let warned = health.findings.iter().filter(|f| f.is_warning()).count();
-    timing::until("the warnings are logged", timing::patience(), || {
+    timing::until("the warnings are logged", timing::timeout(), || {
         logs::warnings_about(&[&server.address()]).len() >= warned
     })
     .await;
@@ -28,7 +28,7 @@ async fn look(server: &RedisServer, locks: &LockManager) -> (Vec<Finding>, Vec<S
 #[tokio::test]
 async fn nothing_is_wrong_with_a_plain_server() {
     let server = RedisServer::start();
-    let (findings, warnings) = look(&server, &server.manager()).await;
+    let (findings, warnings) = check_health(&server, &server.manager()).await;
     assert_eq!(findings, []);
     assert_eq!(warnings, Vec::<String>::new());
 }
@@ -40,7 +40,7 @@ async fn an_evicting_server_is_warned_of_once() {
         .line("maxmemory-policy allkeys-lru");
     let server = RedisServer::with(settings);
     let locks = server.manager();
-    let (findings, warnings) = look(&server, &locks).await;
+    let (findings, warnings) = check_health(&server, &locks).await;
     assert!(
         matches!(&findings[..], [Finding::Evicts { policy, .. }] if policy == "allkeys-lru"),
         "{findings:?}"
@@ -51,7 +51,7 @@ async fn an_evicting_server_is_warned_of_once() {
             && warnings[0].contains("noeviction"),
         "{warnings:?}"
     );
-    // a reconnect finds nothing new, and says nothing again
+    // a reconnect doesn't repeat the warnings
     let raw = server.raw();
     raw.run::<()>(&["CLIENT", "KILL", "SKIPME", "yes"]);
     timing::soon("it connects again", async {
@@ -59,7 +59,7 @@ async fn an_evicting_server_is_warned_of_once() {
     })
     .await;
     assert_eq!(logs::warnings_about(&[&server.address()]).len(), 1);
-    // what is set right is found right
+    // the finding disappears when the setting is corrected
     raw.run::<()>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     assert!(locks.health().await.unwrap().is_sound());
 }
@@ -71,7 +71,7 @@ async fn a_replica_is_named_as_one() {
     let replica =
         RedisServer::with(Settings::default().line(&format!("replicaof 127.0.0.1 {port}")));
     let locks = replica.manager();
-    let (findings, warnings) = look(&replica, &locks).await;
+    let (findings, warnings) = check_health(&replica, &locks).await;
     assert_eq!(findings, [Finding::Replica]);
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     let error = locks
@@ -86,15 +86,15 @@ async fn a_replica_is_named_as_one() {
     assert!(error.to_string().contains("replica"), "{error}");
 }
 
-/// A manager whose server can't be reached has no health to tell of.
+/// The health check fails if the server is unreachable.
 #[tokio::test]
-async fn what_cannot_be_looked_at_is_an_error() {
+async fn what_cannot_be_checked_is_an_error() {
     let port = Port::claim();
     let address = format!("127.0.0.1:{}", port.number());
     let locks = manager_builder(&lock_url("", &address)).build().unwrap();
     let error = locks.health().await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unreachable, "{error}");
-    // one that takes connections and says nothing
+    // a server that accepts connections and never replies
     let silent = TcpListener::bind(("127.0.0.1", port.number())).unwrap();
     let error = timing::soon("it gives up", locks.health())
         .await
@@ -103,9 +103,9 @@ async fn what_cannot_be_looked_at_is_an_error() {
     drop(silent);
 }
 
-/// What several masters have in common is found once; too few of them can't be looked at.
+/// A finding that several masters share is reported once. The check fails if too few masters reply.
 #[tokio::test]
-async fn a_quorum_is_looked_at_master_by_master() {
+async fn a_quorum_is_checked_master_by_master() {
     let evicting = "maxmemory 64mb\nmaxmemory-policy allkeys-lru";
     let settings = [evicting, evicting, ""].map(|line| Settings::default().line(line));
     let mut masters = Masters::with(settings);
@@ -121,7 +121,7 @@ async fn a_quorum_is_looked_at_master_by_master() {
     assert_eq!(error.kind(), BackendErrorKind::NoQuorum, "{error}");
 }
 
-/// What all masters say alike is the reason, not that there is no quorum.
+/// If all masters return the same error, that error is reported instead of a missing quorum.
 #[tokio::test]
 async fn a_wrong_password_on_a_quorum_is_named() {
     let settings = (0..3).map(|_| Settings::default().password("right"));

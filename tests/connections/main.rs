@@ -23,7 +23,7 @@ use tests::server::Raw;
 use tests::timing;
 use tokio::task::JoinSet;
 
-/// Callers of two managers contend for one key; one body outlives its lease. Nobody fails, nobody meets anybody inside.
+/// Callers of two managers contend for one key; one body outlives its lease. No call fails, and no bodies overlap.
 async fn contend(managers: [&LockManager; 2], key: &str) {
     const CALLERS: usize = 6;
     const ROUNDS: u64 = 5;
@@ -47,7 +47,7 @@ async fn contend(managers: [&LockManager; 2], key: &str) {
                     inside.store(false, Ordering::SeqCst);
                     count.fetch_add(1, Ordering::SeqCst);
                 };
-                let lock = locks.lock(&key).wait(timing::patience());
+                let lock = locks.lock(&key).wait(timing::timeout());
                 lock.run(body).await.unwrap();
             }
         });
@@ -68,7 +68,7 @@ fn connections(raw: &Raw) -> usize {
     list.lines().count() - 1
 }
 
-/// How long the next in line waits when the lock is given back, on average of some handoffs between two managers.
+/// The average time of some handoffs between two managers.
 async fn handoff(managers: [&LockManager; 2], key: &str) -> std::time::Duration {
     const HANDOFFS: u32 = 8;
     let lease = timing::long_lease();

@@ -24,7 +24,7 @@ fn manager(server: &RedisServer) -> LockManager {
     manager_builder(&url(server)).build().unwrap()
 }
 
-/// Queue, renewal, release, refusal and a look, all with the documented line and nothing more; both protocols.
+/// The documented ACL line is enough to queue, renew, release, refuse and inspect, with both protocols.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_line_is_enough() {
     let server = server(&rights());
@@ -51,7 +51,7 @@ async fn the_documented_line_is_enough() {
         .filter_map(|line| line.strip_prefix("acl_access_denied_")?.split(':').nth(1))
         .map(|count| count.trim().parse::<u64>().unwrap())
         .sum();
-    // one look at INFO for each connection, and for each that was asked for
+    // one INFO for each connection, and one for each health check
     assert!(refused <= 6, "{refused} refusals");
     tidy::end(&server, "boleto:least", timing::lease(), 0).await;
 }
@@ -108,11 +108,11 @@ async fn missing(server: &RedisServer, right: &str) {
             "{right}: {error:?}"
         );
         assert!(!error.is_retryable());
-        let said = error.to_string();
-        let named = said.split("no right to ").nth(1).unwrap_or_default();
+        let message = error.to_string();
+        let named = message.split("no right to ").nth(1).unwrap_or_default();
         let named = named.split(';').next().unwrap_or_default();
-        assert!(named.contains(right), "{right} isn't named: {said}");
-        assert!(said.contains(&server.address()), "{said}");
+        assert!(named.contains(right), "{right} isn't named: {message}");
+        assert!(message.contains(&server.address()), "{message}");
     }
     let health = locks.health().await.unwrap();
     assert!(
@@ -142,7 +142,7 @@ async fn a_right_that_is_granted_later_is_enough() {
     })
     .await;
     let warnings = logs::warnings_about(&[&server.address()]);
-    assert_eq!(warnings.len(), 1, "told once: {warnings:?}");
+    assert_eq!(warnings.len(), 1, "logged once: {warnings:?}");
     tidy::gone_within(&server, timing::lease()).await;
 }
 
@@ -175,7 +175,7 @@ async fn without_channel_rights_the_queue_polls() {
                 })
                 .unwrap_or_else(|| panic!("{rule}, {protocol}: {health:?}"));
             assert_eq!(polls, [named], "{rule}, {protocol}");
-            // a waiter asks once a heartbeat, and twice while its turn is near
+            // a waiter sends a request once per heartbeat, and twice while its turn is near
             let taken = handoff([&one, &two], "boleto:polls").await;
             assert!(taken < timing::heartbeat() + prompt(), "{taken:?}");
             assert!(two.health().await.is_ok());
@@ -184,8 +184,8 @@ async fn without_channel_rights_the_queue_polls() {
     }
 }
 
-/// The second connection of RESP2 is asked whether it lives, which this user may not answer: that is an answer as well. With the
-/// right to `PING`, and without a right to the channel, nothing else comes of it either.
+/// RESP2's second connection is checked with `PING`. A permission error also proves that the connection is alive. A user with the
+/// right to `PING`, but no right to the channel, gets the same result.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_second_connection_stays() {
     tokio::join!(idle("-ping"), idle("+ping"), idle("resetchannels"));
@@ -213,7 +213,7 @@ async fn idle(rule: &str) {
     };
     let before = ids();
     assert_eq!(before.len(), 2, "{rule}: {before:?}");
-    // the library asks every five seconds, whatever the tests' scale
+    // the library checks every five seconds, whatever the tests' scale
     timing::pass(std::time::Duration::from_millis(5_500)).await;
     assert_eq!(ids(), before, "{rule}: it was replaced");
     if rule != "resetchannels" {
@@ -221,7 +221,7 @@ async fn idle(rule: &str) {
         assert!(taken < prompt(), "{rule}: {taken:?}");
     }
     drop(locks);
-    timing::until("its connections end", timing::patience(), || {
+    timing::until("its connections end", timing::timeout(), || {
         ids().is_empty()
     })
     .await;

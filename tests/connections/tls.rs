@@ -9,7 +9,7 @@ use tests::{RedisServer, logs, tidy, timing};
 
 use super::{connections, contend};
 
-/// What every bad certificate must be told in.
+/// A bad certificate must be reported within this time.
 const AT_MOST: Duration = Duration::from_secs(2);
 
 fn url(address: &str, rest: &str) -> String {
@@ -85,9 +85,12 @@ async fn refused(locks: &LockManager, words: &str) {
         let LockError::Backend { source, .. } = &error else {
             panic!("{error:?}")
         };
-        let said = source.to_string();
-        assert_eq!(source.kind(), BackendErrorKind::Tls, "{said}");
-        assert!(said.contains("TLS") && said.contains(words), "{said}");
+        let message = source.to_string();
+        assert_eq!(source.kind(), BackendErrorKind::Tls, "{message}");
+        assert!(
+            message.contains("TLS") && message.contains(words),
+            "{message}"
+        );
         assert!(!error.is_busy() && !error.is_retryable());
     }
 }
@@ -201,12 +204,12 @@ async fn d20_a_self_signed_certificate_is_trusted_as_its_own_ca() {
         refused(&build(&self_signed(&other, days).0), "certificate").await;
         tidy::end(&server, "boleto:own", timing::lease(), 0).await;
     }
-    // what other clients take for "don't look at it"
+    // other clients skip the verification with this
     let error = LockManager::from_url("rediss://127.0.0.1:1/#insecure").unwrap_err();
     assert!(error.to_string().contains("tls_ca="), "{error}");
 }
 
-/// What can be seen without a server is said when the manager is built.
+/// Mistakes that can be detected without a server are reported when the manager is built.
 #[test]
 fn what_is_no_certificate_is_refused_at_once() {
     let folder = Folder::new("certificates");

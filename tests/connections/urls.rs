@@ -53,7 +53,7 @@ async fn over_a_socket() {
         "{clients}"
     );
     tidy::end(&server, "boleto:socket", timing::lease(), 0).await;
-    // what is wrong with a socket is said as of an address
+    // a socket's errors are reported like those of a TCP address
     drop(server);
     let error = plain.lock("boleto:socket").try_acquire().await.unwrap_err();
     assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
@@ -118,7 +118,7 @@ async fn the_second_connection_of_resp2_comes_back() {
     locks.health().await.unwrap();
     for _ in 0..3 {
         assert_eq!(raw.run::<u64>(&["CLIENT", "KILL", "TYPE", "pubsub"]), 1);
-        timing::until("it subscribes again", timing::patience(), || {
+        timing::until("it subscribes again", timing::timeout(), || {
             let clients: String = raw.run(&["CLIENT", "LIST", "TYPE", "pubsub"]);
             clients.contains("sub=1")
         })
@@ -126,7 +126,7 @@ async fn the_second_connection_of_resp2_comes_back() {
         let taken = handoff([&locks, &locks], "boleto:second").await;
         assert!(taken < prompt(), "{taken:?}");
     }
-    timing::until("the old ones are closed", timing::patience(), || {
+    timing::until("the old ones are closed", timing::timeout(), || {
         connections(&raw) == 2
     })
     .await;
@@ -134,7 +134,7 @@ async fn the_second_connection_of_resp2_comes_back() {
 }
 
 /// The whole of an error, with all its causes.
-fn told(error: &dyn Error) -> String {
+fn error_chain(error: &dyn Error) -> String {
     let mut text = format!("{error} {error:?}");
     let mut source = error.source();
     while let Some(cause) = source {
@@ -151,7 +151,7 @@ async fn passwords_stay_secret() {
     let server = RedisServer::with(Settings::default().password("another"));
     let port = Port::claim();
     let nowhere = format!("127.0.0.1:{}", port.number());
-    let mut said = Vec::new();
+    let mut printed = Vec::new();
     let names = format!("app={APP}&env={ENVIRONMENT}");
     let socket = server.socket();
     for url in [
@@ -165,27 +165,29 @@ async fn passwords_stay_secret() {
     ] {
         logs::listen();
         let builder = LockManager::builder().url(&url);
-        said.push(format!("{builder:?}"));
+        printed.push(format!("{builder:?}"));
         let locks = match builder.build() {
             Ok(locks) => locks,
             Err(error) => {
-                said.push(told(&error));
+                printed.push(error_chain(&error));
                 continue;
             }
         };
-        said.push(format!("{locks:?} {:?}", locks.lock("k")));
-        said.push(told(&locks.lock("k").try_acquire().await.unwrap_err()));
-        said.push(told(&locks.snapshot("k").await.unwrap_err()));
-        said.push(told(&locks.health().await.unwrap_err()));
-        said.push(format!("{locks:?}"));
+        printed.push(format!("{locks:?} {:?}", locks.lock("k")));
+        printed.push(error_chain(
+            &locks.lock("k").try_acquire().await.unwrap_err(),
+        ));
+        printed.push(error_chain(&locks.snapshot("k").await.unwrap_err()));
+        printed.push(error_chain(&locks.health().await.unwrap_err()));
+        printed.push(format!("{locks:?}"));
     }
-    for text in said.iter().chain(&logs::warnings_about(&[""])) {
+    for text in printed.iter().chain(&logs::warnings_about(&[""])) {
         assert!(!text.contains(SECRET), "{text}");
     }
-    assert!(said.len() > 30, "{}", said.len());
+    assert!(printed.len() > 30, "{}", printed.len());
 }
 
-/// A password with a `#` would end the host's part of the URL there: "Corp" was looked up, and stood in errors and logs.
+/// A password with a `#` would end the host's part of the URL there: "Corp" was looked up, and appeared in errors and logs.
 #[test]
 fn d18_a_password_that_ends_the_host_is_refused() {
     for url in [
@@ -195,8 +197,11 @@ fn d18_a_password_that_ends_the_host_is_refused() {
     ] {
         let builder = LockManager::builder().url(url);
         assert!(!format!("{builder:?}").contains("Corp"));
-        let said = told(&builder.build().unwrap_err());
-        assert!(said.contains("%23") && !said.contains("Corp"), "{said}");
+        let printed = error_chain(&builder.build().unwrap_err());
+        assert!(
+            printed.contains("%23") && !printed.contains("Corp"),
+            "{printed}"
+        );
         let seen = tests::lockctl::lockctl(url, &["ls"]);
         assert!(!format!("{seen:?}").contains("Corp"), "{seen:?}");
     }

@@ -118,7 +118,7 @@ async fn a_newer_holder_is_respected_and_shown() {
     tidy::end(&scene.server, key, timing::lease(), 0).await;
 }
 
-/// The older one hands over to a newer waiter with the newer one's own record, whole.
+/// The older version hands the lock off to a newer waiter, and keeps that waiter's record intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newer_waiter_is_given_its_own_record() {
     let scene = Scene::start();

@@ -20,16 +20,16 @@ async fn d27_a_failover_is_led_by_a_sentinel_that_the_url_does_not_name() {
     let locks = manager_builder(&url).lease(lease()).build().unwrap();
     let keys: Vec<_> = (0..20).map(|key| format!("boleto:d27-{key}")).collect();
     let load = Load::start(&locks, &keys);
-    timing::until("it works", timing::patience(), || load.successes() > 500).await;
+    timing::until("it works", timing::timeout(), || load.successes() > 500).await;
     let old = topology.master();
     let leader = topology.sentinels[2].raw();
     leader.run::<()>(&["SENTINEL", "FAILOVER", MASTER]);
-    timing::until("it is done", timing::patience(), || {
+    timing::until("it is done", timing::timeout(), || {
         topology.names_another(old)
     })
     .await;
     let before = load.successes();
-    timing::until("it works again", timing::patience(), || {
+    timing::until("it works again", timing::timeout(), || {
         load.successes() > before + 500
     })
     .await;
@@ -43,7 +43,7 @@ async fn d27_a_failover_is_led_by_a_sentinel_that_the_url_does_not_name() {
 /// A message reaches subscribers on the same server first, and those on other servers through the cluster. So each process subscribes on
 /// the server that has its keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d28_handoffs_are_heard_on_the_master_of_the_key() {
+async fn d28_handoffs_are_received_on_the_master_of_the_key() {
     let topology = Cluster::start();
     let locks = topology.manager();
     for number in 0..20 {

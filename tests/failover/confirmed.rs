@@ -38,8 +38,10 @@ async fn b63_lock_lost_in_failover() {
     let token = first.fencing_token();
     topology.server(master).kill();
     let killed = Instant::now();
-    let asking = two.lock(KEY).lease(lease()).acquire();
-    let second = timing::soon("the other one enters", asking).await.unwrap();
+    let acquiring = two.lock(KEY).lease(lease()).acquire();
+    let second = timing::soon("the other one enters", acquiring)
+        .await
+        .unwrap();
     assert!(second.fencing_token() > token);
     // as soon as its process finds the new master, and not only with the next renewal, after 3 s
     timing::until("the first is stopped", timing::millis(600), || {
@@ -47,7 +49,7 @@ async fn b63_lock_lost_in_failover() {
     })
     .await;
     say(&format!(
-        "lost in a failover, and told after {:?}",
+        "lost in a failover, and reported after {:?}",
         killed.elapsed()
     ));
     second.release().await.unwrap();
@@ -68,10 +70,7 @@ async fn b63_a_grant_that_no_replica_has_is_undone() {
         let locks = locks.clone();
         async move { locks.lock(KEY).acquire().await }
     });
-    timing::until("it waits", timing::patience(), || {
-        raw.has(&wire::queue(KEY))
-    })
-    .await;
+    timing::until("it waits", timing::timeout(), || raw.has(&wire::queue(KEY))).await;
     guard.release().await.unwrap();
     let guard = timing::soon("it enters", waiting).await.unwrap().unwrap();
     guard.release().await.unwrap();
@@ -91,7 +90,7 @@ async fn b63_a_grant_that_no_replica_has_is_undone() {
         let record = wire::record(KEY);
         timing::until("no key is left", timing::moment() * 5, || !raw.has(&record)).await;
     }
-    timing::until("the replicas are back", timing::patience() * 2, || {
+    timing::until("the replicas are back", timing::timeout() * 2, || {
         raw.run::<String>(&["INFO", "replication"])
             .contains("state=online")
     })
@@ -188,12 +187,12 @@ async fn a_cluster_confirms_each_lock_with_its_own_replicas() {
 async fn many_grants_are_confirmed_as_fast_as_one() {
     let settings = Settings::default().line("repl-diskless-sync-delay 0");
     let master = RedisServer::with(settings.clone());
-    let way = slow_way_to(master.address(), timing::millis(30)).await;
-    let _replica = RedisServer::with(settings.line(&format!("replicaof 127.0.0.1 {way}")));
+    let proxy_port = slow_proxy_to(master.address(), timing::millis(30)).await;
+    let _replica = RedisServer::with(settings.line(&format!("replicaof 127.0.0.1 {proxy_port}")));
     let raw = master.raw();
-    timing::until("a replica is in step", timing::patience(), || {
-        let said = raw.run::<String>(&["INFO", "replication"]);
-        said.contains("state=online")
+    timing::until("a replica is in step", timing::timeout(), || {
+        let reply = raw.run::<String>(&["INFO", "replication"]);
+        reply.contains("state=online")
     })
     .await;
     let locks = master
@@ -216,7 +215,7 @@ async fn many_grants_are_confirmed_as_fast_as_one() {
 }
 
 /// Starts a proxy that delays each reply of a server.
-async fn slow_way_to(server: String, delay: Duration) -> u16 {
+async fn slow_proxy_to(server: String, delay: Duration) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -230,11 +229,11 @@ async fn slow_way_to(server: String, delay: Duration) -> u16 {
                 drop(tokio::io::copy(&mut from_client, &mut to_server).await);
             });
             tokio::spawn(async move {
-                let mut said = vec![0; 65_536];
-                while let Ok(length @ 1..) = from_server.read(&mut said).await {
+                let mut reply = vec![0; 65_536];
+                while let Ok(length @ 1..) = from_server.read(&mut reply).await {
                     timing::pass(delay).await;
-                    let said = said.get(..length).unwrap_or_default();
-                    if to_client.write_all(said).await.is_err() {
+                    let reply = reply.get(..length).unwrap_or_default();
+                    if to_client.write_all(reply).await.is_err() {
                         return;
                     }
                 }
@@ -246,7 +245,7 @@ async fn slow_way_to(server: String, delay: Duration) -> u16 {
 
 /// Without the right to `WAIT` no lock could be confirmed. This is detected before any lock is acquired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_right_to_wait_is_looked_at() {
+async fn the_right_to_wait_is_checked() {
     let rights = documented_rights(APP, ENVIRONMENT).join(" ");
     let settings = Settings::default()
         .line(&format!("user few on >password {rights}"))

@@ -13,7 +13,7 @@ const KEY: &str = "boleto:forgotten";
 async fn is_replaced(locks: &LockManager, old: LockGuard) {
     let start = Instant::now();
     // a cluster refuses writes for a while after both faults
-    let next = locks.lock(KEY).wait(timing::patience()).acquire();
+    let next = locks.lock(KEY).wait(timing::timeout()).acquire();
     let next = next.await.unwrap();
     assert!(next.fencing_token() > old.fencing_token());
     timing::soon("the old one is stopped", old.lost()).await;
@@ -33,7 +33,7 @@ async fn forgets<T: Topology>(mut topology: T, replicas: impl Fn(&T, usize) -> V
 
     // replicas that restart without data cause no loss
     let long = holder.lock(KEY).lease(timing::long_lease());
-    let held = long.wait(timing::patience()).acquire().await.unwrap();
+    let held = long.wait(timing::timeout()).acquire().await.unwrap();
     for place in &replicas {
         topology.server(*place).kill();
         topology.server(*place).restart();

@@ -25,7 +25,7 @@ async fn a_master_of_a_cluster_is_frozen() {
 
 /// The old master replies to requests from the time of its pause. These replies must not grant a lock, because there is a new master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_master_grants_nothing_that_it_was_asked_before() {
+async fn an_old_master_grants_nothing_that_was_requested_before() {
     let mut topology = Sentinel::start();
     let locks = topology.manager();
     let guard = locks.lock("boleto:warm").acquire().await.unwrap();
@@ -33,7 +33,7 @@ async fn an_old_master_grants_nothing_that_it_was_asked_before() {
     let old = topology.master();
     topology.server(old).pause();
     // an acquire request may be executed for half a second after it was sent
-    let mut asking = JoinSet::new();
+    let mut acquiring = JoinSet::new();
     let stands_again = tokio::spawn({
         let locks = locks.clone();
         async move {
@@ -47,9 +47,9 @@ async fn an_old_master_grants_nothing_that_it_was_asked_before() {
     for number in 0.. {
         let key = format!("boleto:late:{number}");
         let locks = locks.clone();
-        asking.spawn(async move {
-            let asked = locks.lock(&key).lease(lease()).try_acquire();
-            asked.await.ok()
+        acquiring.spawn(async move {
+            let attempt = locks.lock(&key).lease(lease()).try_acquire();
+            attempt.await.ok()
         });
         if stands_again.is_finished() {
             break;
@@ -58,8 +58,8 @@ async fn an_old_master_grants_nothing_that_it_was_asked_before() {
     }
     topology.server(old).resume();
     let mut guards = Vec::new();
-    while let Some(asked) = timing::soon("all calls end", asking.join_next()).await {
-        guards.extend(asked.unwrap());
+    while let Some(attempt) = timing::soon("all calls end", acquiring.join_next()).await {
+        guards.extend(attempt.unwrap());
     }
     let others = topology.servers().iter().enumerate();
     let mut others = others.filter(|(place, _)| *place != old);

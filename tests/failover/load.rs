@@ -116,17 +116,17 @@ pub(crate) fn say(text: &str) {
 }
 
 /// Held locks with their tokens.
-pub(crate) struct Holds(Vec<(LockGuard, FencingToken)>);
+pub(crate) struct HeldLocks(Vec<(LockGuard, FencingToken)>);
 
-impl Holds {
+impl HeldLocks {
     pub(crate) async fn take(locks: &LockManager, keys: impl Iterator<Item = String>) -> Self {
-        let mut holds = Vec::new();
+        let mut held_locks = Vec::new();
         for key in keys {
             let guard = locks.lock(&key).lease(lease()).acquire().await.unwrap();
             let token = guard.fencing_token();
-            holds.push((guard, token));
+            held_locks.push((guard, token));
         }
-        Self(holds)
+        Self(held_locks)
     }
 
     /// Checks that all locks are still held under the same tokens, and releases them.
@@ -155,9 +155,9 @@ pub(crate) async fn survives<T: Topology + 'static>(
     let mut mine = std::iter::from_fn(|| mine.find(|key| topology.master_of(key) == victim));
     let keys: Vec<_> = mine.by_ref().take(4).collect();
     let held: Vec<_> = mine.take(4).collect();
-    let holds = Holds::take(&locks, held.into_iter()).await;
+    let held_locks = HeldLocks::take(&locks, held.into_iter()).await;
     let load = Load::start(&locks, &keys);
-    timing::until("it works", timing::patience(), || load.successes() > 50).await;
+    timing::until("it works", timing::timeout(), || load.successes() > 50).await;
     let others: Vec<_> = (0..topology.servers().len())
         .filter(|place| *place != victim)
         .collect();
@@ -166,7 +166,7 @@ pub(crate) async fn survives<T: Topology + 'static>(
     let (topology, servers) = tokio::task::spawn_blocking({
         let key = keys.first().cloned().unwrap();
         move || {
-            timing::block_until("another takes writes", timing::patience(), || {
+            timing::block_until("another takes writes", timing::timeout(), || {
                 topology.takes_writes(&key, &others)
             });
             (topology, start.elapsed())
@@ -176,13 +176,13 @@ pub(crate) async fn survives<T: Topology + 'static>(
     .unwrap();
     let mut topology = topology;
     let after = load.successes();
-    timing::until("it works again", timing::patience(), || {
+    timing::until("it works again", timing::timeout(), || {
         load.successes() > after + 50
     })
     .await;
     heal(&mut topology, victim);
     let healed = load.successes();
-    timing::until("it goes on", timing::patience(), || {
+    timing::until("it goes on", timing::timeout(), || {
         load.successes() > healed + 50
     })
     .await;
@@ -191,9 +191,9 @@ pub(crate) async fn survives<T: Topology + 'static>(
     say(&format!(
         "{what}: no lock for {gap:?}; no write for {servers:?} on the servers themselves"
     ));
-    holds.assert_kept(&locks).await;
+    held_locks.assert_kept(&locks).await;
     assert!(gap <= servers + more(), "{gap:?} of {servers:?}");
     assert_eq!(logs::panics(), Vec::<String>::new());
-    timing::soon("it shuts down", locks.shutdown(timing::patience())).await;
+    timing::soon("it shuts down", locks.shutdown(timing::timeout())).await;
     topology
 }

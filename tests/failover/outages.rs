@@ -43,7 +43,7 @@ async fn grants_of_an_old_master(settings: &Settings) -> usize {
         }
     }
     topology.server(old).pause();
-    timing::until("another is the master", timing::patience() * 2, || {
+    timing::until("another is the master", timing::timeout() * 2, || {
         topology.names_another(old)
     })
     .await;
@@ -101,7 +101,7 @@ async fn most_sentinels_are_down() {
     timing::until_async("a new process finds the master", || works(&new, KEY)).await;
     let master = topology.master_of(KEY);
     topology.server(master).kill();
-    timing::until("the hold is stopped", timing::lease() * 2, || {
+    timing::until("the holder is stopped", timing::lease() * 2, || {
         !held.is_held()
     })
     .await;
@@ -128,7 +128,7 @@ async fn slots_of_a_cluster_are_down() {
     let lost = locks.lock(KEY).acquire().await.unwrap();
     cluster.server(replica).kill();
     cluster.server(gone).kill();
-    timing::until("the hold is stopped", timing::lease() * 2, || {
+    timing::until("the holder is stopped", timing::lease() * 2, || {
         !lost.is_held()
     })
     .await;
@@ -151,7 +151,7 @@ async fn most_masters_of_a_cluster_are_down() {
     for place in 0..2 {
         cluster.server(place).kill();
     }
-    timing::until("all are stopped", timing::patience(), || {
+    timing::until("all are stopped", timing::timeout(), || {
         held.iter().all(|held| !held.is_held())
     })
     .await;

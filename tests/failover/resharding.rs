@@ -7,7 +7,7 @@ use tests::{logs, timing};
 use tokio::task::JoinSet;
 
 use super::lease;
-use super::load::{Holds, Load};
+use super::load::{HeldLocks, Load};
 
 const KEY: &str = "boleto:moves";
 
@@ -31,9 +31,9 @@ async fn a_held_and_queued_lock_moves() {
             guard.release().await.unwrap();
             (number, token)
         });
-        let wanted = number + 1;
+        let expected = number + 1;
         timing::until_async("it waits", || async {
-            locks_waiting(&others).await == wanted
+            locks_waiting(&others).await == expected
         })
         .await;
     }
@@ -41,7 +41,7 @@ async fn a_held_and_queued_lock_moves() {
         &locks,
         &["boleto:a".into(), "boleto:b".into(), "boleto:c".into()],
     );
-    let there = Holds::take(
+    let there = HeldLocks::take(
         &locks,
         (0..20).map(|number| format!("boleto:held-{number}")),
     )
@@ -126,9 +126,9 @@ async fn many_slots_move_under_load() {
         .chain(held.clone())
         .map(|key| (cluster.slot_of(&key), cluster.master_of(&key)))
         .collect();
-    let holds = Holds::take(&locks, held).await;
+    let held_locks = HeldLocks::take(&locks, held).await;
     let load = Load::start(&locks, &keys);
-    timing::until("it works", timing::patience(), || load.successes() > 50).await;
+    timing::until("it works", timing::timeout(), || load.successes() > 50).await;
     tokio::task::spawn_blocking(move || {
         let pause = || timing::block(Duration::from_millis(5));
         for (slot, home) in &slots {
@@ -142,12 +142,12 @@ async fn many_slots_move_under_load() {
     .await
     .map(|cluster| async move {
         let before = load.successes();
-        timing::until("it works on", timing::patience(), || {
+        timing::until("it works on", timing::timeout(), || {
             load.successes() > before + 50
         })
         .await;
         load.stop("resharding there and back").await;
-        holds.assert_kept(&locks).await;
+        held_locks.assert_kept(&locks).await;
         drop(cluster);
     })
     .unwrap()

@@ -19,7 +19,7 @@ async fn sentinels_and_servers_have_passwords_of_their_own() {
         .line(&format!("user locks on >word {rights} +role"));
     let watching = Settings::default()
         .password("watch")
-        .line("user look on >look +sentinel +subscribe &+switch-master &+selected-slave")
+        .line("user reader on >reader +sentinel +subscribe &+switch-master &+selected-slave")
         .line("sentinel sentinel-pass watch");
     let about = format!("auth-pass {MASTER} data");
     let topology = Sentinel::with(&data, &watching, &[&about])
@@ -31,7 +31,7 @@ async fn sentinels_and_servers_have_passwords_of_their_own() {
     let unchecked = |finding: &Finding| matches!(finding, Finding::Unchecked { .. });
     assert!(health.findings.iter().all(unchecked), "{health:?}");
     let url = topology.url_in(ENVIRONMENT);
-    let own_user = url.replace("password=watch", "password=look&sentinel_user=look");
+    let own_user = url.replace("password=watch", "password=reader&sentinel_user=reader");
     let locks = manager_builder(&own_user).build().unwrap();
     let guard = locks.lock(KEY).acquire().await.unwrap();
     guard.release().await.unwrap();

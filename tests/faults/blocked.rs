@@ -25,15 +25,15 @@ fn a_blocked_runtime_keeps_its_lock() {
         let inside = Arc::clone(&inside);
         async move {
             let body = async {
-                let hold = lockruntime::current().unwrap();
+                let held_lock = lockruntime::current().unwrap();
                 inside.wait().await;
                 // the runtime's other thread
                 let blocked = tokio::spawn(async { timing::block(timing::lease() * 3) });
                 timing::block(timing::lease() * 3);
-                assert!(hold.is_held());
+                assert!(held_lock.is_held());
                 blocked.await.unwrap();
-                assert!(hold.is_held());
-                hold.fencing_token()
+                assert!(held_lock.is_held());
+                held_lock.fencing_token()
             };
             manager.lock("boleto:blocked").run(body).await
         }

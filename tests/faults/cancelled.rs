@@ -14,7 +14,7 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
         let manager = managers[caller % 2].clone();
         callers.spawn(async move {
             let key = format!("boleto:cancelled-{}", caller % 10);
-            let (start, life) = {
+            let (start, cancel_after) = {
                 let mut random = rand::rng();
                 (
                     random.random_range(0..500_000),
@@ -26,7 +26,7 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
             // long leases, so that leftover locks would still be there at the end
             let call = manager.lock(&key).lease(timing::long_lease()).run(body);
             matches!(
-                tokio::time::timeout(timing::micros(life), call).await,
+                tokio::time::timeout(timing::micros(cancel_after), call).await,
                 Ok(Ok(()))
             )
         });

@@ -13,7 +13,7 @@ const KEY: &str = "boleto:b73";
 async fn until_waiting(locks: &LockManager, count: usize) {
     let start = Instant::now();
     while locks.snapshot(KEY).await.unwrap().waiting.len() != count {
-        assert!(start.elapsed() < timing::patience());
+        assert!(start.elapsed() < timing::timeout());
         timing::pass(timing::tick()).await;
     }
 }
@@ -52,7 +52,7 @@ async fn b73_server_clock_jumps() {
             (one.lock(KEY).run(stuck).await, Instant::now())
         }
     });
-    timing::until("the holder is in", timing::patience(), || {
+    timing::until("the holder is in", timing::timeout(), || {
         server.raw().has(&wire::record(KEY))
     })
     .await;

@@ -91,7 +91,7 @@ async fn bodies_stay_alone_and_nobody_starves() {
     }
     timing::until(
         "nothing is left but the counters",
-        timing::patience(),
+        timing::timeout(),
         || raw.keys("lib_*").iter().all(|key| key.ends_with(":n")),
     )
     .await;
@@ -114,6 +114,6 @@ async fn a_lock_that_an_operator_released_does_not_come_back() {
     raw.run::<()>(&["SET", &record, &before, "PX", &lease]);
     raw.run::<u64>(&["CLIENT", "KILL", "SKIPME", "yes"]);
     let free = || !raw.has(&record);
-    timing::until("it is released again", timing::patience(), free).await;
+    timing::until("it is released again", timing::timeout(), free).await;
     drop(held);
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::{Event, LockManager, LossReason};
 use tests::history::What;
-use tests::process::{Door, Holder, Order, Setup};
+use tests::process::{Api, Holder, Instruction, Setup};
 use tests::register::Register;
 use tests::server::RedisServer;
 use tests::{check, tidy, timing, wire};
@@ -34,14 +34,14 @@ async fn d08_a_crowd_outlives_a_moment_without_a_processor() {
     }
     let setup = Setup::new(&server, &register).with_defaults();
     let mut crowd = Holder::start(HOLDER, &setup);
-    crowd.tell(&Order::Pay {
+    crowd.send(&Instruction::Pay {
         tasks: TASKS.into(),
         payments: 1,
         boletos: KEYS.into(),
-        door: Door::Queue,
+        api: Api::Queue,
     });
     let waiting = |key: &String| raw.run::<u32>(&["ZCARD", &wire::queue(key)]);
-    timing::until("all of them queue", timing::patience(), || {
+    timing::until("all of them queue", timing::timeout(), || {
         keys.iter().map(waiting).sum::<u32>() == TASKS
     })
     .await;
@@ -130,7 +130,7 @@ async fn d12_a_crowd_in_memory_is_served() {
         let locks = locks.clone();
         crowd.spawn(async move { locks.lock("boleto:d12").run(async {}).await.unwrap() });
     }
-    timing::until("all of them queue", timing::patience(), || {
+    timing::until("all of them queue", timing::timeout(), || {
         queued.load(Ordering::Relaxed) == 5_000
     })
     .await;
@@ -160,7 +160,7 @@ async fn a_living_waiter_behind_a_dead_crowd_enters_at_once() {
     raw.run::<u64>(&["PEXPIRE", &queue, "60000"]);
     let call = tokio::spawn(async move { locks.lock("k").acquire().await });
     // its first request has removed as many dead tickets as one request may
-    timing::until("it waits", timing::patience(), || {
+    timing::until("it waits", timing::timeout(), || {
         raw.run::<u64>(&["ZCARD", &queue]) < 1_000
     })
     .await;

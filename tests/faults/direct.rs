@@ -66,7 +66,7 @@ async fn warm(locks: &LockManager, threads: &Threads) {
             return;
         }
         assert!(
-            start.elapsed() < timing::patience(),
+            start.elapsed() < timing::timeout(),
             "this runtime never sends by itself"
         );
         timing::pass(Duration::from_millis(1)).await;
@@ -107,7 +107,7 @@ fn kill(raw: &Raw, managers: bool) {
 #[tokio::test]
 async fn a_dropped_release_wakes_the_next_caller() {
     let (server, threads) = (RedisServer::start(), Threads::default());
-    let (raw, heartbeat) = (server.raw(), timing::patience() / 4);
+    let (raw, heartbeat) = (server.raw(), timing::timeout() / 4);
     let locks = threads.builder(&server.url(), true).heartbeat(heartbeat);
     let locks = locks.lease(timing::long_lease()).build().unwrap();
     warm(&locks, &threads).await;
@@ -120,7 +120,7 @@ async fn a_dropped_release_wakes_the_next_caller() {
             async move { locks.lock(key).run(async { Instant::now() }).await.unwrap() }
         });
         let waits = || raw.run::<usize>(&["ZCARD", &wire::queue(key)]) == 1;
-        timing::until("it waits", timing::patience(), waits).await;
+        timing::until("it waits", timing::timeout(), waits).await;
         let mut release = Box::pin(guard.release());
         let sent = poll_fn(|context| Poll::Ready(release.as_mut().poll(context).is_pending()));
         assert!(sent.await);
@@ -149,7 +149,7 @@ async fn a_runtime_that_locks_often_sends_by_itself() {
     warm(&locks, &threads).await;
     assert_eq!(connections(&raw), 2);
     drop(locks);
-    timing::until("both connections end", timing::patience(), || {
+    timing::until("both connections end", timing::timeout(), || {
         connections(&raw) == 0
     })
     .await;
@@ -158,14 +158,14 @@ async fn a_runtime_that_locks_often_sends_by_itself() {
 
 /// One task polls both calls, and gets the reply to the release over its own connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_nested_call_beside_a_release_is_stopped() {
+async fn a_nested_call_during_a_release_is_stopped() {
     let (server, threads) = (RedisServer::start(), Threads::default());
     let locks = threads.manager(&server.url(), true);
     warm(&locks, &threads).await;
     let body = async {
-        let hold = lockruntime::current().unwrap();
+        let held_lock = lockruntime::current().unwrap();
         let nested = locks.lock("boleto:direct-nested").run(pending::<()>());
-        tokio::join!(nested, hold.release())
+        tokio::join!(nested, held_lock.release())
     };
     let call = locks.lock("boleto:direct-nested").run(body);
     let (nested, released) = timing::soon("both end", call).await.unwrap();
@@ -205,14 +205,14 @@ fn a_blocked_runtime_keeps_a_lock_that_it_took_by_itself() {
         async move {
             warm(&manager, &threads).await;
             let body = async {
-                let hold = lockruntime::current().unwrap();
+                let held_lock = lockruntime::current().unwrap();
                 inside.wait().await;
                 let blocked = tokio::spawn(async { timing::block(timing::lease() * 3) });
                 timing::block(timing::lease() * 3);
-                assert!(hold.is_held());
+                assert!(held_lock.is_held());
                 blocked.await.unwrap();
-                assert!(hold.is_held());
-                hold.fencing_token()
+                assert!(held_lock.is_held());
+                held_lock.fencing_token()
             };
             manager.lock("boleto:direct-blocked-direct").run(body).await
         }
@@ -290,7 +290,7 @@ async fn cancelled_callers_leave_nothing() {
         let locks = locks.clone();
         callers.spawn(async move {
             let key = format!("boleto:direct-dropped-{}", caller % 50);
-            let (start, life) = {
+            let (start, cancel_after) = {
                 let mut random = rand::rng();
                 (
                     random.random_range(0..300_000),
@@ -300,7 +300,7 @@ async fn cancelled_callers_leave_nothing() {
             timing::pass(timing::micros(start)).await;
             let body = timing::pass(timing::micros(200));
             let call = locks.lock(&key).lease(timing::long_lease()).run(body);
-            drop(tokio::time::timeout(timing::micros(life), call).await);
+            drop(tokio::time::timeout(timing::micros(cancel_after), call).await);
         });
     }
     timing::soon("all callers are gone", callers.join_all()).await;
@@ -310,7 +310,7 @@ async fn cancelled_callers_leave_nothing() {
 
 /// A runtime ends while its callers acquire, hold and release locks over its own connection.
 #[test]
-fn a_runtime_that_ends_gives_all_back() {
+fn a_runtime_that_ends_releases_all_locks() {
     let server = RedisServer::start();
     let threads = Threads::default();
     let locks = threads.manager(&server.url(), true);
@@ -335,7 +335,7 @@ fn a_runtime_that_ends_gives_all_back() {
         lock.acquire().await.unwrap()
     });
     let raw = server.raw();
-    ends.shutdown_timeout(timing::patience());
+    ends.shutdown_timeout(timing::timeout());
     // the guard still works, on a thread without a runtime
     assert!(held.is_held());
     drop(held);
@@ -349,7 +349,7 @@ fn a_runtime_that_ends_gives_all_back() {
 }
 
 #[test]
-fn a_guard_is_given_back_from_another_runtime() {
+fn a_guard_is_released_from_another_runtime() {
     let server = RedisServer::start();
     let threads = Threads::default();
     let locks = threads.manager(&server.url(), true);
@@ -410,7 +410,7 @@ async fn a_connection_that_dies_is_no_error() {
 
 /// The reply to an acquire request or a release is lost. The manager's thread repeats the request, and nothing is left behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_reply_is_asked_for_again() {
+async fn a_request_is_retried_after_a_lost_reply() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let threads = Threads::default();
@@ -460,7 +460,7 @@ async fn a_connection_to_another_server_is_not_used() {
     }
     assert!(!threads.are_direct());
     assert_eq!(other.keys("lib_*"), Vec::<String>::new());
-    assert!(other.calls("info") > 0, "it was looked at");
+    assert!(other.calls("info") > 0, "the server was checked");
     tidy::end(&server, "boleto:direct-name", timing::lease(), 0).await;
 }
 
@@ -544,10 +544,10 @@ fn joining(url: &str) -> (LockManager, Arc<Notify>) {
     (builder.build().unwrap(), joined)
 }
 
-/// Whatever was left to the manager's thread comes before what the same caller asks for next: a call in reject mode isn't refused because of an
+/// Work that was left to the watchdog runs before the same caller's next request: a call in reject mode isn't refused because of an
 /// earlier one of its own process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d15_a_call_never_overtakes_what_was_given_back() {
+async fn d15_a_call_never_overtakes_an_earlier_release() {
     let server = RedisServer::start();
     let threads = Threads::default();
     let locks = threads.manager(&server.url(), true);
@@ -562,8 +562,8 @@ async fn d15_a_call_never_overtakes_what_was_given_back() {
     warm(&locks, &threads).await;
     for nth in 0..300 {
         // dropped before its first request, between two, or with the lock
-        let life = timing::micros(rand::rng().random_range(0..500));
-        drop(tokio::time::timeout(life, lock().run(tokio::task::yield_now())).await);
+        let cancel_after = timing::micros(rand::rng().random_range(0..500));
+        drop(tokio::time::timeout(cancel_after, lock().run(tokio::task::yield_now())).await);
         let guard = lock().try_acquire().await;
         drop(guard.unwrap_or_else(|error| panic!("dropped midway, at {nth}: {error}")));
     }
@@ -602,7 +602,7 @@ async fn d15_a_call_never_overtakes_what_was_given_back() {
 
 /// The same for waiters that got the lock meanwhile, and for waiters that timed out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_ask_never_overtakes_a_waiter_that_gave_up() {
+async fn an_acquire_never_overtakes_a_waiter_that_gave_up() {
     let server = RedisServer::start();
     let (locks, joined) = joining(&server.url());
     let key = "boleto:direct-gave-up";
@@ -632,7 +632,7 @@ async fn an_ask_never_overtakes_a_waiter_that_gave_up() {
 
 /// A lock is held for so long that the manager's thread renews it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_ask_never_overtakes_a_long_hold() {
+async fn an_acquire_never_overtakes_the_release_of_a_long_held_lock() {
     let server = RedisServer::start();
     let threads = Threads::default();
     let locks = threads.manager(&server.url(), true);
@@ -655,7 +655,7 @@ async fn an_ask_never_overtakes_a_long_hold() {
 
 /// Callers give up again and again, before their requests time out. Their connection is replaced too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_stands_still_is_noticed_by_impatient_callers() {
+async fn a_connection_that_stalls_is_noticed_by_callers_with_short_timeouts() {
     let server = RedisServer::start();
     let managers = Proxy::before(&server.address());
     let callers = Proxy::before(&server.address());
@@ -679,7 +679,7 @@ async fn a_connection_that_stands_still_is_noticed_by_impatient_callers() {
         }
         failed += 1;
         assert!(
-            start.elapsed() < timing::patience() / 4,
+            start.elapsed() < timing::timeout() / 4,
             "{failed} calls failed"
         );
     }

@@ -21,7 +21,7 @@ async fn body(id: &str) -> Result<u64, LockError> {
     for _ in 0..3 {
         yields().await;
     }
-    Ok(lockruntime::current().map_or(0, |hold| hold.fencing_token().get()))
+    Ok(lockruntime::current().map_or(0, |held_lock| held_lock.fencing_token().get()))
 }
 
 /// Completes at the second poll. Works on every executor.
@@ -85,9 +85,9 @@ fn end(server: &RedisServer, id: &str) {
 }
 
 /// Checks that a lock was released long before the end of its lease.
-fn given_back(server: &RedisServer) {
+fn wait_for_release(server: &RedisServer) {
     let raw = server.raw();
-    timing::block_until("the lock is given back", timing::patience(), || {
+    timing::block_until("the lock is released", timing::timeout(), || {
         tidy::left_behind(&raw).is_empty()
     });
 }
@@ -220,12 +220,12 @@ fn a_runtime_that_ends() {
                 locks.lock(key).run(body).await
             });
         }
-        begins.recv_timeout(timing::patience()).unwrap();
-        timing::block_until("the other one queues", timing::patience(), || {
+        begins.recv_timeout(timing::timeout()).unwrap();
+        timing::block_until("the other one queues", timing::timeout(), || {
             raw.run::<u64>(&["ZCARD", &wire::queue(key)]) == 1
         });
         drop(runtime);
-        given_back(&server);
+        wait_for_release(&server);
         // shut down without waiting for tasks
         let runtime = Builder::new_multi_thread().enable_all().build().unwrap();
         let guard = runtime.block_on(locks.lock(key).acquire()).unwrap();
@@ -234,7 +234,7 @@ fn a_runtime_that_ends() {
             std::future::pending::<()>().await;
         });
         runtime.shutdown_background();
-        given_back(&server);
+        wait_for_release(&server);
     }
     current_thread().block_on(everything(locks, "ends"));
     end(&server, "ends");
@@ -284,11 +284,11 @@ fn a_thread_without_runtime() {
         .block_on(locks.lock(key).acquire())
         .unwrap();
     thread::spawn(move || drop(guard)).join().unwrap();
-    given_back(&server);
+    wait_for_release(&server);
     let guard = block_on(locks.lock(key).acquire()).unwrap();
     drop(locks);
     thread::spawn(move || drop(guard)).join().unwrap();
-    given_back(&server);
+    wait_for_release(&server);
     // a call that is dropped before its first reply
     let locks = manager(&server);
     let mut call = Box::pin(locks.lock(key).acquire());
@@ -298,6 +298,6 @@ fn a_thread_without_runtime() {
         .poll(&mut std::task::Context::from_waker(waker));
     assert!(begun.is_pending());
     drop(call);
-    given_back(&server);
+    wait_for_release(&server);
     end(&server, "no-runtime");
 }

@@ -1,7 +1,7 @@
 //! `kill -9`.
 
 use tests::history::What;
-use tests::process::{Body, Door, Setup};
+use tests::process::{Api, Body, Setup};
 use tests::register::Register;
 use tests::{RedisServer, check, tidy, timing};
 
@@ -9,13 +9,13 @@ use super::{event, expiry, holding, queued, until_queued};
 
 /// The next waiter gets the lock when the dead holder's key expires: not earlier, and at most a moment later.
 #[tokio::test]
-async fn next_in_line_enters_when_the_dead_holders_lease_ends() {
+async fn next_waiter_enters_when_the_dead_holders_lease_ends() {
     let (server, register) = (RedisServer::start(), Register::start());
     let (raw, setup) = (
         server.raw(),
         Setup::new(&server, &register).lease(timing::crash_lease()),
     );
-    let (mut holder, dead) = holding(&setup, "killed-holder", Body::UntilTold);
+    let (mut holder, dead) = holding(&setup, "killed-holder", Body::UntilFinish);
     let mut next = queued(
         &setup,
         &raw,
@@ -53,8 +53,8 @@ async fn next_in_line_enters_when_the_dead_holders_lease_ends() {
 async fn nobody_barges_in_when_a_dead_holders_lease_ends() {
     let (server, register) = (RedisServer::start(), Register::start());
     let (raw, setup) = (server.raw(), Setup::new(&server, &register));
-    let (mut holder, _) = holding(&setup, "killed-barge", Body::UntilTold);
-    let mut waiter = queued(&setup, &raw, "killed-barge", "waiter", 1, Body::UntilTold);
+    let (mut holder, _) = holding(&setup, "killed-barge", Body::UntilFinish);
+    let mut waiter = queued(&setup, &raw, "killed-barge", "waiter", 1, Body::UntilFinish);
     holder.process().kill();
     let manager = server.manager();
     let start = std::time::Instant::now();
@@ -67,7 +67,7 @@ async fn nobody_barges_in_when_a_dead_holders_lease_ends() {
             .expect_err("the waiter was there first");
         assert!(refused.is_busy(), "{refused}");
         assert!(
-            start.elapsed() < timing::patience(),
+            start.elapsed() < timing::timeout(),
             "the waiter never entered"
         );
         tries += 1;
@@ -87,11 +87,11 @@ async fn d09_ten_dead_waiters_cost_one_presence_timeout() {
         server.raw(),
         Setup::new(&server, &register).lease(timing::long_lease()),
     );
-    let (mut holder, first) = holding(&setup, "killed-waiters", Body::UntilTold);
+    let (mut holder, first) = holding(&setup, "killed-waiters", Body::UntilFinish);
     let body = Body::For(timing::short_body());
     let mut dead = queued(&setup, &raw, "killed-waiters", "1", 1, body);
     for rank in 2..=10 {
-        dead.call(&rank.to_string(), "killed-waiters", Door::Queue, body);
+        dead.call(&rank.to_string(), "killed-waiters", Api::Queue, body);
         until_queued(&raw, "killed-waiters", rank);
     }
     let mut next = queued(&setup, &raw, "killed-waiters", "next", 11, body);

@@ -1,7 +1,7 @@
 //! `kill -9` of processes that share a lock. Each holder has its own lease, and its share ends with that.
 
 use tests::history::What;
-use tests::process::{Body, Door, Holder, Setup};
+use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::{RedisServer, tidy, timing};
 
@@ -9,19 +9,19 @@ use super::{HOLDER, event, until_queued};
 
 /// Two processes hold the key, and a third one waits. One of the two is killed. Returns how long after that the third one gets the lock, by
 /// the register's clock.
-async fn one_dies(id: &str, two: Door, third: Door, survivor_ends: bool) {
+async fn one_dies(id: &str, two: Api, third: Api, survivor_ends: bool) {
     let (server, register) = (RedisServer::start(), Register::start());
     let lease = timing::crash_lease();
     let setup = Setup::new(&server, &register).lease(lease);
     let raw = server.raw();
-    let start = |name: &str, door, body| {
+    let start = |name: &str, api, body| {
         let mut holder = Holder::start(HOLDER, &setup);
-        holder.call(name, id, door, body);
+        holder.call(name, id, api, body);
         holder
     };
-    let mut dies = start("dies", two, Body::UntilTold);
+    let mut dies = start("dies", two, Body::UntilFinish);
     let (_, dead) = dies.entered("dies");
-    let mut lives = start("lives", two, Body::UntilTold);
+    let mut lives = start("lives", two, Body::UntilFinish);
     let (_, other) = lives.entered("lives");
     let mut waits = start("waits", third, Body::For(timing::short_body()));
     until_queued(&raw, id, 1);
@@ -53,14 +53,14 @@ async fn one_dies(id: &str, two: Door, third: Door, survivor_ends: bool) {
 /// A dead holder's permit is free when its lease ends, while another permit is still held.
 #[tokio::test]
 async fn a_dead_holders_permit_comes_back() {
-    let permit = Door::Permits(2);
+    let permit = Api::Permits(2);
     one_dies("killed-permit", permit, permit, false).await;
 }
 
 /// A writer only waits until a dead reader's lease ends, although another reader has renewed its own lease later.
 #[tokio::test]
 async fn a_writer_enters_when_a_dead_readers_lease_ends() {
-    one_dies("killed-reader", Door::Read, Door::Write, true).await;
+    one_dies("killed-reader", Api::Read, Api::Write, true).await;
 }
 
 /// Readers wait until a dead writer's lease ends, and then all get the lock.
@@ -71,12 +71,12 @@ async fn readers_enter_when_a_dead_writers_lease_ends() {
     let setup = Setup::new(&server, &register).lease(lease);
     let (raw, id) = (server.raw(), "killed-writer");
     let mut writer = Holder::start(HOLDER, &setup);
-    writer.call("writer", id, Door::Write, Body::UntilTold);
+    writer.call("writer", id, Api::Write, Body::UntilFinish);
     let (_, dead) = writer.entered("writer");
     let mut readers = Vec::new();
     for rank in 1..=2 {
         let mut reader = Holder::start(HOLDER, &setup);
-        reader.call("reader", id, Door::Read, Body::UntilTold);
+        reader.call("reader", id, Api::Read, Body::UntilFinish);
         until_queued(&raw, id, rank);
         readers.push(reader);
     }
@@ -95,18 +95,18 @@ async fn readers_enter_when_a_dead_writers_lease_ends() {
 
 /// If a waiting writer dies, the readers behind it wait until its presence ends.
 #[tokio::test]
-async fn a_writer_that_dies_in_the_line_is_passed_over() {
+async fn a_writer_that_dies_in_the_queue_is_passed_over() {
     let (server, register) = (RedisServer::start(), Register::start());
     let setup = Setup::new(&server, &register).lease(timing::long_lease());
-    let (raw, id) = (server.raw(), "killed-line");
+    let (raw, id) = (server.raw(), "killed-queue");
     let mut reader = Holder::start(HOLDER, &setup);
-    reader.call("reader", id, Door::Read, Body::UntilTold);
+    reader.call("reader", id, Api::Read, Body::UntilFinish);
     let (_, first) = reader.entered("reader");
     let mut writer = Holder::start(HOLDER, &setup);
-    writer.call("writer", id, Door::Write, Body::UntilTold);
+    writer.call("writer", id, Api::Write, Body::UntilFinish);
     until_queued(&raw, id, 1);
     let mut next = Holder::start(HOLDER, &setup);
-    next.call("next", id, Door::Read, Body::For(timing::short_body()));
+    next.call("next", id, Api::Read, Body::For(timing::short_body()));
     until_queued(&raw, id, 2);
     writer.process().kill();
     let start = std::time::Instant::now();

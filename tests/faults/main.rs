@@ -11,19 +11,19 @@ mod executors;
 mod killed;
 mod killed_sharing;
 mod long_body;
-mod many_holds;
+mod many_locks;
 mod network;
 mod paused;
 mod quorum;
 mod record;
 mod schedule;
 mod shutdown;
-mod standing_still;
+mod unpolled_waiter;
 
 use std::time::Duration;
 
 use tests::history::{Event, What};
-use tests::process::{Body, Door, Holder, Setup};
+use tests::process::{Api, Body, Holder, Setup};
 use tests::server::Raw;
 use tests::{timing, wire};
 
@@ -32,7 +32,7 @@ const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 /// Starts a process that holds the lock.
 fn holding(setup: &Setup, id: &str, body: Body) -> (Holder, u64) {
     let mut holder = Holder::start(HOLDER, setup);
-    holder.call("holder", id, Door::Queue, body);
+    holder.call("holder", id, Api::Queue, body);
     let (_, token) = holder.entered("holder");
     (holder, token)
 }
@@ -40,7 +40,7 @@ fn holding(setup: &Setup, id: &str, body: Body) -> (Holder, u64) {
 /// Starts a process whose call waits at position `rank`.
 fn queued(setup: &Setup, raw: &Raw, id: &str, name: &str, rank: u64, body: Body) -> Holder {
     let mut holder = Holder::start(HOLDER, setup);
-    holder.call(name, id, Door::Queue, body);
+    holder.call(name, id, Api::Queue, body);
     until_queued(raw, id, rank);
     holder
 }
@@ -48,7 +48,7 @@ fn queued(setup: &Setup, raw: &Raw, id: &str, name: &str, rank: u64, body: Body)
 /// Waits until `count` tickets are in the queue.
 fn until_queued(raw: &Raw, id: &str, count: u64) {
     let queue = wire::queue(&format!("boleto:{id}"));
-    timing::block_until("the tickets stand in the queue", timing::patience(), || {
+    timing::block_until("the tickets stand in the queue", timing::timeout(), || {
         raw.run::<u64>(&["ZCARD", &queue]) == count
     });
 }

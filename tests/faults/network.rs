@@ -16,7 +16,7 @@ async fn cut_off(id: &str, cut: impl FnOnce(&Proxy)) {
     let proxy = Proxy::before(&server.address());
     let (raw, setup) = (server.raw(), Setup::new(&server, &register));
     let far = setup.clone().through(&server, &proxy.address());
-    let (mut holder, token) = holding(&far, id, Body::UntilTold);
+    let (mut holder, token) = holding(&far, id, Body::UntilFinish);
     let mut rival = queued(
         &setup,
         &raw,

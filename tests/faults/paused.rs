@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use tests::history::What;
-use tests::process::{Body, Door, Holder, Setup};
+use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::{RedisServer, check, tidy, timing, wire};
 
@@ -21,7 +21,7 @@ async fn a_stopped_holder_does_nothing_when_it_wakes_up() {
     holder.waits("holder");
     holder.process().stop();
     let stopped = Instant::now();
-    next.call("next", "paused", Door::Queue, Body::UntilTold);
+    next.call("next", "paused", Api::Queue, Body::UntilFinish);
     let (owner, later) = next.entered("next");
     timing::pass((timing::lease() * 3).saturating_sub(stopped.elapsed())).await;
     holder.process().resume();
@@ -30,7 +30,7 @@ async fn a_stopped_holder_does_nothing_when_it_wakes_up() {
     // all reports from before the call returned have been read by now
     assert!(
         !holder.went_on("holder"),
-        "the stopped body ran a statement beside the next holder's"
+        "the stopped body ran a statement while the next holder ran"
     );
     // before it ends, its manager releases everything, so the release has been executed by now
     holder.quit();

@@ -16,12 +16,12 @@ use tests::server::manager_builder;
 use tests::{RedisServer, stall, timing};
 use tokio::task::JoinSet;
 
-/// A minority fails before the first call that there ever was: nothing tells a new master from one that lost its data.
+/// A minority fails before the very first call, when a new master can't be distinguished from one that lost its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn d21_a_new_quorum_needs_a_majority_only() {
     const KEY: &str = "boleto:d21";
     let slow = |proxy: &Proxy| proxy.delay(timing::millis(300));
-    for (way, fail) in [
+    for (fault, fail) in [
         ("slow", &slow as &dyn Fn(&Proxy)),
         ("refused", &Proxy::refuse),
         ("silent", &Proxy::black_hole),
@@ -34,7 +34,7 @@ async fn d21_a_new_quorum_needs_a_majority_only() {
         let took = start.elapsed();
         assert!(
             took < timing::millis(1_000) + timing::moment(),
-            "{way}: {took:?}"
+            "{fault}: {took:?}"
         );
         guard.release().await.unwrap();
         let guard = locks.lock(KEY).try_acquire().await.unwrap();
@@ -154,16 +154,19 @@ async fn d31_refused_callers_do_not_slow_the_queue() {
             }
         });
     }
-    let told = || -> u64 {
+    let notified = || -> u64 {
         let raws = masters.servers.iter().map(RedisServer::raw);
         raws.map(|raw| raw.calls("publish")).sum()
     };
-    let before = told();
+    let before = notified();
     let turns = take_turns(&managers, KEY, 12, 60).await;
-    let told = (told() - before) / turns.len() as u64;
+    let notified = (notified() - before) / turns.len() as u64;
     over.store(true, Ordering::Relaxed);
     refused.join_all().await;
-    assert_fair("beside refused callers", &turns);
-    // each master tells the next one once, and sometimes again
-    assert!(told <= 15, "waiters were told to try {told} times a turn");
+    assert_fair("with refused callers", &turns);
+    // each master notifies the next waiter once, and sometimes again
+    assert!(
+        notified <= 15,
+        "waiters were notified {notified} times per turn"
+    );
 }

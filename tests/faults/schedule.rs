@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use tests::history::{What, entries};
-use tests::process::{Holder, Order, Schedule, Setup};
+use tests::process::{Holder, Instruction, Schedule, Setup};
 use tests::register::Register;
 use tests::{RedisServer, check, tidy, timing};
 
@@ -30,7 +30,7 @@ async fn one_run_a_tick_whatever_the_clocks_say() {
     };
     let mut processes: Vec<_> = (0..3).map(|_| Holder::start(HOLDER, &setup)).collect();
     for (process, ahead) in processes.iter_mut().zip(0..) {
-        process.tell(&Order::Schedule(schedule(apart * ahead)));
+        process.send(&Instruction::Schedule(schedule(apart * ahead)));
     }
     let mut ran: Vec<u32> = processes.iter_mut().flat_map(Holder::ticked).collect();
     ran.sort_unstable();

@@ -1,4 +1,4 @@
-//! What the attribute says reaches the lock; B92: a length that comes at run time is checked before anything is asked for.
+//! The attribute's arguments reach the lock. B92: a duration given at run time is checked before any request is sent.
 
 use std::fmt;
 use std::time::Duration;

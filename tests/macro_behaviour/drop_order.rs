@@ -12,14 +12,14 @@ use crate::support::{alone, is_busy};
 
 thread_local! {
     static DROPPED: RefCell<Vec<&'static str>> = const { RefCell::new(Vec::new()) };
-    static HOLD: RefCell<Option<HeldLock>> = const { RefCell::new(None) };
+    static HELD_LOCK: RefCell<Option<HeldLock>> = const { RefCell::new(None) };
 }
 
-/// Says when it is dropped, and panics when the lock is no longer held then.
+/// Records its drop, and panics if the lock is no longer held then.
 struct Noisy(&'static str);
 
 impl Noisy {
-    fn look(&self) -> usize {
+    fn touch(&self) -> usize {
         self.0.len()
     }
 
@@ -32,7 +32,11 @@ impl Noisy {
 impl Drop for Noisy {
     fn drop(&mut self) {
         DROPPED.with_borrow_mut(|dropped| dropped.push(self.0));
-        let released = HOLD.with_borrow(|hold| hold.as_ref().is_some_and(|hold| !hold.is_held()));
+        let released = HELD_LOCK.with_borrow(|held_lock| {
+            held_lock
+                .as_ref()
+                .is_some_and(|held_lock| !held_lock.is_held())
+        });
         assert!(
             !released || std::thread::panicking(),
             "{} outlived the lock",
@@ -41,9 +45,9 @@ impl Drop for Noisy {
     }
 }
 
-/// For the body's first line: from here on drops look at the lock.
+/// For the body's first line: from here on drops check the lock.
 fn entered() {
-    HOLD.set(lockruntime::current());
+    HELD_LOCK.set(lockruntime::current());
 }
 
 struct Pair {
@@ -79,43 +83,43 @@ functions! {
     async fn used(a: Noisy, b: Noisy) {
         entered();
         let local = Noisy("local");
-        let sum = a.look() + b.look() + local.look();
-        Ok(sum + Noisy("temporary").look())
+        let sum = a.touch() + b.touch() + local.touch();
+        Ok(sum + Noisy("temporary").touch())
     }
 
     async fn unused(_a: Noisy, _b: Noisy, _: Noisy) {
         entered();
         let _local = Noisy("local");
-        Ok(Noisy("temporary").look())
+        Ok(Noisy("temporary").touch())
     }
 
     async fn patterns(Pair { left, .. }: Pair, (_, second): (Noisy, Noisy), [first, ..]: [Noisy; 3]) {
         entered();
-        Ok(left.temporary().look() + second.look() + first.look())
+        Ok(left.temporary().touch() + second.touch() + first.touch())
     }
 
     async fn borrowing(Pair { ref left, right }: Pair, whole @ Noisy(_): Noisy) {
         entered();
-        Ok(left.temporary().look() + right.look() + whole.look())
+        Ok(left.temporary().touch() + right.touch() + whole.touch())
     }
 
     /// The pattern copies a field out of a value that has a `Drop` of its own.
     async fn copied(Noisy(name): Noisy, b: Noisy) {
         entered();
-        Ok(name.len() + b.look())
+        Ok(name.len() + b.touch())
     }
 
     async fn taken_apart(p: Pair, q: Pair) {
         entered();
         drop(p.left);
         let _moved = q.right;
-        Ok(Noisy("temporary").look())
+        Ok(Noisy("temporary").touch())
     }
 
     async fn early(a: Noisy, b: Noisy) {
         entered();
-        if a.look() == 1 {
-            return Ok(b.temporary().look());
+        if a.touch() == 1 {
+            return Ok(b.temporary().touch());
         }
         Ok(0)
     }
@@ -131,14 +135,14 @@ functions! {
     /// A borrow in the last expression: it must end before what it borrows from.
     async fn borrowed_to_the_end(cell: Rc<RefCell<Noisy>>) {
         entered();
-        Ok(cell.borrow().look())
+        Ok(cell.borrow().touch())
     }
 
     async fn rebound(mut a: Noisy, b: Noisy) {
         entered();
-        a.look();
+        a.touch();
         a = b.temporary();
-        let b = (a.look(), b);
+        let b = (a.touch(), b);
         Ok(b.0)
     }
 }
@@ -147,21 +151,21 @@ impl Pair {
     #[distributed_lock(key = "a")]
     async fn unused(self, _b: Noisy) -> Answer {
         entered();
-        Ok(Noisy("temporary").look())
+        Ok(Noisy("temporary").touch())
     }
 
     #[distributed_lock(key = "a")]
     async fn half_used(self, b: Noisy) -> Answer {
         entered();
         drop(self.left);
-        Ok(b.look())
+        Ok(b.touch())
     }
 }
 
 /// What was dropped while the future ran, in order; and whether its body held the lock.
 fn dropped_by<T>(future: impl Future<Output = T>) -> (T, Vec<&'static str>, bool) {
     let result = alone(|_| future);
-    (result, DROPPED.take(), HOLD.take().is_some())
+    (result, DROPPED.take(), HELD_LOCK.take().is_some())
 }
 
 macro_rules! same_order {
@@ -215,7 +219,7 @@ fn the_release_comes_after_the_last_drop() {
         };
         let (value, ()) = tokio::join!(held(Noisy("a"), entered, gone), rival);
         value.unwrap();
-        assert!(HOLD.take().is_some());
+        assert!(HELD_LOCK.take().is_some());
         assert_eq!(DROPPED.take(), ["a"]);
         assert!(!is_busy(&locks, "held").await);
     });
@@ -242,7 +246,7 @@ async fn endless(
 ) -> Result<(), LockError> {
     entered();
     let _local = Noisy("local");
-    b.look();
+    b.touch();
     inside.send(()).unwrap();
     pending().await
 }
@@ -255,9 +259,9 @@ fn a_cancelled_body_is_dropped_before_the_release() {
             _ = endless(Noisy("a"), entered, Noisy("c"), Noisy("b")) => panic!("it has no end"),
             entered = inside => entered.unwrap(),
         }
-        assert!(HOLD.take().is_some());
+        assert!(HELD_LOCK.take().is_some());
         assert_eq!(DROPPED.take(), ["local", "b", "c", "a"]);
-        // given back in the background: the next in line gets it
+        // released in the background: the next waiter gets it
         let guard = locks.lock("endless").acquire().await.unwrap();
         guard.release().await.unwrap();
     });

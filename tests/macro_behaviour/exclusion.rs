@@ -10,14 +10,14 @@ use crate::support::{alone, held, is_busy};
 
 type Answer = Result<u64, LockError>;
 
-/// The body says that it is inside, and leaves when it may.
+/// The body signals that it has entered, and waits for the signal to leave.
 #[derive(Clone, Default)]
-struct Door {
+struct Gate {
     inside: Arc<Notify>,
     leave: Arc<Notify>,
 }
 
-impl Door {
+impl Gate {
     async fn pass(&self) {
         held();
         self.inside.notify_one();
@@ -26,14 +26,14 @@ impl Door {
 }
 
 #[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "reject")]
-async fn reject(id: u64, door: Door) -> Answer {
-    door.pass().await;
+async fn reject(id: u64, gate: Gate) -> Answer {
+    gate.pass().await;
     Ok(id)
 }
 
 #[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
-async fn queue(id: u64, door: Door) -> Answer {
-    door.pass().await;
+async fn queue(id: u64, gate: Gate) -> Answer {
+    gate.pass().await;
     Ok(id)
 }
 
@@ -44,13 +44,13 @@ async fn one_try(id: u64) -> Answer {
 }
 
 /// Runs `call` until its body is inside, and asserts that the rivals of every kind stay outside until it left.
-async fn excludes(locks: &LockManager, key: &str, door: Door, call: impl Future<Output = Answer>) {
+async fn excludes(locks: &LockManager, key: &str, gate: Gate, call: impl Future<Output = Answer>) {
     let rival = async {
-        door.inside.notified().await;
+        gate.inside.notified().await;
         assert!(is_busy(locks, key).await);
         let snapshot = locks.snapshot(key).await.unwrap();
         assert!(snapshot.held.is_some());
-        door.leave.notify_one();
+        gate.leave.notify_one();
         let guard = locks.lock(key).acquire().await.unwrap();
         guard.release().await.unwrap();
     };
@@ -62,10 +62,10 @@ async fn excludes(locks: &LockManager, key: &str, door: Door, call: impl Future<
 #[test]
 fn both_modes_exclude() {
     alone(|locks| async move {
-        let door = Door::default();
-        excludes(&locks, "boleto:1", door.clone(), reject(1, door)).await;
-        let door = Door::default();
-        excludes(&locks, "boleto:1", door.clone(), queue(1, door)).await;
+        let gate = Gate::default();
+        excludes(&locks, "boleto:1", gate.clone(), reject(1, gate)).await;
+        let gate = Gate::default();
+        excludes(&locks, "boleto:1", gate.clone(), queue(1, gate)).await;
     });
 }
 
@@ -73,7 +73,7 @@ fn both_modes_exclude() {
 fn a_refused_call_says_busy_and_does_not_run() {
     alone(|locks| async move {
         let guard = locks.lock("boleto:1").acquire().await.unwrap();
-        let error = reject(1, Door::default()).await.unwrap_err();
+        let error = reject(1, Gate::default()).await.unwrap_err();
         assert!(matches!(error, LockError::Busy { .. }), "{error}");
         assert_eq!(
             (error.key(), error.mode()),
@@ -89,7 +89,7 @@ fn a_refused_call_says_busy_and_does_not_run() {
 #[test]
 fn different_keys_do_not_exclude() {
     alone(|_| async move {
-        let (first, second) = (Door::default(), Door::default());
+        let (first, second) = (Gate::default(), Gate::default());
         let rivals = async {
             first.inside.notified().await;
             second.inside.notified().await;
@@ -118,9 +118,9 @@ fn separators_in_values_do_not_mix_keys() {
 #[test]
 fn the_record_names_the_function() {
     alone(|locks| async move {
-        let door = Door::default();
-        let look = async {
-            door.inside.notified().await;
+        let gate = Gate::default();
+        let inspect = async {
+            gate.inside.notified().await;
             let holder = locks
                 .snapshot("boleto:1")
                 .await
@@ -129,22 +129,22 @@ fn the_record_names_the_function() {
                 .unwrap()
                 .holder
                 .unwrap();
-            door.leave.notify_one();
+            gate.leave.notify_one();
             holder.name_of
         };
-        let (_, name) = tokio::join!(reject(1, door.clone()), look);
+        let (_, name) = tokio::join!(reject(1, gate.clone()), inspect);
         assert_eq!(name, concat!(module_path!(), "::reject"));
     });
 }
 
 struct Service {
-    door: Door,
+    gate: Gate,
 }
 
 impl Service {
     #[distributed_lock(key = "boleto:<id>")]
     async fn pay(&self, id: u64) -> Answer {
-        self.door.pass().await;
+        self.gate.pass().await;
         Ok(id)
     }
 
@@ -164,13 +164,13 @@ impl Dynamic for Service {
 }
 
 trait Native {
-    async fn native(&self, door: Door) -> Answer {
-        self.default_body(door).await
+    async fn native(&self, gate: Gate) -> Answer {
+        self.default_body(gate).await
     }
 
     #[distributed_lock(key = "boleto:1")]
-    async fn default_body(&self, door: Door) -> Answer {
-        door.pass().await;
+    async fn default_body(&self, gate: Gate) -> Answer {
+        gate.pass().await;
         Ok(1)
     }
 }
@@ -178,57 +178,57 @@ trait Native {
 impl Native for Service {}
 
 #[distributed_lock(key = "depth:<depth>")]
-async fn recursive(depth: u64, door: Door) -> Answer {
+async fn recursive(depth: u64, gate: Gate) -> Answer {
     if depth == 0 {
-        door.pass().await;
+        gate.pass().await;
         return Ok(1);
     }
-    Box::pin(recursive(depth - 1, door)).await
+    Box::pin(recursive(depth - 1, gate)).await
 }
 
 #[test]
 fn b82_every_way_to_call_takes_the_lock() {
     alone(|locks| async move {
-        let door = Door::default();
-        let service = Service { door: door.clone() };
+        let gate = Gate::default();
+        let service = Service { gate: gate.clone() };
         let dynamic: &dyn Dynamic = &service;
-        let pointer: fn(u64, Door) -> _ = queue;
-        let closure = |id| queue(id, door.clone());
-        excludes(&locks, "boleto:1", door.clone(), service.pay(1)).await;
-        excludes(&locks, "boleto:1", door.clone(), service.through_self()).await;
-        excludes(&locks, "boleto:1", door.clone(), dynamic.pay(1)).await;
+        let pointer: fn(u64, Gate) -> _ = queue;
+        let closure = |id| queue(id, gate.clone());
+        excludes(&locks, "boleto:1", gate.clone(), service.pay(1)).await;
+        excludes(&locks, "boleto:1", gate.clone(), service.through_self()).await;
+        excludes(&locks, "boleto:1", gate.clone(), dynamic.pay(1)).await;
         excludes(
             &locks,
             "boleto:1",
-            door.clone(),
-            service.native(door.clone()),
+            gate.clone(),
+            service.native(gate.clone()),
         )
         .await;
-        excludes(&locks, "boleto:1", door.clone(), pointer(1, door.clone())).await;
-        excludes(&locks, "boleto:1", door.clone(), closure(1)).await;
+        excludes(&locks, "boleto:1", gate.clone(), pointer(1, gate.clone())).await;
+        excludes(&locks, "boleto:1", gate.clone(), closure(1)).await;
         for key in ["depth:0", "depth:1", "depth:2"] {
-            excludes(&locks, key, door.clone(), recursive(2, door.clone())).await;
+            excludes(&locks, key, gate.clone(), recursive(2, gate.clone())).await;
         }
     });
 }
 
 #[distributed_lock(key = "upper:<a>")]
 #[distributed_lock(key = "lower:<b>")]
-async fn twice_locked((a, b): (u64, u64), door: Door) -> Answer {
-    door.pass().await;
+async fn twice_locked((a, b): (u64, u64), gate: Gate) -> Answer {
+    gate.pass().await;
     Ok(a * b)
 }
 
 #[test]
 fn of_two_locks_the_lower_is_taken_first() {
     alone(|locks| async move {
-        let door = Door::default();
+        let gate = Gate::default();
         for key in ["upper:1", "lower:1"] {
             excludes(
                 &locks,
                 key,
-                door.clone(),
-                twice_locked((1, 1), door.clone()),
+                gate.clone(),
+                twice_locked((1, 1), gate.clone()),
             )
             .await;
         }
@@ -239,10 +239,10 @@ fn of_two_locks_the_lower_is_taken_first() {
             }
             assert!(is_busy(&locks, "lower:1").await);
             guard.release().await.unwrap();
-            door.inside.notified().await;
-            door.leave.notify_one();
+            gate.inside.notified().await;
+            gate.leave.notify_one();
         };
-        let (value, ()) = tokio::join!(twice_locked((1, 1), door.clone()), rival);
+        let (value, ()) = tokio::join!(twice_locked((1, 1), gate.clone()), rival);
         assert_eq!(value.unwrap(), 1);
     });
 }
@@ -250,7 +250,7 @@ fn of_two_locks_the_lower_is_taken_first() {
 #[test]
 fn an_unpolled_call_takes_nothing() {
     alone(|locks| async move {
-        let call = queue(1, Door::default());
+        let call = queue(1, Gate::default());
         assert!(!is_busy(&locks, "boleto:1").await);
         drop(call);
     });

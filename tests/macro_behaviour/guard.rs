@@ -1,21 +1,21 @@
-//! `guard = name`: the body has the hold under that name.
+//! `guard = name`: the body gets its `HeldLock` under that name.
 
 use lockruntime::{HeldLock, LockError, distributed_lock};
 
 use crate::support::{alone, is_busy};
 
-#[distributed_lock(key = "a:<id>", guard = hold)]
+#[distributed_lock(key = "a:<id>", guard = held_lock)]
 async fn named(id: u64) -> Result<HeldLock, LockError> {
     let current = lockruntime::current().unwrap();
-    assert_eq!(hold.fencing_token(), current.fencing_token());
-    assert_eq!(hold.owner_token(), current.owner_token());
-    assert_eq!(hold.key().as_str(), "a:7");
-    assert!(hold.is_held() && !hold.remaining().is_zero());
-    Ok(hold)
+    assert_eq!(held_lock.fencing_token(), current.fencing_token());
+    assert_eq!(held_lock.owner_token(), current.owner_token());
+    assert_eq!(held_lock.key().as_str(), "a:7");
+    assert!(held_lock.is_held() && !held_lock.remaining().is_zero());
+    Ok(held_lock)
 }
 
 #[test]
-fn it_is_the_hold_of_this_call() {
+fn it_is_the_lock_of_this_call() {
     alone(|locks| async move {
         let first = named(7).await.unwrap();
         assert!(!first.is_held(), "it doesn't keep the lock");
@@ -47,8 +47,8 @@ fn nested_calls_have_their_own() {
 }
 
 macro_rules! made {
-    ($name:ident, $hold:ident, $body:expr) => {
-        #[distributed_lock(key = "made", guard = $hold)]
+    ($name:ident, $held_lock:ident, $body:expr) => {
+        #[distributed_lock(key = "made", guard = $held_lock)]
         async fn $name() -> Result<bool, LockError> {
             Ok($body)
         }
@@ -58,9 +58,9 @@ made!(made, held, held.is_held());
 
 macro_rules! hidden {
     ($name:ident) => {
-        #[distributed_lock(key = "hidden", guard = hold)]
+        #[distributed_lock(key = "hidden", guard = held_lock)]
         async fn $name() -> Result<bool, LockError> {
-            Ok(hold.is_held())
+            Ok(held_lock.is_held())
         }
     };
 }
@@ -73,9 +73,9 @@ trait Pay {
 }
 
 impl Pay for Service {
-    #[distributed_lock(key = "boxed", guard = hold)]
+    #[distributed_lock(key = "boxed", guard = held_lock)]
     fn pay(&self) -> std::pin::Pin<Box<dyn Future<Output = Result<bool, LockError>> + '_>> {
-        Box::pin(async move { Ok(hold.is_held()) })
+        Box::pin(async move { Ok(held_lock.is_held()) })
     }
 }
 

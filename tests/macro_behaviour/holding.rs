@@ -1,4 +1,4 @@
-//! What the attribute says about the hold reaches it: its bounds, its loss, its release, and several keys.
+//! The attribute's arguments for a held lock: time limits, loss, release, and several keys.
 
 use std::future::pending;
 use std::rc::Rc;
@@ -53,10 +53,10 @@ async fn kept() -> Answer<Instant> {
 }
 
 #[test]
-fn a_short_hold_is_kept_without_delaying_its_caller() {
+fn a_briefly_held_lock_is_kept_without_delaying_its_caller() {
     alone(|locks| async move {
         let begun = kept().await.unwrap();
-        assert!(is_busy(&locks, "a").await, "it was given back early");
+        assert!(is_busy(&locks, "a").await, "it was released early");
         let guard = locks.lock("a").acquire().await.unwrap();
         assert!(begun.elapsed() >= Duration::from_millis(140));
         guard.release().await.unwrap();
@@ -119,19 +119,19 @@ fn a_nested_call_may_be_refused() {
     });
 }
 
-/// Enters, loses its lock, and says what it knew of that.
-#[distributed_lock(key = "a", lease = "100ms", on_lost = "continue", guard = hold)]
+/// Enters, loses its lock, and returns whether the lock still counts as held.
+#[distributed_lock(key = "a", lease = "100ms", on_lost = "continue", guard = held_lock)]
 async fn goes_on(entered: oneshot::Sender<()>) -> Answer<bool> {
     entered.send(()).unwrap();
-    hold.lost().await;
-    Ok(hold.is_held())
+    held_lock.lost().await;
+    Ok(held_lock.is_held())
 }
 
-#[distributed_lock(key = "a", lease = "100ms", on_lost = "cancel", guard = hold)]
+#[distributed_lock(key = "a", lease = "100ms", on_lost = "cancel", guard = held_lock)]
 async fn stops(entered: oneshot::Sender<()>) -> Answer<bool> {
     entered.send(()).unwrap();
     pending::<()>().await;
-    Ok(hold.is_held())
+    Ok(held_lock.is_held())
 }
 
 /// Runs a call and cuts the storage off while its body runs.
@@ -160,14 +160,14 @@ fn a_body_goes_on_when_it_says_so() {
 }
 
 #[distributed_lock(key = "a:<id>", release = "background")]
-async fn handed_over(id: u64) -> Answer<Rc<u64>> {
+async fn in_background(id: u64) -> Answer<Rc<u64>> {
     held();
     tokio::task::yield_now().await;
     Ok(Rc::new(id))
 }
 
 #[distributed_lock(key = "a:<id>", release = "background", or_else = move |_| Rc::new(id))]
-async fn handed_over_or_else(id: u64) -> Rc<u64> {
+async fn in_background_or_else(id: u64) -> Rc<u64> {
     held();
     Rc::new(id)
 }
@@ -179,14 +179,14 @@ fn is_send<F: Future + Send>(future: F) -> F {
 #[test]
 fn a_release_in_the_background_keeps_send_whatever_is_returned() {
     alone(|locks| async move {
-        assert_eq!(*is_send(handed_over(7)).await.unwrap(), 7);
-        assert_eq!(*is_send(handed_over_or_else(7)).await, 7);
+        assert_eq!(*is_send(in_background(7)).await.unwrap(), 7);
+        assert_eq!(*is_send(in_background_or_else(7)).await, 7);
         let guard = locks.lock("a:7").acquire().await.unwrap();
         guard.release().await.unwrap();
     });
 }
 
-#[distributed_lock(key = ["account:<from>", "account:<to.0>", "transfers"], guard = hold)]
+#[distributed_lock(key = ["account:<from>", "account:<to.0>", "transfers"], guard = held_lock)]
 async fn transfer(from: u64, to: (u64, u8), locks: &LockManager) -> Answer {
     for key in [
         format!("account:{from}"),
@@ -195,7 +195,7 @@ async fn transfer(from: u64, to: (u64, u8), locks: &LockManager) -> Answer {
     ] {
         assert!(is_busy(locks, &key).await, "{key}");
     }
-    assert!(hold.is_held());
+    assert!(held_lock.is_held());
     Ok(())
 }
 

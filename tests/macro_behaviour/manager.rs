@@ -57,7 +57,7 @@ async fn fallible(services: &[Service], index: usize) -> Result<(), Box<dyn Erro
 #[test]
 fn the_expression_names_the_manager() {
     alone(|task| async move {
-        // every other manager has the key taken, so a call that asks there never returns
+        // every other manager has the key taken, so a call that uses one of them never returns
         let elsewhere = task.lock("a").acquire().await.unwrap();
         let locks = LockManager::memory();
         let service = || Service {
@@ -82,7 +82,7 @@ async fn outer(locks: &LockManager) -> Answer {
     inner(locks).await
 }
 
-/// Finds the task's manager: the argument speaks for its own function alone.
+/// Finds the task's manager: the argument only applies to its own function.
 #[distributed_lock(key = "inner")]
 async fn inner(other: &LockManager) -> Answer {
     assert!(is_busy(other, "outer").await && !is_busy(other, "inner").await);

@@ -1,4 +1,4 @@
-//! `or_else`: what the call returns when the lock isn't to be had, whatever the return type is.
+//! `or_else`: what the call returns when the lock can't be acquired, whatever the return type is.
 
 use std::rc::Rc;
 
@@ -54,7 +54,7 @@ async fn option(id: u64) -> Option<Rc<u64>> {
     Some(Rc::new(half))
 }
 
-/// It takes precedence over what the type itself would say.
+/// It takes precedence over the return type's own conversion.
 #[distributed_lock(key = "a", mode = "reject", or_else = |_| Ok(0))]
 async fn result() -> Result<u64, LockError> {
     held();
@@ -121,7 +121,7 @@ fn it_is_called_for_a_refusal_and_for_nothing_else() {
 }
 
 #[test]
-fn without_a_manager_it_is_told_so() {
+fn without_a_manager_it_gets_the_error() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap();

@@ -62,7 +62,7 @@ fn panics_keep_their_payload() {
         let call = locks.scope(async { outcome("panic").await });
         let payload = tokio::spawn(call).await.unwrap_err().into_panic();
         assert_eq!(payload.downcast_ref::<Vec<i32>>(), Some(&vec![1, 2, 3]));
-        // released in the background: the next in line gets it
+        // released in the background: the next waiter gets it
         locks
             .lock("a")
             .acquire()

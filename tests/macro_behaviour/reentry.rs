@@ -40,7 +40,7 @@ async fn deep(depth: u32) -> Tokens {
 }
 
 #[test]
-fn a_nested_call_has_the_same_token_and_the_outermost_gives_back() {
+fn a_nested_call_has_the_same_token_and_the_outermost_releases() {
     alone(async |locks| {
         let tokens = outer(42).await.unwrap();
         assert!(tokens.iter().all(|token| *token == tokens[0]), "{tokens:?}");
@@ -71,7 +71,7 @@ fn a_spawned_task_is_a_rival() {
             let call = async move { rival.scope(inner(42)).await };
             let mut call = tokio::spawn(call);
             let early = tokio::time::timeout(Duration::from_millis(20), &mut call).await;
-            assert!(early.is_err(), "it entered beside us");
+            assert!(early.is_err(), "it entered while we held the lock");
             // the block's value, not the task's
             Some(call)
         };
@@ -81,7 +81,7 @@ fn a_spawned_task_is_a_rival() {
 }
 
 #[test]
-fn nested_calls_of_one_hold_take_turns() {
+fn nested_calls_under_one_lock_take_turns() {
     alone(async |locks| {
         let inside = Rc::new(Cell::new(0));
         let order = Rc::new(RefCell::new(Vec::new()));
@@ -121,7 +121,7 @@ fn a_dropped_nested_call_passes_its_turn_on() {
     });
 }
 
-/// Nested calls beside each other wait for their turn as long as their `wait` says.
+/// Concurrent nested calls wait for their turn, up to their `wait`.
 #[test]
 fn d14_a_nested_call_waits_no_longer_than_its_wait() {
     alone(async |locks| {

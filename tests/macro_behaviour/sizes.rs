@@ -1,5 +1,5 @@
-//! What the call needs is in boxes, made before the lock is asked for: the annotated function's future is no larger than the
-//! plain one's. The figures stand in the attribute's documentation.
+//! What the call needs is in boxes, made before the lock is requested: the annotated function's future is no larger than the
+//! plain one's. The sizes are in the attribute's documentation.
 
 use std::mem::size_of_val;
 
@@ -24,7 +24,7 @@ macro_rules! functions {
         mod with_everything {
             use super::*;
             $(#[distributed_lock(
-                key = "a", lease = "30s", wait = "1s", manager = manager(), when = manager().capabilities().fifo, guard = _hold, or_else = Err
+                key = "a", lease = "30s", wait = "1s", manager = manager(), when = manager().capabilities().fifo, guard = _held_lock, or_else = Err
             )]
             pub(super) async fn $name($($arguments)*) -> $output $body)*
         }

@@ -79,7 +79,7 @@ fn a_skipped_call_is_over() {
 
 /// During a shutdown, or without a manager, the call returns an error if its type has one. Otherwise the error is logged.
 #[test]
-fn every_other_refusal_is_told() {
+fn every_other_refusal_is_reported() {
     logs::listen();
     let runs = Cell::new(0);
     alone(|locks| async move {

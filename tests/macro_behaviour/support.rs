@@ -17,7 +17,7 @@ pub(crate) fn alone<F: Future>(test: impl FnOnce(LockManager) -> F) -> F::Output
 /// For the first line of a body: it runs under its lock.
 #[track_caller]
 pub(crate) fn held() {
-    assert!(lockruntime::current().is_some_and(|hold| hold.is_held()));
+    assert!(lockruntime::current().is_some_and(|held_lock| held_lock.is_held()));
 }
 
 /// Whether somebody has `key`, or waits for it.

@@ -26,14 +26,14 @@ async fn pattern((locked, _): (bool, String)) -> Answer {
     Ok(lockruntime::current().is_some())
 }
 
-#[distributed_lock(key = "a", when = cfg!(any()), guard = hold)]
+#[distributed_lock(key = "a", when = cfg!(any()), guard = held_lock)]
 async fn never() -> Result<Option<u64>, LockError> {
-    Ok(hold.map(|hold| hold.fencing_token().get()))
+    Ok(held_lock.map(|held_lock| held_lock.fencing_token().get()))
 }
 
-#[distributed_lock(key = "a", when = locked, guard = hold)]
+#[distributed_lock(key = "a", when = locked, guard = held_lock)]
 async fn named(locked: bool) -> Answer {
-    Ok(hold.is_some_and(|hold| hold.is_held()))
+    Ok(held_lock.is_some_and(|held_lock| held_lock.is_held()))
 }
 
 #[distributed_lock(key = "a", when = locked, or_else = |_| false)]
@@ -90,7 +90,7 @@ async fn outer(locks: &LockManager) -> Answer {
     named(true).await
 }
 
-/// `guard` is the call's own hold or none, never that of the body around it.
+/// `guard` is the call's own lock or none, never that of the body around it.
 #[test]
 fn without_a_lock_guard_names_nothing() {
     alone(|locks| async move { assert!(outer(&locks).await.unwrap()) });

@@ -42,10 +42,10 @@ fn a_crate_that_denies_every_warning_has_none() {
         .env_remove("CARGO_ENCODED_RUSTFLAGS")
         .output()
         .expect("cargo runs");
-    let said = String::from_utf8_lossy(&clippy.stderr);
+    let printed = String::from_utf8_lossy(&clippy.stderr);
     assert!(
-        !said.contains("no such command"),
+        !printed.contains("no such command"),
         "clippy is missing; install it: rustup component add clippy"
     );
-    assert!(clippy.status.success() && said.is_empty(), "{said}");
+    assert!(clippy.status.success() && printed.is_empty(), "{printed}");
 }

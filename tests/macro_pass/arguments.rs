@@ -130,7 +130,7 @@ fn lengths_that_are_awaited() {
 }
 
 #[test]
-fn bounds_of_the_hold() {
+fn min_and_max_hold() {
     #[distributed_lock(key = "a", max_hold = "1m", min_hold = "1ms", watchdog = true)]
     async fn locked() -> Answer {
         refused("a").await;

@@ -1,4 +1,4 @@
-//! Bodies that have a name for their hold. Without the lock nobody binds that name, so none of these would compile.
+//! Bodies that have a name for their `HeldLock`. Without the lock nobody binds that name, so none of these would compile.
 
 use lockruntime::{LockError, distributed_lock};
 use tests::rival::{case, refused};
@@ -7,10 +7,10 @@ type Answer<T> = Result<T, LockError>;
 
 #[test]
 fn function() {
-    #[distributed_lock(key = "a:<id>", guard = hold)]
+    #[distributed_lock(key = "a:<id>", guard = held_lock)]
     async fn locked(id: u64) -> Answer<u64> {
         refused("a:1").await;
-        assert_eq!(hold.key().as_str(), "a:1");
+        assert_eq!(held_lock.key().as_str(), "a:1");
         Ok(id)
     }
     case(async { assert_eq!(locked(1).await.unwrap(), 1) });
@@ -33,10 +33,10 @@ fn method() {
 fn under_async_trait() {
     #[async_trait::async_trait]
     trait Pay {
-        #[distributed_lock(key = "a", guard = hold)]
+        #[distributed_lock(key = "a", guard = held_lock)]
         async fn pay(&self, id: u64) -> Answer<bool> {
             refused("a").await;
-            Ok(id == 1 && hold.is_held())
+            Ok(id == 1 && held_lock.is_held())
         }
     }
     impl Pay for () {}
@@ -46,8 +46,8 @@ fn under_async_trait() {
 #[test]
 fn named_by_a_macro() {
     macro_rules! made {
-        ($name:ident, $hold:ident, $body:expr) => {
-            #[distributed_lock(key = "a", guard = $hold)]
+        ($name:ident, $held_lock:ident, $body:expr) => {
+            #[distributed_lock(key = "a", guard = $held_lock)]
             async fn $name() -> Answer<bool> {
                 refused("a").await;
                 Ok($body)
@@ -60,10 +60,10 @@ fn named_by_a_macro() {
 
 #[test]
 fn optional_under_when() {
-    #[distributed_lock(key = "a", when = locks, guard = hold)]
+    #[distributed_lock(key = "a", when = locks, guard = held_lock)]
     async fn locked(locks: bool) -> Answer<bool> {
         refused("a").await;
-        Ok(hold.is_some())
+        Ok(held_lock.is_some())
     }
     case(async { assert!(locked(true).await.unwrap()) });
 }
@@ -72,16 +72,16 @@ fn optional_under_when() {
 fn with_every_other_argument() {
     #[distributed_lock(
         key = "a:<id>", lease = "2s", mode = "queue", wait = "1s", manager = tests::rival::locks(), or_else = move |_| id,
-        guard = hold, crate = ::lockruntime
+        guard = held_lock, crate = ::lockruntime
     )]
     async fn locked(id: u64) -> u64 {
         refused("a:1").await;
-        hold.fencing_token().get()
+        held_lock.fencing_token().get()
     }
     case(async { assert!(locked(1).await > 1) });
 }
 
-/// The hold's name is that of a constant elsewhere, and of an argument of the call.
+/// The guard's name is that of a constant elsewhere, and of an argument of the call.
 #[test]
 fn among_other_names() {
     #[distributed_lock(key = "a:<key>", guard = manager)]
@@ -93,10 +93,10 @@ fn among_other_names() {
     case(async { assert_eq!(locked(1).await.unwrap(), 1) });
 }
 
-/// A hold that nobody looks at is an unused variable like any other.
+/// An unused `guard` is an unused variable like any other.
 #[test]
 fn unused() {
-    #[distributed_lock(key = "a", guard = hold)]
+    #[distributed_lock(key = "a", guard = held_lock)]
     #[expect(unused_variables)]
     async fn locked() -> Answer<()> {
         refused("a").await;

@@ -14,7 +14,7 @@ use ::tests::rival::{case, refused};
     non_upper_case_globals,
     unused_imports,
     unused_macros,
-    reason = "they stand in the way, whether used or not"
+    reason = "they shadow other names, whether used or not"
 )]
 mod shadows {
     pub(crate) struct Box;

@@ -1,4 +1,4 @@
-//! What the attribute takes: one form a test, and each runs. In its body a rival asks for the same key and must be refused, so
+//! What the attribute takes: one form a test, and each runs. In its body a rival requests the same key and must be refused, so
 //! with a macro that returns its input every test fails; `unlocked` shows it. Built in the editions of 2021 and 2024.
 
 mod arguments;

@@ -58,7 +58,7 @@ fn unsafe_function() {
     #[distributed_lock(key = "a")]
     async unsafe fn locked(pointer: *const u8) -> Answer<u8> {
         refused("a").await;
-        // SAFETY: as the function asks
+        // SAFETY: as the function requires
         Ok(unsafe { *pointer })
     }
     case(async {

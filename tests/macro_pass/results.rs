@@ -274,7 +274,7 @@ fn own_type_by_trait() {
     case(async { assert!(matches!(locked().await, Job::Done)) });
 }
 
-/// A leader's loop: it ends with the process, and so does what is said of a refusal.
+/// A leader's loop: it ends with the process, and so does its `or_else`.
 #[test]
 fn d25_never() {
     fn give_up(error: LockError) -> ! {

@@ -14,8 +14,8 @@ fn permits() {
     #[distributed_lock(key = "a", permits = 3)]
     async fn locked() -> Answer {
         refused("a").await;
-        let beside = locks().lock("a").permits(3).acquire_or_skip().await?;
-        assert!(beside.is_some());
+        let second = locks().lock("a").permits(3).acquire_or_skip().await?;
+        assert!(second.is_some());
         Ok(3)
     }
     case(async { assert_eq!(locked().await.unwrap(), 3) });
@@ -54,8 +54,8 @@ fn read() {
     #[distributed_lock(key = "a:<id>", access = "read")]
     async fn locked(id: u8) -> Answer {
         refused("a:3").await;
-        let beside = locks().lock("a:3").read().acquire_or_skip().await?;
-        assert!(beside.is_some());
+        let second = locks().lock("a:3").read().acquire_or_skip().await?;
+        assert!(second.is_some());
         Ok(id)
     }
     case(async { assert_eq!(locked(3).await.unwrap(), 3) });

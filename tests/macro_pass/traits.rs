@@ -48,7 +48,7 @@ impl Pay for Boleto {
         Ok(id + self.fee)
     }
 
-    /// The trait asks for a future, and for `Send`; an async function gives both.
+    /// The trait requires a future that is `Send`; an async function gives both.
     #[distributed_lock(key = "sendable:<self.fee>")]
     async fn sendable(&self) -> Answer<u64> {
         refused("sendable:0").await;

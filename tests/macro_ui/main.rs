@@ -1,6 +1,6 @@
 //! What the attribute says to everything that it doesn't take; `macro_pass` has what it takes.
 //!
-//! Every case under `fail/` has the expected errors beside it, and calls its functions, since they must exist whatever the
+//! Every case under `fail/` has the expected errors in a `.stderr` file, and calls its functions, since they must exist whatever the
 //! attribute says. `TRYBUILD=overwrite` writes new expectations: read the difference.
 //! `cargo test -p tests_messages -- ui trybuild=fail/key` runs a part.
 

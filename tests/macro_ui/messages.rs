@@ -55,22 +55,22 @@ fn no_message_names_our_insides() {
 #[test]
 fn one_error_for_each_mistake() {
     for (file, code, messages) in cases() {
-        let told = errors(&messages).count();
-        let said = code
+        let reported = errors(&messages).count();
+        let declared = code
             .lines()
             .find_map(|line| line.strip_prefix("//! Mistakes: "));
-        let mistakes = match said {
+        let mistakes = match declared {
             Some(number) => number.trim_end_matches('.').parse().expect("a number"),
             None => code
                 .lines()
                 .filter(|line| line.trim_start().starts_with("#[distributed_lock"))
                 .count(),
         };
-        assert_eq!(told, mistakes, "{}", file.display());
+        assert_eq!(reported, mistakes, "{}", file.display());
     }
 }
 
-/// Only what is missing altogether is told at the whole attribute.
+/// Only what is missing altogether is reported at the whole attribute.
 #[test]
 fn no_error_points_at_the_whole_attribute() {
     for (file, _, messages) in cases() {

@@ -7,7 +7,7 @@
 
 use std::thread;
 
-use tests::process::{Door, Holder, Order, Setup};
+use tests::process::{Api, Holder, Instruction, Setup};
 use tests::register::Register;
 use tests::{RedisServer, check, history, tidy, timing, wire};
 
@@ -18,19 +18,19 @@ const BOLETOS: u64 = 10;
 const ALL: usize = 2_000;
 
 /// Lets all processes pay, and returns when they are through.
-fn pay(server: &RedisServer, register: &Register, door: Door) {
+fn pay(server: &RedisServer, register: &Register, api: Api) {
     let setup = Setup::new(server, register).with_defaults();
     let mut holders: Vec<_> = (0..PROCESSES)
         .map(|_| Holder::start(env!("CARGO_BIN_EXE_holder"), &setup))
         .collect();
-    let order = Order::Pay {
+    let instruction = Instruction::Pay {
         tasks: TASKS,
         payments: PAYMENTS,
         boletos: BOLETOS,
-        door,
+        api,
     };
     for holder in &mut holders {
-        holder.tell(&order);
+        holder.send(&instruction);
     }
     thread::scope(|scope| {
         for mut holder in holders {
@@ -47,7 +47,7 @@ async fn two_thousand_payments_one_at_a_time_in_the_order_of_arrival() {
     let (server, register) = (RedisServer::start(), Register::start());
     let monitor = server.monitor();
     let start = monitor.mark();
-    pay(&server, &register, Door::Queue);
+    pay(&server, &register, Api::Queue);
     let arrivals = wire::arrivals(&monitor.since(start));
     let events = register.events();
 
@@ -69,11 +69,11 @@ async fn two_thousand_payments_one_at_a_time_in_the_order_of_arrival() {
     tidy::end(&server, "boleto:", timing::lease(), 0).await;
 }
 
-/// The counter-proof: the same work without the attribute goes wrong, so the run above could have seen it.
+/// The control run: the same work without the attribute goes wrong, so the run above could have seen it.
 #[tokio::test]
 async fn without_the_attribute_payments_overlap_and_get_lost() {
     let (server, register) = (RedisServer::start(), Register::start());
-    pay(&server, &register, Door::Unlocked);
+    pay(&server, &register, Api::Unlocked);
     let events = register.events();
     let (overlaps, lost) = (
         check::overlaps(&events).len(),
@@ -96,7 +96,7 @@ fn charge(
     let start = || {
         let mut holder = Holder::start(env!("CARGO_BIN_EXE_holder"), &setup);
         let (boletos, requests) = (CHARGED, 5);
-        holder.tell(&Order::Charge {
+        holder.send(&Instruction::Charge {
             boletos,
             requests,
             once,
@@ -138,7 +138,7 @@ fn repeated_requests_are_charged_once() {
     }
 }
 
-/// The counter-proof: a lock alone keeps the requests apart, and the bank sees all of them.
+/// The control run: a lock alone keeps the requests apart, and the bank sees all of them.
 #[test]
 fn without_once_all_requests_are_charged() {
     let (server, register) = (RedisServer::start(), Register::start());
@@ -171,7 +171,7 @@ fn only_a_dead_process_leaves_a_second_charge() {
     }
 }
 
-/// The bank has idempotency keys of its own. With the same key for each try, it never charges twice, whoever dies.
+/// The bank has idempotency keys of its own. With the same key for each try, it never charges twice, even if a process dies.
 #[test]
 fn with_a_key_for_the_bank_there_is_no_second_charge() {
     let (server, register) = (RedisServer::start(), Register::start());

@@ -17,7 +17,7 @@ pub(crate) enum Phase {
     Held,
     /// The lock is gone, and the caller has not been polled since.
     Lost,
-    /// The lock or the ticket is given back.
+    /// The lock is released, or the ticket is withdrawn.
     Leaving(Debt),
     Done,
     /// The process crashed.
@@ -49,7 +49,7 @@ pub(crate) enum Call {
     Heartbeat,
 }
 
-/// A request whose reply shows that a ticket waited: how many ticks ago it was sent, and the presence that it asked for.
+/// A request whose reply shows that a ticket waited: how many ticks ago it was sent, and the presence that it requested.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Proof {
     pub(crate) age: u8,
@@ -66,7 +66,7 @@ pub(crate) struct Acquisition {
     pub(crate) token: Number,
     /// Granted, held: ticks until the local deadline.
     pub(crate) left: u8,
-    /// Granted: ticks until the lock is given back unused.
+    /// Granted: ticks until the lock is released unused.
     pub(crate) claim: u8,
     /// Ticks until the next request is due.
     pub(crate) timer: u8,
@@ -76,14 +76,14 @@ pub(crate) struct Acquisition {
     pub(crate) renewing: bool,
     pub(crate) leaving: bool,
     /// Send another acquire request as soon as the present one has its reply.
-    pub(crate) ask_again: bool,
+    pub(crate) acquire_again: bool,
     /// An acquire request had no reply: ticks until the server refuses it.
     pub(crate) in_doubt: Option<u8>,
     /// The server may know the ticket.
     pub(crate) stored: bool,
     /// The ticket went into the queue once more after it had the lock.
     pub(crate) requeued: bool,
-    /// The lock was given back unused.
+    /// The lock was released unused.
     pub(crate) missed: bool,
     /// For the checks only: the ticket has waited, and a fault may cost it its place.
     pub(crate) has_waited: bool,
@@ -105,7 +105,7 @@ impl Acquisition {
             acquiring: false,
             renewing: false,
             leaving: false,
-            ask_again: false,
+            acquire_again: false,
             in_doubt: None,
             stored: false,
             requeued: false,
@@ -143,14 +143,16 @@ impl Acquisition {
         }
         let now = self.timer == 0;
         match self.phase {
-            Phase::Acquiring if !self.acquiring && (now || self.ask_again) => Some(Call::Acquire),
-            Phase::Queued if !self.acquiring && self.ask_again => Some(Call::Acquire),
+            Phase::Acquiring if !self.acquiring && (now || self.acquire_again) => {
+                Some(Call::Acquire)
+            }
+            Phase::Queued if !self.acquiring && self.acquire_again => Some(Call::Acquire),
             Phase::Held if now && !self.renewing && self.ran < c.times.function => {
                 Some(Call::Renew)
             }
             // only when no acquire request is under way: the server has to execute this one last
             Phase::Leaving(debt)
-                if now && !self.leaving && !(self.acquiring && c.rules.gives_back_last) =>
+                if now && !self.leaving && !(self.acquiring && c.rules.releases_last) =>
             {
                 Some(match debt {
                     Debt::Lock => Call::Release,
@@ -170,19 +172,19 @@ impl Acquisition {
         self.left = length.saturating_sub(age);
         if self.left <= c.times.start_margin {
             // another request brings a whole lease
-            return self.ask();
+            return self.acquire();
         }
         self.phase = Phase::Granted;
         self.token = token;
         self.timer = (length / 3).saturating_sub(age);
         self.claim = claim.min(self.left);
-        self.ask_again = false;
+        self.acquire_again = false;
         self.number = 0;
         self.proof = Proof::default();
     }
 
     /// The ticket has no place any more, as far as is known.
-    pub(crate) fn ask(&mut self) {
+    pub(crate) fn acquire(&mut self) {
         self.phase = Phase::Acquiring;
         self.timer = 0;
         self.left = 0;
@@ -207,7 +209,7 @@ impl Acquisition {
             Phase::Granted if token >= self.token => (self.token, self.left) = (token, left),
             Phase::Held if token == self.token => self.left = self.left.max(left),
             // the server had lost the first lock, and gave another
-            Phase::Held if token > self.token && c.rules.newer_token_ends_hold => self.lose(),
+            Phase::Held if token > self.token && c.rules.newer_token_ends_held_lock => self.lose(),
             _ => {}
         }
     }
@@ -266,7 +268,7 @@ impl Acquisition {
     }
 
     /// A release or a withdrawal had its reply. `is_last`: the server executed it when it refused all requests in doubt.
-    pub(crate) fn given_back(&mut self, rules: &Rules, is_last: bool) {
+    pub(crate) fn released(&mut self, rules: &Rules, is_last: bool) {
         self.leaving = false;
         if !matches!(self.phase, Phase::Leaving(_)) {
             return;

@@ -11,7 +11,7 @@ pub(crate) struct Heartbeats {
     /// The latest request with a reply, and the smallest number that it proves to wait.
     pub(crate) confirmed: Proof,
     pub(crate) first: Number,
-    /// The presence that the process asks for now.
+    /// The presence that the process requests now.
     pub(crate) presence: u8,
     /// A runtime of this process didn't poll a caller in time, and has polled none since.
     pub(crate) is_blocked: bool,

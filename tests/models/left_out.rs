@@ -172,7 +172,7 @@ fn withdrawal_hands_off() {
     })
     .times(long_lease)
     .bound(Bound::Orphaned(0));
-    breaks("a withdrawal gives the lock back", &config, BOUND);
+    breaks("a withdrawal releases the lock", &config, BOUND);
 }
 
 // --- the processes
@@ -185,10 +185,10 @@ fn waiting_processes_send_heartbeats() {
 }
 
 #[test]
-fn smaller_number_than_the_first_asks() {
+fn smaller_number_than_the_first_retries() {
     let config =
-        without(&[0, 1], NONE, |rules| rules.smaller_number_asks = false).bound(Bound::Wait(9));
-    breaks("a ticket before the first one asks", &config, BOUND);
+        without(&[0, 1], NONE, |rules| rules.smaller_number_retries = false).bound(Bound::Wait(9));
+    breaks("a ticket before the first one retries", &config, BOUND);
 }
 
 #[test]
@@ -262,20 +262,20 @@ fn function_stops_at_the_deadline() {
 }
 
 #[test]
-fn newer_token_ends_the_hold() {
+fn newer_token_ends_the_held_lock() {
     let faults = Faults { network: 2, ..LOSS };
-    let config = without(&[0, 1], faults, |rules| rules.newer_token_ends_hold = false);
-    breaks("a newer token ends the hold", &config, OWN_TOKEN);
+    let config = without(&[0, 1], faults, |rules| {
+        rules.newer_token_ends_held_lock = false
+    });
+    breaks("a newer token ends the held lock", &config, OWN_TOKEN);
 }
 
 #[test]
-fn unclaimed_lock_is_given_back() {
-    let config = without(&[0, 1, 0], BLOCK, |rules| {
-        rules.gives_back_unclaimed = false
-    })
-    .times(long_lease)
-    .bound(Bound::Unclaimed(5));
-    breaks("an unclaimed lock is given back", &config, BOUND);
+fn unclaimed_lock_is_released() {
+    let config = without(&[0, 1, 0], BLOCK, |rules| rules.releases_unclaimed = false)
+        .times(long_lease)
+        .bound(Bound::Unclaimed(5));
+    breaks("an unclaimed lock is released", &config, BOUND);
 }
 
 #[test]
@@ -298,17 +298,13 @@ fn blocked_runtime_costs_its_time_once() {
 }
 
 #[test]
-fn nothing_is_given_back_while_an_acquire_request_has_no_reply() {
+fn nothing_is_released_while_an_acquire_request_has_no_reply() {
     let config = without(&[0, 1], LEAVE_AND_NETWORK, |rules| {
-        rules.gives_back_last = false
+        rules.releases_last = false
     })
     .times(long_lease)
     .bound(Bound::Orphaned(2));
-    breaks(
-        "a ticket is given back after its last reply",
-        &config,
-        BOUND,
-    );
+    breaks("a ticket is withdrawn after its last reply", &config, BOUND);
 }
 
 #[test]

@@ -28,7 +28,7 @@ const ALL_CAN_WIN: &str = "everybody can get the lock";
 struct Rules {
     /// A node refuses a token that isn't greater than its last one.
     node_compares_token: bool,
-    /// What a try gives back has the token of that try.
+    /// What a try releases has the token of that try.
     cleaning_compares_token: bool,
     /// The lease counts from when the request was sent.
     lease_from_send: bool,
@@ -106,7 +106,7 @@ struct Try {
     age: u8,
     /// Nodes that have not executed the request.
     pending: u8,
-    /// Nodes that said yes.
+    /// Nodes that granted the lock.
     yes: u8,
     /// Ticks until the holder's deadline.
     left: u8,
@@ -134,12 +134,12 @@ enum Step {
     Execute {
         of: usize,
         node: usize,
-        heard: bool,
+        received: bool,
     },
     Win(usize),
     Fail(usize),
     Return(usize),
-    /// A node gives back what a try has there.
+    /// A node releases what a try has there.
     Clean(usize, usize),
     /// A renewal reaches these nodes.
     Renew(usize, u8),
@@ -209,10 +209,10 @@ impl Quorum {
         }
         for node in 0..NODES {
             if has(this.pending, node) && this.age <= VALID {
-                let heard = |heard| Step::Execute { of, node, heard };
-                steps.push(heard(false));
+                let received = |received| Step::Execute { of, node, received };
+                steps.push(received(false));
                 if this.phase == Phase::Open {
-                    steps.push(heard(true));
+                    steps.push(received(true));
                 }
             }
             if this.keep.iter().any(|nodes| has(*nodes, node)) {
@@ -225,7 +225,7 @@ impl Quorum {
     }
 
     /// `acquire.lua` of a node.
-    fn execute(self, of: usize, state: &mut State, node: usize, heard: bool) {
+    fn execute(self, of: usize, state: &mut State, node: usize, received: bool) {
         let (ticket, rules) = (self.tickets[of], self.rules);
         let this = &mut state.tries[of];
         let node_bit = bit(node);
@@ -244,7 +244,7 @@ impl Quorum {
             token,
             left: left.max(LEASE),
         });
-        this.yes |= if heard { node_bit } else { 0 };
+        this.yes |= if received { node_bit } else { 0 };
     }
 
     fn renew(self, of: usize, state: &mut State, nodes: u8) {
@@ -379,7 +379,7 @@ impl Model for Quorum {
                     ..Try::default()
                 };
             }
-            Step::Execute { of, node, heard } => self.execute(of, &mut state, node, heard),
+            Step::Execute { of, node, received } => self.execute(of, &mut state, node, received),
             Step::Win(of) => {
                 let this = &mut state.tries[of];
                 this.phase = Phase::Won;
@@ -563,7 +563,7 @@ fn cleaning_compares_the_token() {
         ..AGAIN
     };
     let quorum = without(quorum, |rules| rules.cleaning_compares_token = false);
-    breaks("what a try gives back has its token", quorum, ONE_HOLDS);
+    breaks("what a try releases has its token", quorum, ONE_HOLDS);
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub(crate) enum Acquired {
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Beat {
+pub(crate) struct HeartbeatReply {
     /// The number of the first ticket in the queue.
     pub(crate) first: Option<Number>,
     pub(crate) left: u8,
@@ -220,9 +220,14 @@ impl Server {
         }
     }
 
-    pub(crate) fn heartbeat(&mut self, c: &Config, process: Process, presence: u8) -> Beat {
+    pub(crate) fn heartbeat(
+        &mut self,
+        c: &Config,
+        process: Process,
+        presence: u8,
+    ) -> HeartbeatReply {
         if self.queue.is_empty() {
-            return Beat {
+            return HeartbeatReply {
                 first: None,
                 left: self.owner.map_or(0, |owner| owner.left),
                 more: false,
@@ -237,7 +242,7 @@ impl Server {
         }
         self.forget_presences();
         let first = self.queue.first().map(|waiter| waiter.number);
-        Beat {
+        HeartbeatReply {
             first,
             left: self.owner.map_or(0, |owner| owner.left),
             more,
@@ -339,7 +344,7 @@ impl Server {
         };
     }
 
-    /// Whether no more tickets may wait. The dead don't count, and are removed. The script looks at a part of a long queue only; here no
+    /// Whether no more tickets may wait. The dead don't count, and are removed. The script checks a part of a long queue only; here no
     /// queue is longer than that part.
     fn is_full(&mut self, c: &Config, most: usize) -> bool {
         if self.queue.len() >= most {

@@ -6,12 +6,14 @@
 use crate::acquisition::{Acquisition, Call, Debt, Phase, Proof, Stopped};
 use crate::heartbeats::Heartbeats;
 use crate::rules::{Bound, Config, Faults};
-use crate::server::{Acquire, Acquired, Beat, Handoff, Number, Process, Released, Server, Ticket};
+use crate::server::{
+    Acquire, Acquired, Handoff, HeartbeatReply, Number, Process, Released, Server, Ticket,
+};
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reply {
     Acquired(Acquired),
-    Beat(Beat),
+    Heartbeat(HeartbeatReply),
     Renewed(bool),
     /// To a release or a withdrawal. `is_last`: no acquire request of the ticket can be executed after it.
     Released {
@@ -55,8 +57,8 @@ pub(crate) enum Step {
     Start(Ticket),
     /// The caller is polled too late to start.
     PolledLate(Ticket),
-    /// The watchdog gives back a lock that its caller didn't take.
-    GiveBack(Ticket),
+    /// The watchdog releases a lock that its caller didn't take.
+    ReleaseUnclaimed(Ticket),
     /// The function returns.
     Return(Ticket),
     /// The caller is cancelled, or has waited long enough.
@@ -140,9 +142,9 @@ impl World {
         };
         let missed = (0..).zip(&self.acquisitions).find(|(_, of)| is_missed(of));
         if let Some((ticket, _)) = missed
-            && c.rules.gives_back_unclaimed
+            && c.rules.releases_unclaimed
         {
-            return steps.push(Step::GiveBack(ticket));
+            return steps.push(Step::ReleaseUnclaimed(ticket));
         }
         // time doesn't go on while something is due
         let mut due = false;
@@ -153,13 +155,13 @@ impl World {
             due |= self.steps_of_process(c, process, &network, steps);
         }
         for message in &self.slow {
-            let heard = message.awaited && self.hears(c, message);
+            let received = message.awaited && self.receives(c, message);
             match message.reply {
                 None => steps.push(Step::Execute(*message)),
-                Some(_) if heard => steps.push(Step::Deliver(*message)),
+                Some(_) if received => steps.push(Step::Deliver(*message)),
                 Some(_) => {}
             }
-            if heard {
+            if received {
                 steps.push(Step::GiveUp(*message));
                 due |= message.age >= c.times.request;
             }
@@ -223,9 +225,9 @@ impl World {
                     due = true;
                     steps.push(Step::PolledLate(ticket));
                 }
-                if of.claim == 0 && of.process_runs() && c.rules.gives_back_unclaimed {
+                if of.claim == 0 && of.process_runs() && c.rules.releases_unclaimed {
                     due = true;
-                    steps.push(Step::GiveBack(ticket));
+                    steps.push(Step::ReleaseUnclaimed(ticket));
                 }
             }
             Phase::Held if of.is_polled() => {
@@ -265,7 +267,7 @@ impl World {
         due
     }
 
-    fn hears(&self, c: &Config, message: &Message) -> bool {
+    fn receives(&self, c: &Config, message: &Message) -> bool {
         if message.call == Call::Heartbeat {
             !self.any(c, message.of, |of| !of.process_runs())
         } else {
@@ -290,15 +292,15 @@ impl World {
         let rules = &c.rules;
         match step {
             Step::Call(ticket, network) => {
-                self.of_mut(ticket).ask();
+                self.of_mut(ticket).acquire();
                 self.send(c, ticket, Call::Acquire, network);
             }
             Step::Send(ticket, call, network) => self.send(c, ticket, call, network),
             Step::Heartbeat(process, network) => self.send(c, process, Call::Heartbeat, network),
             Step::Handoff(handoff) => self.receive_handoff(c, handoff, None),
             Step::Start(ticket) => self.start(c, ticket),
-            Step::PolledLate(ticket) => self.of_mut(ticket).ask(),
-            Step::GiveBack(ticket) => {
+            Step::PolledLate(ticket) => self.of_mut(ticket).acquire(),
+            Step::ReleaseUnclaimed(ticket) => {
                 let process = usize::from(c.process(ticket));
                 self.heartbeats[process].is_blocked = !self.of(ticket).is_polled();
                 let of = self.of_mut(ticket);
@@ -448,7 +450,7 @@ impl World {
             let of = self.of_mut(of);
             of.excused |= excused;
             match call {
-                Call::Acquire => (of.acquiring, of.ask_again) = (true, false),
+                Call::Acquire => (of.acquiring, of.acquire_again) = (true, false),
                 Call::Renew => (of.renewing, token) = (true, of.token),
                 Call::Release | Call::Withdraw | Call::Heartbeat => of.leaving = true,
             }
@@ -498,7 +500,7 @@ impl World {
                     presence: message.presence,
                 },
             )),
-            Call::Heartbeat => Reply::Beat(server.heartbeat(c, of, message.presence)),
+            Call::Heartbeat => Reply::Heartbeat(server.heartbeat(c, of, message.presence)),
             Call::Renew => {
                 let lease = c.times.lease;
                 Reply::Renewed(server.renew(&c.rules, of, message.token, lease))
@@ -550,7 +552,7 @@ impl World {
     fn receive(&mut self, c: &Config, message: &Message, reply: Reply) {
         let (ticket, age) = (message.of, message.age);
         match reply {
-            Reply::Beat(beat) => self.receive_beat(c, message, beat),
+            Reply::Heartbeat(reply) => self.receive_heartbeat(c, message, reply),
             Reply::Acquired(acquired) => self.receive_acquired(c, message, acquired),
             Reply::Renewed(true) => self.of_mut(ticket).renewed(c, age),
             Reply::Renewed(false) => {
@@ -564,7 +566,7 @@ impl World {
                 if let Released::HandedOffHere(handoff) = released {
                     self.receive_handoff(c, handoff, Some(age));
                 }
-                self.of_mut(ticket).given_back(&c.rules, is_last);
+                self.of_mut(ticket).released(&c.rules, is_last);
             }
         }
     }
@@ -615,7 +617,7 @@ impl World {
     }
 
     /// What a heartbeat says about each ticket of its process.
-    fn receive_beat(&mut self, c: &Config, message: &Message, beat: Beat) {
+    fn receive_heartbeat(&mut self, c: &Config, message: &Message, reply: HeartbeatReply) {
         let Message {
             of: process,
             age,
@@ -625,14 +627,14 @@ impl World {
         if !self.any(c, process, |of| of.phase == Phase::Queued) {
             return;
         }
-        let first = beat.first.unwrap_or(Number::MAX);
+        let first = reply.first.unwrap_or(Number::MAX);
         let ours = self.any(c, process, |of| {
             of.phase == Phase::Queued && of.number == first
         });
         let heartbeats = &mut self.heartbeats[usize::from(process)];
         heartbeats.confirm(&c.rules, Proof { age, presence }, first);
-        heartbeats.plan(c, age, (ours, beat.more), beat.left);
-        if c.rules.smaller_number_asks {
+        heartbeats.plan(c, age, (ours, reply.more), reply.left);
+        if c.rules.smaller_number_retries {
             self.passed(c, process, first);
         }
     }
@@ -642,7 +644,7 @@ impl World {
         for ticket in c.of(process) {
             let of = &mut self.acquisitions[ticket];
             if of.phase == Phase::Queued && of.number < first {
-                of.ask();
+                of.acquire();
             }
         }
     }
@@ -657,7 +659,7 @@ impl World {
         }
         let is_it = of.number == handoff.number || !c.rules.handoff_compares_number;
         if of.phase != Phase::Queued || !is_it {
-            of.ask_again = true;
+            of.acquire_again = true;
             return;
         }
         let heartbeats = &self.heartbeats[usize::from(c.process(ticket))];
@@ -863,7 +865,7 @@ impl World {
             match &mut message.reply {
                 Some(Reply::Acquired(Acquired::Held { token })) => visit(token),
                 Some(Reply::Acquired(Acquired::Queued { number, .. })) => visit(number),
-                Some(Reply::Beat(beat)) => beat.first.iter_mut().for_each(&mut *visit),
+                Some(Reply::Heartbeat(reply)) => reply.first.iter_mut().for_each(&mut *visit),
                 Some(Reply::Released {
                     released: Released::HandedOffHere(next),
                     ..

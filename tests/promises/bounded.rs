@@ -62,14 +62,14 @@ async fn what_is_over_is_forgotten() {
     timing::soon("all calls return", calls.join_all()).await;
     assert!((1..=2).contains(&connections(&raw)));
     drop(locks);
-    timing::until("the manager's connections end", timing::patience(), || {
+    timing::until("the manager's connections end", timing::timeout(), || {
         connections(&raw) == 0
     })
     .await;
     tidy::end(&server, "boleto:forgotten", timing::lease(), 0).await;
 }
 
-/// However many wait on however many keys, a manager has one connection with one subscription, and one beside it for each runtime
+/// However many wait on however many keys, a manager has one connection with one subscription, and one more for each runtime
 /// that locks often, where it may.
 ///
 /// Taken out, in `backend/redis/connect/supervisor.rs`: `until_broken`, which keeps a connection until it is broken.

@@ -22,10 +22,10 @@ fn outcome<T>(result: Result<T, LockError>) -> String {
 /// What two managers of one backend get, call by call.
 async fn story(one: &LockManager, two: &LockManager) -> Vec<String> {
     let key = "boleto:story";
-    let mut told = Vec::new();
+    let mut results = Vec::new();
     let guard = one.lock(key).acquire().await.unwrap();
-    told.push(outcome(two.lock(key).try_acquire().await));
-    told.push(outcome(
+    results.push(outcome(two.lock(key).try_acquire().await));
+    results.push(outcome(
         two.lock(key).wait(timing::millis(20)).acquire().await,
     ));
     let waiter = {
@@ -33,20 +33,20 @@ async fn story(one: &LockManager, two: &LockManager) -> Vec<String> {
         tokio::spawn(async move { two.lock(key).acquire().await })
     };
     until_waiting(one, key, 1).await;
-    told.push(outcome(one.lock(key).try_acquire().await));
+    results.push(outcome(one.lock(key).try_acquire().await));
     let first = guard.fencing_token();
-    told.push(outcome(guard.release().await));
+    results.push(outcome(guard.release().await));
     let guard = timing::soon("its turn comes", waiter)
         .await
         .unwrap()
         .unwrap();
-    told.push(format!("{:?}", guard.fencing_token().cmp(&first)));
-    told.push(format!(
+    results.push(format!("{:?}", guard.fencing_token().cmp(&first)));
+    results.push(format!(
         "{:?}",
         one.snapshot(key).await.unwrap().held.map(|held| held.token) == Some(guard.fencing_token())
     ));
     drop(guard);
-    let guard = timing::soon("it was given back", async {
+    let guard = timing::soon("it was released", async {
         loop {
             if let Ok(guard) = one.lock(key).try_acquire().await {
                 return guard;
@@ -55,16 +55,16 @@ async fn story(one: &LockManager, two: &LockManager) -> Vec<String> {
     })
     .await;
     two.shutdown(timing::moment()).await;
-    told.push(outcome(two.lock(key).acquire().await));
-    told.push(outcome(guard.release().await));
-    told
+    results.push(outcome(two.lock(key).acquire().await));
+    results.push(outcome(guard.release().await));
+    results
 }
 
-/// Memory and Redis tell one story.
+/// Memory and Redis give the same results.
 ///
 /// Taken out, in `backend/memory/mod.rs`: `request.mode != Mode::Queue`: a refused caller leaves nothing behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn memory_and_redis_tell_one_story() {
+async fn memory_and_redis_give_the_same_results() {
     logs::listen();
     let memory = MemoryBackend::new();
     let in_memory = [(); 2].map(|()| {

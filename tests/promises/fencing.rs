@@ -4,7 +4,7 @@ use tests::{RedisServer, tidy, timing};
 
 use super::{long_lived, until_waiting};
 
-/// By asking and by handoff, by two managers, and though the server lost its data in between.
+/// Covers direct grants and handoffs, two managers, and a server that loses its data in between.
 ///
 /// Taken out, in `take.lua`: `micros`, the server's clock as floor; counting alone instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,7 +12,7 @@ use super::{long_lived, soon};
 ///
 /// Taken out, in `acquisition/state.rs`: `self.works_since + most` in `cap`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holds_end_at_their_cap() {
+async fn locks_end_at_their_cap() {
     let server = RedisServer::start();
     let locks = long_lived(&server);
     let key = "boleto:cap";
@@ -29,7 +29,7 @@ async fn holds_end_at_their_cap() {
     assert!(taken < most + soon(), "{taken:?}");
     let next = locks.lock(key).wait(soon());
     next.run(async {}).await.unwrap();
-    // what ended by its cap is told once
+    // reaching the cap is logged once
     let warnings = tests::logs::warnings_about(&[key]).len();
     tidy::end(&server, key, timing::lease(), warnings).await;
     assert!(warnings <= 1);

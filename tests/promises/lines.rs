@@ -1,11 +1,11 @@
-//! The lines that are taken out stand where `mutants/` says.
+//! Checks that the lines named in `mutants/` exist in the code.
 
 use std::fs;
 use std::path::Path;
 
 /// Each once in its file, and each for a test of this theme.
 #[test]
-fn every_line_that_is_taken_out_stands_once() {
+fn every_line_that_is_taken_out_exists_once() {
     let theme = Path::new(env!("CARGO_MANIFEST_DIR")).join("promises");
     let sources: String = fs::read_dir(&theme)
         .unwrap()

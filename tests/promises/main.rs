@@ -33,7 +33,7 @@ fn soon() -> Duration {
     timing::millis(3_000)
 }
 
-/// Waits until so many tickets stand in the queue of `key`.
+/// Waits until this many tickets are in the queue of `key`.
 async fn until_waiting(locks: &LockManager, key: &str, count: usize) {
     timing::soon("the tickets stand in the queue", async {
         while locks.snapshot(key).await.unwrap().waiting.len() != count {
@@ -43,7 +43,7 @@ async fn until_waiting(locks: &LockManager, key: &str, count: usize) {
     .await;
 }
 
-/// A manager whose locks outlive the test: what goes was given back.
+/// A manager whose locks outlive the test: a lock that is gone was released.
 fn long_lived(server: &RedisServer) -> LockManager {
     server
         .manager_builder()

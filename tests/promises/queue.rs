@@ -56,14 +56,14 @@ async fn nobody_barges_in() {
     while !waiter.is_finished() {
         let refused = tries.lock(key).try_acquire().await;
         assert!(refused.is_err_and(|error| error.is_busy()), "it barged in");
-        assert!(start.elapsed() < timing::patience());
+        assert!(start.elapsed() < timing::timeout());
     }
     drop(held);
     waiter.await.unwrap().release().await.unwrap();
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 
-/// Every announcement is lost: the next one enters a heartbeat later all the same.
+/// If all handoff messages are lost, the next waiter still enters, one heartbeat later.
 ///
 /// Taken out, in `watchdog/key_queue.rs`: `self.interval` in `plan`, when the next heartbeat is due.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

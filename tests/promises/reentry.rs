@@ -4,7 +4,7 @@ use tests::{RedisServer, tidy, timing};
 
 use super::{long_lived, soon};
 
-/// Nested, beside each other, and in a task of its own, which is a rival.
+/// Nested, concurrently, and in a task of its own, which is a rival.
 ///
 /// Taken out, in `manager/run.rs`: `nesting::holder` in `enter`, the check whether this call chain has the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -12,7 +12,7 @@ async fn nested_calls_go_on() {
     let server = RedisServer::start();
     let locks = long_lived(&server);
     let key = "boleto:nested";
-    let token = || lockruntime::current().map(|hold| hold.fencing_token());
+    let token = || lockruntime::current().map(|held_lock| held_lock.fencing_token());
     let nested = || {
         let lock = locks.lock(key).wait(soon());
         lock.run(async { token() })
@@ -32,6 +32,6 @@ async fn nested_calls_go_on() {
         outer
     };
     let outer = locks.lock(key).run(body).await.unwrap();
-    assert!(nested().await.unwrap() > outer, "it was given back");
+    assert!(nested().await.unwrap() > outer, "it was released");
     tidy::end(&server, key, timing::lease(), 0).await;
 }

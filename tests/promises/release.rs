@@ -1,4 +1,4 @@
-//! A lock is given back on every way out, and nobody gives back another's.
+//! A lock is released however its call ends, and only by its owner.
 
 use std::future::pending;
 
@@ -11,7 +11,7 @@ use super::{long_lived, soon};
 ///
 /// Taken out, in `guard/mod.rs`: `self.lock.leave` in `LockGuard`'s `Drop`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_way_out() {
+async fn every_exit_path() {
     let server = RedisServer::start();
     let locks = long_lived(&server);
     let key = "boleto:ways-out";

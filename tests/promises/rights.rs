@@ -1,4 +1,4 @@
-//! No lock is taken that could not be given back.
+//! No lock is taken that could not be released.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,7 +7,7 @@ use tests::server::{Settings, documented_rights, lock_url, manager_builder};
 use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, tidy, timing};
 
-/// A user who may do all that taking needs, and nothing that only giving back needs.
+/// The user has the rights to acquire a lock, but not to release it.
 ///
 /// Taken out, in `backend/redis/connect/supervisor.rs`: `rights.missing`, the result of the check of the rights.
 #[tokio::test]

@@ -19,10 +19,10 @@ async fn opposite_orders_end() {
         callers.spawn(async move {
             for _ in 0..20 {
                 let keys = if caller % 2 == 0 { [a, b] } else { [b, a] };
-                let both = locks.lock_all(keys).wait(timing::patience());
+                let both = locks.lock_all(keys).wait(timing::timeout());
                 let body = async {
-                    let hold = lockruntime::current().unwrap();
-                    assert!(hold.is_held());
+                    let held_lock = lockruntime::current().unwrap();
+                    assert!(held_lock.is_held());
                 };
                 both.run(body).await.unwrap();
             }

@@ -77,14 +77,14 @@ async fn keys_that_are_used_once_leave_nothing() {
     let raw = server.raw();
     timing::until(
         "one connection, and this runtime's",
-        timing::patience(),
+        timing::timeout(),
         || [(1, 1), (2, 1)].contains(&clients(&raw)),
     )
     .await;
     // the thread would go on because of a single entry in its table
     drop(locks);
     no_tasks(0).await;
-    timing::until("the manager's connection ends", timing::patience(), || {
+    timing::until("the manager's connection ends", timing::timeout(), || {
         clients(&raw) == (0, 0)
     })
     .await;

@@ -78,7 +78,7 @@ async fn load_leaves_nothing_and_memory_is_flat() {
     assert_eq!(channels, 2);
     drop(managers);
     no_tasks(0).await;
-    timing::until("the managers' connections end", timing::patience(), || {
+    timing::until("the managers' connections end", timing::timeout(), || {
         clients(&raw) == (0, 0)
     })
     .await;

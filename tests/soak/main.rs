@@ -17,7 +17,7 @@ use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, timing};
 use tokio::sync::{Mutex, MutexGuard};
 
-/// Held while a test looks at the memory of the process.
+/// Held while a test measures the memory of the process.
 async fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::const_new(());
     ALONE.lock().await
@@ -31,7 +31,7 @@ fn quiet(server: &RedisServer, protocol: u32) -> LockManager {
     LockManager::builder()
         .url(&url)
         .lease(timing::long_lease())
-        .wait(timing::patience())
+        .wait(timing::timeout())
         .heartbeat(timing::heartbeat())
         .presence_timeout(timing::presence())
         .claim_timeout(timing::presence())
@@ -47,10 +47,10 @@ fn clients(raw: &Raw) -> (usize, usize) {
 }
 
 /// No task is left in this runtime but the two that keep its connection for each of so many managers; the test itself is none. One that
-/// was joined may yet be on its way out.
+/// was joined may still be shutting down.
 async fn no_tasks(managers: usize) {
     let metrics = tokio::runtime::Handle::current().metrics();
-    timing::until("no task is left", timing::patience(), || {
+    timing::until("no task is left", timing::timeout(), || {
         metrics.num_alive_tasks() <= 2 * managers
     })
     .await;

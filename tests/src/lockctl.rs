@@ -6,7 +6,7 @@ use lockruntime::cli::{Screen, run};
 
 /// The output and exit code of `lockctl`.
 #[derive(Clone, Debug)]
-pub struct Said {
+pub struct Output {
     /// The exit code.
     pub code: u8,
     /// Standard output.
@@ -15,7 +15,7 @@ pub struct Said {
     pub complaints: String,
 }
 
-impl Said {
+impl Output {
     /// Standard output as JSON.
     ///
     /// # Panics
@@ -31,7 +31,7 @@ impl Said {
 /// # Panics
 /// If `lockctl` panics.
 #[must_use]
-pub fn lockctl(url: &str, words: &[&str]) -> Said {
+pub fn lockctl(url: &str, words: &[&str]) -> Output {
     let line: Vec<OsString> = ["lockctl", "--url", url]
         .iter()
         .chain(words)
@@ -41,7 +41,7 @@ pub fn lockctl(url: &str, words: &[&str]) -> Said {
         let (mut out, mut complaints) = (Vec::new(), Vec::new());
         let code = run(line, Screen::new(&mut out, &mut complaints));
         let text = |bytes| String::from_utf8(bytes).expect("it writes text");
-        Said {
+        Output {
             code,
             out: text(out),
             complaints: text(complaints),

@@ -1,4 +1,4 @@
-//! Other processes that acquire locks, with the orders to them and their reports. The program is `bin/holder.rs`.
+//! Other processes that acquire locks, with the instructions to them and their reports. The program is `bin/holder.rs`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{ChildStdin, Command, Stdio};
@@ -75,7 +75,7 @@ impl Setup {
 
 /// How the lock is acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Door {
+pub enum Api {
     /// A function with the attribute, in queue mode.
     Queue,
     /// A function with the attribute, in reject mode.
@@ -99,8 +99,8 @@ pub enum Door {
 pub enum Body {
     /// Waits.
     For(Duration),
-    /// Records again and again that it still runs, until [`Order::Finish`].
-    UntilTold,
+    /// Records again and again that it still runs, until [`Instruction::Finish`].
+    UntilFinish,
     /// Waits for this time at one await. It records nothing meanwhile, and reports at once when it continues.
     Quiet(Duration),
     /// Reads the balance, waits 1 to 5 ms, writes back one more.
@@ -110,12 +110,12 @@ pub enum Body {
 /// One call of a locked function.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Call {
-    /// The call's name in orders and reports.
+    /// The call's name in instructions and reports.
     pub name: String,
     /// The boleto; the key is `boleto:<id>`.
     pub id: String,
     /// How the lock is acquired.
-    pub door: Door,
+    pub api: Api,
     /// What the function does.
     pub body: Body,
 }
@@ -137,9 +137,9 @@ pub struct Schedule {
     pub least: Duration,
 }
 
-/// An order to a process.
+/// An instruction to a process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Order {
+pub enum Instruction {
     /// Start a call.
     Call(Call),
     /// End the function of this call.
@@ -155,7 +155,7 @@ pub enum Order {
         /// How many boletos there are.
         boletos: u64,
         /// How the lock is acquired.
-        door: Door,
+        api: Api,
     },
     /// Pay each of these boletos several times, at random moments, as clients do that repeat their requests.
     Charge {
@@ -177,7 +177,7 @@ pub enum Order {
 /// A report of a process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
-    /// The process accepts orders.
+    /// The process accepts instructions.
     Ready,
     /// A function began.
     Entered {
@@ -226,21 +226,21 @@ pub enum Report {
 #[derive(Debug)]
 pub struct Holder {
     child: Child,
-    orders: ChildStdin,
+    instructions: ChildStdin,
     reports: Receiver<Report>,
     /// Reports that arrived while the test waited for another one.
     unread: Vec<Report>,
 }
 
 impl Holder {
-    /// Starts the program at `program` (`env!("CARGO_BIN_EXE_holder")`), and waits until it accepts orders.
+    /// Starts the program at `program` (`env!("CARGO_BIN_EXE_holder")`), and waits until it accepts instructions.
     #[must_use]
     pub fn start(program: &str, setup: &Setup) -> Self {
         let mut command = Command::new(program);
         command.arg(serde_json::to_string(setup).expect("plain data"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = Child::start(command).unwrap_or_else(|error| panic!("{program}: {error}"));
-        let orders = child.pipes().stdin.take().expect("it is piped");
+        let instructions = child.pipes().stdin.take().expect("it is piped");
         let lines = BufReader::new(child.pipes().stdout.take().expect("it is piped")).lines();
         let (sender, reports) = channel();
         std::thread::spawn(move || {
@@ -254,35 +254,35 @@ impl Holder {
         });
         let mut holder = Self {
             child,
-            orders,
+            instructions,
             reports,
             unread: Vec::new(),
         };
-        holder.wait_for("it takes orders", |report| {
+        holder.wait_for("it takes instructions", |report| {
             (*report == Report::Ready).then_some(())
         });
         holder
     }
 
-    /// Sends an order.
-    pub fn tell(&mut self, order: &Order) {
-        let line = serde_json::to_string(order).expect("plain data");
-        writeln!(self.orders, "{line}").expect("the process reads its orders");
+    /// Sends an instruction.
+    pub fn send(&mut self, instruction: &Instruction) {
+        let line = serde_json::to_string(instruction).expect("plain data");
+        writeln!(self.instructions, "{line}").expect("the process reads its instructions");
     }
 
     /// Starts a call.
-    pub fn call(&mut self, name: &str, id: &str, door: Door, body: Body) {
-        self.tell(&Order::Call(Call {
+    pub fn call(&mut self, name: &str, id: &str, api: Api, body: Body) {
+        self.send(&Instruction::Call(Call {
             name: name.to_owned(),
             id: id.to_owned(),
-            door,
+            api,
             body,
         }));
     }
 
     /// Ends the function of a call.
     pub fn finish(&mut self, name: &str) {
-        self.tell(&Order::Finish(name.to_owned()));
+        self.send(&Instruction::Finish(name.to_owned()));
     }
 
     /// Waits until the function of a call begins. Returns owner token and fencing token.
@@ -368,7 +368,7 @@ impl Holder {
 
     /// Ends the process, and waits for that.
     pub fn quit(mut self) {
-        self.tell(&Order::Quit);
+        self.send(&Instruction::Quit);
         let status = self.child.wait();
         assert!(status.success(), "the holder ended with {status}");
     }
@@ -381,14 +381,14 @@ impl Holder {
             }
         }
         loop {
-            match self.reports.recv_timeout(timing::patience()) {
+            match self.reports.recv_timeout(timing::timeout()) {
                 Ok(report) => match pick(&report) {
                     Some(picked) => return picked,
                     None => self.unread.push(report),
                 },
                 Err(RecvTimeoutError::Timeout) => panic!(
                     "not within {:?}: {what}; reported: {:?}",
-                    timing::patience(),
+                    timing::timeout(),
                     self.unread
                 ),
                 Err(RecvTimeoutError::Disconnected) => panic!("the process ended before: {what}"),

@@ -253,7 +253,7 @@ mod tests {
         assert!(
             events[0].at <= events[1].at
                 && events[1].at <= now
-                && now < events[0].at + crate::timing::patience()
+                && now < events[0].at + crate::timing::timeout()
         );
         check::assert_exclusive(&events);
     }

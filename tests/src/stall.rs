@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, Once, PoisonError};
 use std::time::{Duration, Instant};
 
-const LOOK: Duration = Duration::from_millis(20);
+const INTERVAL: Duration = Duration::from_millis(20);
 /// Shorter pauses are normal on a busy machine.
 const LEAST: Duration = Duration::from_millis(100);
 const REMEMBERED: Duration = Duration::from_secs(20);
@@ -19,8 +19,8 @@ pub(crate) fn watch() {
         std::thread::spawn(|| {
             loop {
                 let start = Instant::now();
-                std::thread::sleep(LOOK);
-                let late = start.elapsed().saturating_sub(LOOK);
+                std::thread::sleep(INTERVAL);
+                let late = start.elapsed().saturating_sub(INTERVAL);
                 if late >= LEAST {
                     let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
                     seen.push_back((Instant::now(), late));
@@ -57,6 +57,6 @@ mod tests {
             .unwrap();
         assert!(shell.wait().unwrap().success());
         let noticed = || lately() >= before + Duration::from_millis(150);
-        timing::block_until("it is noticed", timing::patience(), noticed);
+        timing::block_until("it is noticed", timing::timeout(), noticed);
     }
 }

@@ -102,7 +102,7 @@ pub fn moment() -> Duration {
 
 /// How long to wait for something that must happen. It is long, because only a failing test waits until the end.
 #[must_use]
-pub fn patience() -> Duration {
+pub fn timeout() -> Duration {
     millis(20_000)
 }
 
@@ -147,14 +147,14 @@ pub async fn until(what: &str, limit: Duration, mut condition: impl FnMut() -> b
     start.elapsed()
 }
 
-/// Like [`until`] within [`patience`], for async conditions.
+/// Like [`until`] within [`timeout`], for async conditions.
 pub async fn until_async<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut() -> F) {
-    let look = async {
+    let polling = async {
         while !condition().await {
             pass(Duration::from_millis(1)).await;
         }
     };
-    soon(what, look).await;
+    soon(what, polling).await;
 }
 
 /// Like [`until`], but blocks this thread.
@@ -167,10 +167,10 @@ pub fn block_until(what: &str, limit: Duration, mut condition: impl FnMut() -> b
     start.elapsed()
 }
 
-/// Awaits `future`. Panics with `what` after [`patience`].
+/// Awaits `future`. Panics with `what` after [`timeout`].
 pub async fn soon<F: Future>(what: &str, future: F) -> F::Output {
-    match tokio::time::timeout(patience(), future).await {
+    match tokio::time::timeout(timeout(), future).await {
         Ok(output) => output,
-        Err(_) => panic!("not within {:?}: {what}", patience()),
+        Err(_) => panic!("not within {:?}: {what}", timeout()),
     }
 }

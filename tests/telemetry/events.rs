@@ -8,9 +8,9 @@ use tests::{RedisServer, logs, timing, wire};
 
 /// The names of a manager's events, in order, with what matters of some of them.
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<Vec<String>>>);
+struct Events(Arc<Mutex<Vec<String>>>);
 
-impl Told {
+impl Events {
     fn listen(&self, builder: LockManagerBuilder) -> LockManager {
         let list = Arc::clone(&self.0);
         let locks = builder.on_event(move |event| list.lock().unwrap().push(word(event)));
@@ -22,8 +22,8 @@ impl Told {
     }
 
     async fn soon(&self, word: &str) {
-        timing::until(word, timing::patience(), || {
-            self.all().iter().any(|told| told == word)
+        timing::until(word, timing::timeout(), || {
+            self.all().iter().any(|event| event == word)
         })
         .await;
     }
@@ -58,9 +58,9 @@ fn memory() -> LockManagerBuilder {
 }
 
 #[tokio::test]
-async fn a_call_is_told_from_its_grant_to_its_release() {
-    let told = Told::default();
-    let locks = told.listen(memory());
+async fn a_call_emits_events_from_its_grant_to_its_release() {
+    let events = Events::default();
+    let locks = events.listen(memory());
     locks
         .lock("a")
         .acquire()
@@ -69,26 +69,26 @@ async fn a_call_is_told_from_its_grant_to_its_release() {
         .release()
         .await
         .unwrap();
-    assert_eq!(told.all(), ["Acquired", "Released false"]);
+    assert_eq!(events.all(), ["Acquired", "Released false"]);
     drop(locks.lock("a").acquire().await.unwrap());
-    told.soon("Released true").await;
+    events.soon("Released true").await;
 }
 
 #[tokio::test]
 async fn a_replay_is_an_event() {
-    let told = Told::default();
-    let locks = told.listen(memory());
+    let events = Events::default();
+    let locks = events.listen(memory());
     for _ in 0..2 {
         let once = locks.lock("a").once(timing::lease());
         once.run(async { Ok::<_, u8>(1) }).await.unwrap().unwrap();
     }
-    assert_eq!(told.all(), ["Acquired", "Released false", "Replayed"]);
+    assert_eq!(events.all(), ["Acquired", "Released false", "Replayed"]);
 }
 
 #[tokio::test]
-async fn contention_is_told() {
-    let told = Told::default();
-    let locks = told.listen(memory());
+async fn contention_emits_events() {
+    let events = Events::default();
+    let locks = events.listen(memory());
     let guard = locks.lock("a").acquire().await.unwrap();
     locks.lock("a").try_acquire().await.unwrap_err();
     locks
@@ -97,9 +97,9 @@ async fn contention_is_told() {
         .acquire()
         .await
         .unwrap_err();
-    told.soon("Withdrawn").await;
+    events.soon("Withdrawn").await;
     // the caller and the watchdog, which withdraws the ticket, report the end each at its own time
-    let mut all = told.all();
+    let mut all = events.all();
     all[3..].sort();
     let words = [
         "Acquired",
@@ -109,10 +109,10 @@ async fn contention_is_told() {
         "Withdrawn",
     ];
     assert_eq!(all, words);
-    // two wait: the second is told of its place, and of the better one
+    // two wait: the second one emits its position, and again when it moves up
     let (one, two) = (locks.lock("a").acquire(), locks.lock("a").acquire());
     let release = async {
-        told.soon("Waiting 1 true").await;
+        events.soon("Waiting 1 true").await;
         guard.release().await.unwrap();
     };
     let one = async { one.await.unwrap().release().await.unwrap() };
@@ -120,44 +120,45 @@ async fn contention_is_told() {
     timing::soon("both enter", async { tokio::join!(one, two, release) }).await;
     // a waiter whose call goes away is withdrawn
     let guard = locks.lock("b").acquire().await.unwrap();
-    let withdrawn = |told: &Told| {
-        told.all()
+    let withdrawn = |events: &Events| {
+        events
+            .all()
             .iter()
             .filter(|word| *word == "Withdrawn")
             .count()
     };
-    let before = withdrawn(&told);
+    let before = withdrawn(&events);
     let gone = tokio::time::timeout(timing::millis(30), locks.lock("b").acquire()).await;
     gone.unwrap_err();
-    timing::until("it is withdrawn", timing::patience(), || {
-        withdrawn(&told) > before
+    timing::until("it is withdrawn", timing::timeout(), || {
+        withdrawn(&events) > before
     })
     .await;
     guard.release().await.unwrap();
 }
 
 #[tokio::test]
-async fn losses_caps_and_outages_are_told() {
-    let told = Told::default();
+async fn losses_caps_and_outages_emit_events() {
+    let events = Events::default();
     let mut server = RedisServer::start();
-    let locks = told.listen(server.manager_builder());
+    let locks = events.listen(server.manager_builder());
     let raw = server.raw();
     for (on_lost, word) in [
         (OnLost::Cancel, "Lost false"),
         (OnLost::Continue, "Lost true"),
     ] {
-        let call = locks.lock("told:lost").on_lost(on_lost).run(async {
-            raw.run::<()>(&["DEL", &wire::record("told:lost")]);
-            told.soon(word).await;
+        let call = locks.lock("events:lost").on_lost(on_lost).run(async {
+            raw.run::<()>(&["DEL", &wire::record("events:lost")]);
+            events.soon(word).await;
         });
         assert_eq!(
             timing::soon("it ends", call).await.is_err(),
             on_lost == OnLost::Cancel
         );
     }
-    let lines = logs::warnings_about(&["told:lost"]);
+    let lines = logs::warnings_about(&["events:lost"]);
     assert_eq!(lines.len(), 2, "{lines:?}");
-    // a guard stops nothing, and is told in the same words
+    // a guard stops nothing, and its loss is logged with the same message
     assert!(
         lines[0].contains("lock lost") && !lines[0].contains("body"),
         "{lines:?}"
@@ -175,21 +176,22 @@ async fn losses_caps_and_outages_are_told() {
         .await
         .unwrap_err();
     assert!(
-        told.all().contains(&"CapReached".to_owned()),
+        events.all().contains(&"CapReached".to_owned()),
         "{:?}",
-        told.all()
+        events.all()
     );
 
     let guard = locks.lock("a").acquire().await.unwrap();
-    told.soon("Renewed").await;
+    events.soon("Renewed").await;
     server.kill();
-    told.soon("RenewalFailed").await;
-    told.soon("Backend false").await;
+    events.soon("RenewalFailed").await;
+    events.soon("Backend false").await;
     drop(guard);
-    told.soon("ReleaseFailed").await;
+    events.soon("ReleaseFailed").await;
     server.restart();
-    timing::until("it is told to be back", timing::patience(), || {
-        told.all()
+    timing::until("the recovery is reported", timing::timeout(), || {
+        events
+            .all()
             .iter()
             .filter(|word| *word == "Backend true")
             .count()
@@ -199,18 +201,18 @@ async fn losses_caps_and_outages_are_told() {
 }
 
 #[tokio::test]
-async fn what_is_stuck_is_told_once() {
-    let told = Told::default();
+async fn what_is_stuck_is_reported_once() {
+    let events = Events::default();
     let after = timing::millis(40);
-    let locks = told.listen(memory().warn_after(after).warn_queue(1));
-    let guard = locks.lock("told:stuck").acquire().await.unwrap();
+    let locks = events.listen(memory().warn_after(after).warn_queue(1));
+    let guard = locks.lock("events:stuck").acquire().await.unwrap();
     let (one, two) = (
-        locks.lock("told:stuck").acquire(),
-        locks.lock("told:stuck").acquire(),
+        locks.lock("events:stuck").acquire(),
+        locks.lock("events:stuck").acquire(),
     );
-    let look = async {
+    let observe = async {
         for word in ["StuckHold", "StuckWait", "LongQueue"] {
-            told.soon(word).await;
+            events.soon(word).await;
         }
         // time for more of it
         timing::pass(after * 3).await;
@@ -218,15 +220,15 @@ async fn what_is_stuck_is_told_once() {
     };
     let one = async { one.await.unwrap().release().await.unwrap() };
     let two = async { two.await.unwrap().release().await.unwrap() };
-    timing::soon("all are through", async { tokio::join!(one, two, look) }).await;
-    let count = |word: &str| told.all().iter().filter(|told| *told == word).count();
+    timing::soon("all are through", async { tokio::join!(one, two, observe) }).await;
+    let count = |word: &str| events.all().iter().filter(|event| *event == word).count();
     assert_eq!(
         (count("StuckHold"), count("StuckWait"), count("LongQueue")),
         (1, 2, 1),
         "{:?}",
-        told.all()
+        events.all()
     );
-    assert_eq!(logs::warnings_about(&["told:stuck"]).len(), 4);
+    assert_eq!(logs::warnings_about(&["events:stuck"]).len(), 4);
 }
 
 /// Whatever a hook does, in a caller's task or in the watchdog's thread, the lock still works.
@@ -248,13 +250,13 @@ async fn a_hook_that_panics_harms_no_lock() {
     assert_eq!(logs::panics(), Vec::<String>::new());
 }
 
-/// A release that the storage refuses says why, at once; and what is said of a guard at its cap doesn't speak of a function.
+/// A refused release reports its reason at once. The message for a guard that reaches its cap doesn't mention a function.
 #[tokio::test]
 async fn d23_a_refused_release_and_a_guard_at_its_cap() {
     let server = RedisServer::start();
     let (locks, raw) = (server.manager(), server.raw());
-    let guard = locks.lock("told:refused").acquire().await.unwrap();
-    let queue = wire::queue("told:refused");
+    let guard = locks.lock("events:refused").acquire().await.unwrap();
+    let queue = wire::queue("events:refused");
     raw.run::<()>(&["SET", &queue, "something else"]);
     let start = std::time::Instant::now();
     let error = guard.release().await.unwrap_err().to_string();
@@ -263,7 +265,7 @@ async fn d23_a_refused_release_and_a_guard_at_its_cap() {
     raw.run::<()>(&["DEL", &queue]);
     let cap = timing::millis(20);
     let guard = locks
-        .lock("told:cap")
+        .lock("events:cap")
         .max_hold(cap)
         .acquire()
         .await

@@ -1,4 +1,4 @@
-//! What is told of locks: events, spans, metrics, and the files for those who watch them.
+//! Events, spans, metrics, and the files for Grafana and Prometheus.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! The metrics by their documented names, and the files for Grafana and Prometheus beside them.
+//! The metrics by their documented names, and the files for Grafana and Prometheus.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ async fn everything() {
         .await
         .unwrap_err();
     let renewed = || meters::value("lockruntime_renewals_total", &["result=\"ok\""]) > 0.0;
-    timing::until("it is renewed", timing::patience(), renewed).await;
+    timing::until("it is renewed", timing::timeout(), renewed).await;
     guard.release().await.unwrap();
     for _ in 0..2 {
         let once = locks.lock("counted").once(after * 10);
@@ -47,7 +47,7 @@ async fn everything() {
     server.kill();
     drop(guard);
     let failed = || meters::value("lockruntime_release_failures_total", &[]) > 0.0;
-    timing::until("a release fails", timing::patience(), failed).await;
+    timing::until("a release fails", timing::timeout(), failed).await;
 }
 
 /// All words of a text that begin like a metric of ours, without what Prometheus adds to a histogram's name.
@@ -162,11 +162,11 @@ fn promtool(folder: &str, words: &[&str]) {
     let mut command = std::process::Command::new("promtool");
     let output = command.current_dir(folder).args(words).output();
     let output = output.expect("promtool is installed by ./tests/run --long");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}");
 }
 
-/// The guard API has no template but what is said.
+/// The guard API only has a template if the caller sets one.
 #[tokio::test]
 async fn what_is_locked_by_hand_is_counted_by_its_template() {
     meters::count();

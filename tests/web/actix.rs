@@ -12,7 +12,7 @@ use crate::actix_app::app;
 use crate::bank::{self, Visits};
 use crate::cases;
 use crate::client::{Close, Outcome};
-use crate::site::{Ground, Site};
+use crate::site::{Fixture, Site};
 
 /// Serves the example's routes; calls find `locks` as their manager.
 async fn serve_with(locks: Option<LockManager>, half_closed: bool) -> (SocketAddr, Visits) {
@@ -40,9 +40,9 @@ async fn serve(locks: Option<LockManager>) -> (SocketAddr, Visits) {
 }
 
 async fn site() -> Site {
-    let ground = Ground::new();
-    let (address, visits) = serve(Some(ground.locks.clone())).await;
-    Site::new(ground, address, visits)
+    let fixture = Fixture::new();
+    let (address, visits) = serve(Some(fixture.locks.clone())).await;
+    Site::new(fixture, address, visits)
 }
 
 cases::over!(site, serve);
@@ -50,9 +50,9 @@ cases::over!(site, serve);
 /// Why the example sets `h1_allow_half_closed(false)`: left alone, the handler runs for a client that is gone.
 #[tokio::test]
 async fn by_default_a_handler_outlives_a_plain_close() {
-    let ground = Ground::new();
-    let (address, visits) = serve_with(Some(ground.locks.clone()), true).await;
-    let mut site = Site::new(ground, address, visits);
+    let fixture = Fixture::new();
+    let (address, visits) = serve_with(Some(fixture.locks.clone()), true).await;
+    let mut site = Site::new(fixture, address, visits);
     let holder = site.post("/boletos/1/pay").await;
     let first = site.visits.next("boleto 1").await;
     let waiter = site.post("/boletos/1/pay").await;
@@ -68,7 +68,7 @@ async fn by_default_a_handler_outlives_a_plain_close() {
     assert!(site.is_held("boleto:1"));
     first.finish(10).await;
     site.visits.next("boleto 1").await.finish(11).await;
-    timing::until("the lock is free", timing::patience(), || {
+    timing::until("the lock is free", timing::timeout(), || {
         !site.is_held("boleto:1")
     })
     .await;

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use crate::axum_app::app;
 use crate::bank::{self, Visits};
 use crate::cases;
-use crate::site::{Ground, Site};
+use crate::site::{Fixture, Site};
 
 /// Serves the example's routes; calls find `locks` as their manager.
 async fn serve(locks: Option<LockManager>) -> (SocketAddr, Visits) {
@@ -27,9 +27,9 @@ async fn serve(locks: Option<LockManager>) -> (SocketAddr, Visits) {
 }
 
 async fn site() -> Site {
-    let ground = Ground::new();
-    let (address, visits) = serve(Some(ground.locks.clone())).await;
-    Site::new(ground, address, visits)
+    let fixture = Fixture::new();
+    let (address, visits) = serve(Some(fixture.locks.clone())).await;
+    Site::new(fixture, address, visits)
 }
 
 cases::over!(site, serve);

@@ -1,4 +1,4 @@
-//! A bank where each charge waits for the test to finish it, and tells when it ended.
+//! A bank where each charge waits for the test to finish it, and reports when it ended.
 
 use std::time::Instant;
 
@@ -17,7 +17,7 @@ pub(crate) struct Visit {
     ended: oneshot::Receiver<Instant>,
 }
 
-/// Tells when the charge is over, finished or dropped.
+/// Reports when the charge is over, finished or dropped.
 struct End(Option<oneshot::Sender<Instant>>);
 
 impl Drop for End {
@@ -72,7 +72,7 @@ impl Visit {
         self.finish.send(receipt).expect("the handler still runs");
         timing::soon("the charge ends", self.ended)
             .await
-            .expect("told on drop")
+            .expect("sent on drop")
     }
 
     /// Waits until the handler was dropped; returns when.
@@ -80,6 +80,6 @@ impl Visit {
         // `finish` stays: what ends now is not finished
         timing::soon("the handler is dropped", self.ended)
             .await
-            .expect("told on drop")
+            .expect("sent on drop")
     }
 }

@@ -155,7 +155,7 @@ pub(crate) async fn shutdown_answers_waiters_and_lets_bodies_end(site: impl Asyn
     site.until_waiting("boleto:1", 1).await;
 
     let locks = site.locks.clone();
-    let shutdown = tokio::spawn(async move { locks.shutdown(timing::patience()).await });
+    let shutdown = tokio::spawn(async move { locks.shutdown(timing::timeout()).await });
     waiter.expect_problem(503, "lock-shutting-down").await;
     site.post("/boletos/2/pay")
         .await
@@ -246,7 +246,7 @@ pub(crate) async fn a_client_that_leaves_while_it_holds(mut site: Site, how: Clo
     assert!(site.is_held("boleto:1"));
     holder.close(how);
     let ended = visit.dropped().await;
-    timing::until("the lock is free", timing::patience(), || {
+    timing::until("the lock is free", timing::timeout(), || {
         !site.is_held("boleto:1")
     })
     .await;
@@ -274,7 +274,7 @@ pub(crate) async fn a_client_that_leaves_while_it_holds_lets_the_next_in(
         .expect("two bodies at once");
     assert!(
         idle < timing::moment(),
-        "the next in line was delayed by {idle:?}"
+        "the next waiter was delayed by {idle:?}"
     );
     next.finish(11).await;
     waiter.expect(200).await;

@@ -12,7 +12,7 @@ pub(crate) enum Close {
     Rst,
 }
 
-/// What a test does with a request on its way.
+/// What a test does with a request in flight.
 pub(crate) trait Outcome {
     /// Closes the connection.
     fn close(self, how: Close);

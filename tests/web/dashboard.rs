@@ -1,4 +1,4 @@
-//! The page that shows holds and queues live, through its router.
+//! The page that shows locks and queues live, through its router.
 
 #![expect(
     clippy::unwrap_used,
@@ -23,12 +23,12 @@ pub(crate) async fn serve(router: axum::Router) -> SocketAddr {
 }
 
 /// Status and content of an answer.
-async fn ask(address: SocketAddr, head: &str, content: &str) -> (u16, String) {
-    ask_from("same-origin", address, head, content).await
+async fn request(address: SocketAddr, head: &str, content: &str) -> (u16, String) {
+    request_from("same-origin", address, head, content).await
 }
 
-/// As a browser asks for a page of this site.
-async fn ask_from(site: &str, address: SocketAddr, head: &str, content: &str) -> (u16, String) {
+/// Sends a request as a browser does from a page of `site`.
+async fn request_from(site: &str, address: SocketAddr, head: &str, content: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let length = content.len();
     let request = format!(
@@ -43,7 +43,7 @@ async fn ask_from(site: &str, address: SocketAddr, head: &str, content: &str) ->
     (status, answer)
 }
 
-/// What an open page is told, one look after the other.
+/// The updates that an open page receives.
 struct Live(tokio::io::Lines<BufReader<TcpStream>>);
 
 impl Live {
@@ -56,7 +56,7 @@ impl Live {
 
     async fn next(&mut self) -> Value {
         loop {
-            let line = timing::soon("a look", self.0.next_line())
+            let line = timing::soon("an update", self.0.next_line())
                 .await
                 .unwrap()
                 .unwrap();
@@ -69,14 +69,14 @@ impl Live {
 
 /// The page itself.
 pub(crate) async fn page(address: SocketAddr) -> String {
-    let (_status, answer) = ask(address, "GET /", "").await;
+    let (_status, answer) = request(address, "GET /", "").await;
     answer.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
 #[tokio::test]
 async fn the_page_stands_alone() {
     let address = serve(Dashboard::new(LockManager::memory()).into_router()).await;
-    let (status, answer) = ask(address, "GET /", "").await;
+    let (status, answer) = request(address, "GET /", "").await;
     assert_eq!(status, 200);
     assert!(
         answer.contains("content-security-policy: default-src 'none'"),
@@ -106,7 +106,7 @@ async fn locks_appear_and_vanish() {
     let shown = live.next().await;
     assert_eq!(shown["locks"][0]["key"], "boleto:42", "{shown}");
     assert_eq!(shown["mayRelease"], false);
-    let (status, answer) = ask(address, "GET /admin/locks/lock?key=boleto:42", "").await;
+    let (status, answer) = request(address, "GET /admin/locks/lock?key=boleto:42", "").await;
     assert_eq!(status, 200);
     assert!(
         answer.contains(&guard.owner_token().to_string()),
@@ -125,22 +125,22 @@ async fn locks_appear_and_vanish() {
 }
 
 #[tokio::test]
-async fn it_reads_only_unless_asked_otherwise() {
+async fn it_is_read_only_by_default() {
     let locks = LockManager::memory();
     let guard = locks.lock("boleto:42").acquire().await.unwrap();
     let right = json!({ "key": "boleto:42", "owner": guard.owner_token().to_string() }).to_string();
     let wrong = json!({ "key": "boleto:42", "owner": "0".repeat(32) }).to_string();
     let reads = serve(Dashboard::new(locks.clone()).into_router()).await;
     let acts = serve(Dashboard::new(locks.clone()).allow_release().into_router()).await;
-    assert_eq!(ask(reads, "POST /release", &right).await.0, 403);
-    assert_eq!(ask(acts, "POST /release", &wrong).await.0, 409);
+    assert_eq!(request(reads, "POST /release", &right).await.0, 403);
+    assert_eq!(request(acts, "POST /release", &wrong).await.0, 409);
     for elsewhere in ["cross-site", "same-site"] {
-        let (status, _) = ask_from(elsewhere, acts, "POST /release", &right).await;
+        let (status, _) = request_from(elsewhere, acts, "POST /release", &right).await;
         assert_eq!(status, 403, "{elsewhere}");
     }
     assert!(guard.is_held());
     assert!(locks.snapshot("boleto:42").await.unwrap().held.is_some());
-    assert_eq!(ask(acts, "POST /release", &right).await.0, 200);
+    assert_eq!(request(acts, "POST /release", &right).await.0, 200);
     assert!(locks.snapshot("boleto:42").await.unwrap().held.is_none());
     drop(guard);
 }
@@ -160,9 +160,9 @@ fn the_page_answers_to_its_own_names_alone() {
         .args(["serve", "--listen", "127.0.0.1:0"])
         .args(["--host", "ops.internal"]);
     let mut child = tests::Child::start(command).unwrap();
-    let mut said = BufReader::new(child.pipes().stdout.take().unwrap());
+    let mut printed = BufReader::new(child.pipes().stdout.take().unwrap());
     let mut line = String::new();
-    said.read_line(&mut line).unwrap();
+    printed.read_line(&mut line).unwrap();
     let address = line.strip_prefix("http://").unwrap();
     let (address, _) = address.split_once('/').unwrap();
     let (_, port) = address.split_once(':').unwrap();

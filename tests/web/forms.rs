@@ -1,4 +1,4 @@
-//! One handler after the other, each in a form of its own, asked over TCP: it answers, and its rival is refused meanwhile; it
+//! One handler after the other, each in a form of its own, called over TCP: it answers, and its rival is refused meanwhile; it
 //! answers 409 when the rival has the key.
 
 use std::net::SocketAddr;
@@ -25,8 +25,8 @@ impl std::fmt::Display for AppError {
     }
 }
 
-/// Asks for the form at `/{key}`, first free, then taken by its rival.
-pub(crate) async fn ask(rival: &Rival, address: SocketAddr, key: &str) {
+/// Requests the form at `/{key}`, first free, then taken by its rival.
+pub(crate) async fn check_form(rival: &Rival, address: SocketAddr, key: &str) {
     let path = format!("/{key}");
     let before = rival.refusals();
     let free = post(address, &path, r#"{"amount":5}"#)
@@ -37,7 +37,7 @@ pub(crate) async fn ask(rival: &Rival, address: SocketAddr, key: &str) {
     assert_eq!(
         rival.refusals(),
         before + 1,
-        "the body of {key} ran beside its rival"
+        "the body of {key} overlapped its rival"
     );
 
     let taken = rival
@@ -45,7 +45,7 @@ pub(crate) async fn ask(rival: &Rival, address: SocketAddr, key: &str) {
         .lock(key)
         .try_acquire()
         .await
-        .expect("it was given back");
+        .expect("it was released");
     post(address, &path, r#"{"amount":5}"#)
         .await
         .expect(409)

@@ -14,7 +14,7 @@ use lockruntime::web::WithManager;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::rival::{Rival, refused};
 
-use crate::forms::{AppError, ask};
+use crate::forms::{AppError, check_form};
 
 #[derive(serde::Deserialize)]
 struct Order {
@@ -118,7 +118,7 @@ async fn in_path(path: web::Path<String>) -> Result<String, LockError> {
     Ok(work(&format!("tenant/{path}")).await)
 }
 
-/// No middleware is asked: the application's data is the manager.
+/// No middleware is needed: the application's data is the manager.
 #[post("/from_data")]
 #[distributed_lock(key = "from_data", mode = "reject", manager = locks)]
 async fn from_data(locks: Data<LockManager>) -> Result<String, LockError> {
@@ -171,13 +171,13 @@ macro_rules! forms {
         #[tokio::test]
         async fn $form() {
             let rival = Rival::new();
-            ask(&rival, serve(&rival), $key).await;
+            check_form(&rival, serve(&rival), $key).await;
         }
     )*};
 }
 
 mod form {
-    use super::{Rival, ask, serve};
+    use super::{Rival, check_form, serve};
 
     forms! {
         response: "response"

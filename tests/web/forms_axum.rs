@@ -13,7 +13,7 @@ use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::rival::{Rival, refused};
 use tokio::net::TcpListener;
 
-use crate::forms::{AppError, ask};
+use crate::forms::{AppError, check_form};
 
 #[derive(serde::Deserialize)]
 struct Order {
@@ -42,7 +42,7 @@ async fn response() -> Response {
     work("response").await.into_response()
 }
 
-/// A status alone has no content, so this one tells with its status that it ran.
+/// A status alone has no content, so this handler shows by its status that it ran.
 #[distributed_lock(key = "status", mode = "reject")]
 async fn status() -> StatusCode {
     work("status").await;
@@ -128,7 +128,7 @@ async fn debug_opaque(request: Request) -> impl IntoResponse {
     work("debug_opaque").await
 }
 
-/// No layer is asked: the state knows the manager.
+/// No layer is needed: the state knows the manager.
 #[distributed_lock(key = "from_state", mode = "reject", manager = app.locks)]
 async fn from_state(State(app): State<App>) -> Result<String, LockError> {
     Ok(work("from_state").await)
@@ -180,13 +180,13 @@ macro_rules! forms {
         #[tokio::test]
         async fn $form() {
             let rival = Rival::new();
-            ask(&rival, serve(&rival).await, stringify!($form)).await;
+            check_form(&rival, serve(&rival).await, stringify!($form)).await;
         }
     )*};
 }
 
 mod form {
-    use super::{Rival, ask, serve};
+    use super::{Rival, check_form, serve};
 
     forms! {
         response pair opaque opaque_path opaque_in_result opaque_and_status own_error error_response
@@ -210,7 +210,7 @@ mod answers {
             .lock("status")
             .try_acquire()
             .await
-            .expect("given back");
+            .expect("released");
         let refused = post(address, "/status", "").await.expect(409).await;
         assert_eq!(refused.content, "");
         drop(taken);
@@ -227,7 +227,7 @@ mod answers {
             .lock("or_else")
             .try_acquire()
             .await
-            .expect("given back");
+            .expect("released");
         let refused = post(address, "/or_else", "").await.expect(200).await;
         assert!(refused.content.contains("is busy"), "{refused:?}");
         assert_eq!(rival.refusals(), 1);

@@ -36,7 +36,7 @@ impl Shared {
 
     async fn until_slow(&self, count: usize) {
         let started = || self.slow.load(Ordering::SeqCst) == count;
-        timing::until("the handler starts", timing::patience(), started).await;
+        timing::until("the handler starts", timing::timeout(), started).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The handlers of the web examples, asked over real TCP connections, with a real Redis behind them.
+//! The handlers of the web examples, called over real TCP connections, with a real Redis behind them.
 //!
 //! Every case of [`cases`] runs over both frameworks. What a client does to a handler by going away is the subject of half of
 //! them: with FIN, as a plain close does, and with RST.

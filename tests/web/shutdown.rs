@@ -1,4 +1,4 @@
-//! The examples as programs of their own, told to stop as a container is: with SIGTERM.
+//! Runs the examples as separate processes, and stops them with SIGTERM, like a container.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use tests::server::Raw;
 use tests::{Child, RedisServer, tidy, timing, wire};
 use tokio::task::JoinSet;
 
-const HOLDS: u64 = 50;
+const HOLDERS: u64 = 50;
 const WAITERS: u64 = 20;
 
 /// How long a charge takes. All of them have to begin before the first one ends.
@@ -61,33 +61,33 @@ impl Program {
 
     /// Fifty handlers hold their locks, and twenty wait for the first one's.
     async fn fill(&self, raw: &Raw) -> (Vec<Call>, Vec<Call>) {
-        let mut holds = Vec::new();
-        for boleto in 0..HOLDS {
-            holds.push(self.pay(boleto).await);
+        let mut holders = Vec::new();
+        for boleto in 0..HOLDERS {
+            holders.push(self.pay(boleto).await);
         }
-        timing::until("all of them hold", timing::patience(), || {
-            (0..HOLDS).all(|boleto| raw.has(&record(boleto)))
+        timing::until("all of them hold", timing::timeout(), || {
+            (0..HOLDERS).all(|boleto| raw.has(&record(boleto)))
         })
         .await;
         let mut waits = Vec::new();
         for _ in 0..WAITERS {
             waits.push(self.pay(0).await);
         }
-        timing::until("all of them wait", timing::patience(), || {
+        timing::until("all of them wait", timing::timeout(), || {
             raw.run::<u64>(&["ZCARD", &wire::queue("boleto:0")]) == WAITERS
         })
         .await;
-        (holds, waits)
+        (holders, waits)
     }
 
-    /// Waits for its end, which must be an orderly one; what it complained about.
+    /// Waits until the program exits successfully. Returns its standard error.
     fn end(&mut self) -> String {
         let status = self.child.wait();
-        let mut said = String::new();
+        let mut printed = String::new();
         let errors = self.child.pipes().stderr.as_mut().expect("it is piped");
-        errors.read_to_string(&mut said).expect("it is text");
-        assert!(status.success(), "it ended with {status}: {said}");
-        said
+        errors.read_to_string(&mut printed).expect("it is text");
+        assert!(status.success(), "it ended with {status}: {printed}");
+        printed
     }
 }
 
@@ -108,7 +108,7 @@ async fn stops_in_order(program: &str) {
     let redis = RedisServer::start();
     let raw = redis.raw();
     let mut program = Program::start(program, &redis, charge());
-    let (holds, waits) = program.fill(&raw).await;
+    let (holders, waits) = program.fill(&raw).await;
     program.child.terminate();
     let start = Instant::now();
     let refused = timing::soon("those who wait are answered", answers(waits)).await;
@@ -121,24 +121,24 @@ async fn stops_in_order(program: &str) {
         refused.iter().all(|answer| answer.status == 503),
         "{refused:?}"
     );
-    let done = timing::soon("the bodies end", answers(holds)).await;
+    let done = timing::soon("the bodies end", answers(holders)).await;
     assert!(done.iter().all(|answer| answer.status == 200), "{done:?}");
     assert!(start.elapsed() < budget(), "{:?}", start.elapsed());
     assert_eq!(program.end(), "");
-    // the examples' lease is half a minute: what is gone was given back
+    // the examples' lease is half a minute: what is gone was released
     assert_eq!(tidy::left_behind(&raw), Vec::<String>::new());
 }
 
-/// Bodies that take longer than the budget are stopped, and their locks given back, within it.
+/// Bodies that take longer than the budget are stopped, and their locks released, within it.
 async fn stops_long_bodies(program: &str) {
     let redis = RedisServer::start();
     let raw = redis.raw();
     let mut program = Program::start(program, &redis, budget() * 10);
-    let (holds, waits) = program.fill(&raw).await;
+    let (holders, waits) = program.fill(&raw).await;
     program.child.terminate();
     let start = Instant::now();
     drop(waits);
-    let stopped = timing::soon("the bodies are stopped", answers(holds)).await;
+    let stopped = timing::soon("the bodies are stopped", answers(holders)).await;
     assert!(
         stopped.iter().all(|answer| answer.status == 503),
         "{stopped:?}"
@@ -149,12 +149,12 @@ async fn stops_long_bodies(program: &str) {
     assert_eq!(tidy::left_behind(&raw), Vec::<String>::new());
 }
 
-/// With a server that hangs the program ends at its budget all the same; what it could not give back ends with its lease.
-async fn stops_beside_a_hanging_redis(program: &str) {
+/// With a server that hangs the program ends at its budget all the same; what it could not release ends with its lease.
+async fn stops_with_a_hanging_redis(program: &str) {
     let mut redis = RedisServer::start();
     let raw = redis.raw();
     let mut program = Program::start(program, &redis, budget() * 10);
-    let (holds, waits) = program.fill(&raw).await;
+    let (holders, waits) = program.fill(&raw).await;
     redis.pause();
     program.child.terminate();
     let start = Instant::now();
@@ -168,7 +168,7 @@ async fn stops_beside_a_hanging_redis(program: &str) {
         refused.iter().all(|answer| answer.status == 503),
         "{refused:?}"
     );
-    let stopped = timing::soon("the bodies are stopped", answers(holds)).await;
+    let stopped = timing::soon("the bodies are stopped", answers(holders)).await;
     assert!(
         stopped.iter().all(|answer| answer.status == 503),
         "{stopped:?}"
@@ -178,7 +178,7 @@ async fn stops_beside_a_hanging_redis(program: &str) {
     assert!(taken < budget() + timing::millis(1_000), "{taken:?}");
     redis.resume();
     for key in raw.keys("lib_*") {
-        // it panics when a key would stay for ever; one may go while we look
+        // it panics when a key would stay for ever; one may go during the check
         let _left = raw.left(&key);
     }
 }
@@ -200,8 +200,8 @@ macro_rules! over {
                 }
 
                 #[tokio::test(flavor = "multi_thread")]
-                async fn b98_shutdown_beside_a_hanging_redis() {
-                    super::stops_beside_a_hanging_redis(PROGRAM).await;
+                async fn b98_shutdown_with_a_hanging_redis() {
+                    super::stops_with_a_hanging_redis(PROGRAM).await;
                 }
             }
         )*

@@ -1,4 +1,4 @@
-//! An application that is being tested, with all it stands on.
+//! An application under test, with its server and manager.
 
 use std::net::SocketAddr;
 
@@ -21,12 +21,12 @@ pub(crate) struct Site {
 }
 
 /// What the applications are started with.
-pub(crate) struct Ground {
+pub(crate) struct Fixture {
     pub(crate) redis: RedisServer,
     pub(crate) locks: LockManager,
 }
 
-impl Ground {
+impl Fixture {
     /// Heartbeat, presence and lease are the defaults, far longer than [`timing::moment`]: what happens within a moment was not
     /// brought about by one of them.
     pub(crate) fn new() -> Self {
@@ -37,14 +37,14 @@ impl Ground {
 }
 
 impl Site {
-    pub(crate) fn new(ground: Ground, address: SocketAddr, visits: Visits) -> Self {
-        let raw = ground.redis.raw();
+    pub(crate) fn new(fixture: Fixture, address: SocketAddr, visits: Visits) -> Self {
+        let raw = fixture.redis.raw();
         Self {
             address,
-            locks: ground.locks,
+            locks: fixture.locks,
             visits,
             raw,
-            _redis: ground.redis,
+            _redis: fixture.redis,
         }
     }
 
@@ -61,9 +61,9 @@ impl Site {
         .await
     }
 
-    /// Waits until so many tickets stand in the queue of `key`.
+    /// Waits until this many tickets are in the queue of `key`.
     pub(crate) async fn until_waiting(&self, key: &str, count: u64) {
-        timing::until("so many wait", timing::patience(), || {
+        timing::until("so many wait", timing::timeout(), || {
             self.waiting(key) == count
         })
         .await;

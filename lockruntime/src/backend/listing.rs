@@ -45,7 +45,7 @@ fn fits(pattern: &str, text: &str) -> bool {
                 p += 1;
             }
             Some('?') => (p, t) = (p + 1, t + 1),
-            Some(&wanted) if wanted == c => (p, t) = (p + 1, t + 1),
+            Some(&literal) if literal == c => (p, t) = (p + 1, t + 1),
             _ => match &mut star {
                 Some((at, swallowed)) => {
                     *swallowed += 1;

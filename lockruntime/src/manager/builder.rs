@@ -147,7 +147,7 @@ impl LockManagerBuilder {
         self
     }
 
-    /// While calls wait for a key, the manager regularly tells the storage that they are still there. This is the time between two such
+    /// While calls wait for a key, the manager regularly reports to the storage that they are still there. This is the time between two such
     /// heartbeats: at least 20 ms, 500 ms by default. If a waiting call has a short lease, heartbeats are sent more often: at least every
     /// two fifths of its lease. When a call gets the lock, the storage sends it a message. If the message is lost, the call notices with
     /// the next heartbeat.

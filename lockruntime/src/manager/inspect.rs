@@ -31,10 +31,10 @@ impl LockManager {
     /// [`LockError::InvalidKey`], [`LockError::Backend`], [`LockError::Permission`], or [`LockError::NoQuorum`] on a quorum.
     pub async fn snapshot(&self, key: &str) -> Result<Snapshot, LockError> {
         let (key, listed) = self.named(key)?;
-        let snapshot = self.look(key).await?;
+        let snapshot = self.read_snapshot(key).await?;
         match listed {
             Some(listed) if snapshot.held.is_none() && snapshot.waiting.is_empty() => {
-                self.look(listed).await
+                self.read_snapshot(listed).await
             }
             _ => Ok(snapshot),
         }
@@ -69,7 +69,7 @@ impl LockManager {
             .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
-    async fn look(&self, key: LockKey) -> Result<Snapshot, LockError> {
+    async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
         let record = self.inner.naming.record(&key);
         self.watchdog()
             .call(move |backend| backend.snapshot(&record))
@@ -167,11 +167,11 @@ impl LockManager {
             .await;
         // only a hint, so ignore errors
         let locks = listed.unwrap_or_default().locks;
-        let wanted = Listing::new("", pattern);
+        let filter = Listing::new("", pattern);
         let systems = locks.iter().filter_map(|lock| {
             let (app, rest) = lock.key.split_once(':')?;
             let (environment, key) = rest.split_once(':')?;
-            wanted.key_of(key)?;
+            filter.key_of(key)?;
             Some((app.to_owned(), environment.to_owned()))
         });
         systems

@@ -45,7 +45,7 @@ pub(crate) struct Location {
     tls: TlsFiles,
     #[cfg_attr(
         not(feature = "sentinel"),
-        expect(dead_code, reason = "only sentinels are asked")
+        expect(dead_code, reason = "only used for sentinels")
     )]
     sentinel: Login,
     confirm_replicas: Option<usize>,

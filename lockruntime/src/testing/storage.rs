@@ -44,28 +44,28 @@ impl Faults {
         &self,
         limit: Duration,
         call: impl Future<Output = T>,
-    ) -> Result<T, NoReply> {
+    ) -> Result<T, ReplyFault> {
         let Faulty { cut, slow, .. } = *lock(&self.now);
         if cut || slow >= limit {
             clock::sleep(limit).await;
-            return Err(NoReply { executed: false });
+            return Err(ReplyFault { executed: false });
         }
         clock::sleep(slow).await;
         let answer = call.await;
         if lock(&self.now).loses_replies {
             clock::sleep(limit - slow).await;
-            return Err(NoReply { executed: true });
+            return Err(ReplyFault { executed: true });
         }
         Ok(answer)
     }
 }
 
-struct NoReply {
+struct ReplyFault {
     executed: bool,
 }
 
-impl From<NoReply> for BackendError {
-    fn from(no: NoReply) -> Self {
+impl From<ReplyFault> for BackendError {
+    fn from(no: ReplyFault) -> Self {
         let message = match no.executed {
             false => "the test has cut the connection to the storage",
             true => "the test has lost the storage's reply",

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_names_the_key_where_it_is_asked_for_as_it_may_be_shown() {
+    fn a_problem_names_the_key_on_request_and_redacts_it() {
         let lock = |redact: Redact| {
             let key = LockKey::from_text("boleto:\"42\\", 512).unwrap();
             let error = LockError::ShuttingDown {

@@ -7,7 +7,7 @@ use lockruntime::{LockError, distributed_lock};
 use tests::timing;
 use tokio::sync::Notify;
 
-use super::{Place, Scene};
+use super::{Scene, Storage};
 
 #[derive(Debug)]
 enum PayError {
@@ -22,7 +22,7 @@ impl From<LockError> for PayError {
 }
 
 #[derive(Clone, Copy)]
-enum Way {
+enum Exit {
     Value,
     QuestionMark,
     Return,
@@ -31,18 +31,18 @@ enum Way {
 }
 
 #[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
-async fn pay(id: &str, way: Way, inside: Arc<Notify>) -> Result<u64, PayError> {
+async fn pay(id: &str, exit: Exit, inside: Arc<Notify>) -> Result<u64, PayError> {
     inside.notify_one();
     let token = lockruntime::current()
-        .expect("the body has a hold")
+        .expect("the body holds a lock")
         .fencing_token()
         .get();
-    match way {
-        Way::Value => {}
-        Way::QuestionMark => declined()?,
-        Way::Return => return Ok(token),
-        Way::Panic => panic!("this panic belongs to the test of {id}"),
-        Way::Never => pending().await,
+    match exit {
+        Exit::Value => {}
+        Exit::QuestionMark => declined()?,
+        Exit::Return => return Ok(token),
+        Exit::Panic => panic!("this panic belongs to the test of {id}"),
+        Exit::Never => pending().await,
     }
     Ok(token)
 }
@@ -51,18 +51,18 @@ fn declined() -> Result<(), PayError> {
     Err(PayError::Declined)
 }
 
-async fn leaves<P: Place>(
-    scene: &Scene<P>,
-    way: Way,
+async fn leaves<S: Storage>(
+    scene: &Scene<S>,
+    exit: Exit,
 ) -> Result<Result<u64, PayError>, tokio::task::JoinError> {
-    let (id, manager) = (scene.id.clone(), scene.place.manager());
+    let (id, manager) = (scene.id.clone(), scene.storage.manager());
     let scope = manager.clone();
     let result =
-        tokio::spawn(async move { scope.scope(pay(&id, way, Arc::default())).await }).await;
+        tokio::spawn(async move { scope.scope(pay(&id, exit, Arc::default())).await }).await;
     // a normal return waits for the release; after a panic it happens in the background
     if result.is_ok() {
         scene
-            .place
+            .storage
             .manager()
             .lock(&scene.key)
             .try_acquire()
@@ -72,17 +72,17 @@ async fn leaves<P: Place>(
             .await
             .unwrap();
     }
-    scene.assert_free(&scene.place.manager()).await;
+    scene.assert_free(&scene.storage.manager()).await;
     result
 }
 
-pub(crate) async fn value<P: Place>(scene: Scene<P>) {
-    assert!(leaves(&scene, Way::Value).await.unwrap().unwrap() > 0);
+pub(crate) async fn value<S: Storage>(scene: Scene<S>) {
+    assert!(leaves(&scene, Exit::Value).await.unwrap().unwrap() > 0);
     scene.end(0).await;
 }
 
-pub(crate) async fn question_mark<P: Place>(scene: Scene<P>) {
-    let error = leaves(&scene, Way::QuestionMark)
+pub(crate) async fn question_mark<S: Storage>(scene: Scene<S>) {
+    let error = leaves(&scene, Exit::QuestionMark)
         .await
         .unwrap()
         .unwrap_err();
@@ -90,13 +90,13 @@ pub(crate) async fn question_mark<P: Place>(scene: Scene<P>) {
     scene.end(0).await;
 }
 
-pub(crate) async fn early_return<P: Place>(scene: Scene<P>) {
-    assert!(leaves(&scene, Way::Return).await.unwrap().unwrap() > 0);
+pub(crate) async fn early_return<S: Storage>(scene: Scene<S>) {
+    assert!(leaves(&scene, Exit::Return).await.unwrap().unwrap() > 0);
     scene.end(0).await;
 }
 
-pub(crate) async fn panic<P: Place>(scene: Scene<P>) {
-    let panic = leaves(&scene, Way::Panic).await.unwrap_err().into_panic();
+pub(crate) async fn panic<S: Storage>(scene: Scene<S>) {
+    let panic = leaves(&scene, Exit::Panic).await.unwrap_err().into_panic();
     assert_eq!(
         panic.downcast_ref::<String>().unwrap(),
         &format!("this panic belongs to the test of {}", scene.id)
@@ -105,33 +105,33 @@ pub(crate) async fn panic<P: Place>(scene: Scene<P>) {
 }
 
 /// The task is aborted while its function runs.
-pub(crate) async fn abort<P: Place>(scene: Scene<P>) {
-    let (manager, inside) = (scene.place.manager(), Arc::new(Notify::new()));
+pub(crate) async fn abort<S: Storage>(scene: Scene<S>) {
+    let (manager, inside) = (scene.storage.manager(), Arc::new(Notify::new()));
     let task = tokio::spawn({
         let (id, inside) = (scene.id.clone(), Arc::clone(&inside));
-        async move { manager.scope(pay(&id, Way::Never, inside)).await }
+        async move { manager.scope(pay(&id, Exit::Never, inside)).await }
     });
     timing::soon("the body begins", inside.notified()).await;
     task.abort();
     assert!(task.await.unwrap_err().is_cancelled());
-    scene.assert_free(&scene.place.manager()).await;
+    scene.assert_free(&scene.storage.manager()).await;
     scene.end(0).await;
 }
 
 /// The call loses a race in `select!`.
-pub(crate) async fn select_loss<P: Place>(scene: Scene<P>) {
-    let (manager, inside) = (scene.place.manager(), Arc::new(Notify::new()));
+pub(crate) async fn select_loss<S: Storage>(scene: Scene<S>) {
+    let (manager, inside) = (scene.storage.manager(), Arc::new(Notify::new()));
     tokio::select! {
-        _ = manager.scope(pay(&scene.id, Way::Never, Arc::clone(&inside))) => unreachable!("the body never ends"),
+        _ = manager.scope(pay(&scene.id, Exit::Never, Arc::clone(&inside))) => unreachable!("the body never ends"),
         () = timing::soon("the body begins", inside.notified()) => {}
     }
-    scene.assert_free(&scene.place.manager()).await;
+    scene.assert_free(&scene.storage.manager()).await;
     scene.end(0).await;
 }
 
 /// The caller's runtime is shut down while the function runs. The watchdog's thread continues.
-pub(crate) async fn runtime_shutdown<P: Place>(scene: Scene<P>) {
-    let (manager, inside) = (scene.place.manager(), Arc::new(Notify::new()));
+pub(crate) async fn runtime_shutdown<S: Storage>(scene: Scene<S>) {
+    let (manager, inside) = (scene.storage.manager(), Arc::new(Notify::new()));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -139,19 +139,19 @@ pub(crate) async fn runtime_shutdown<P: Place>(scene: Scene<P>) {
         .unwrap();
     drop(runtime.spawn({
         let (id, inside, manager) = (scene.id.clone(), Arc::clone(&inside), manager.clone());
-        async move { manager.scope(pay(&id, Way::Never, inside)).await }
+        async move { manager.scope(pay(&id, Exit::Never, inside)).await }
     }));
     timing::soon("the body begins", inside.notified()).await;
     runtime.shutdown_background();
-    scene.assert_free(&scene.place.manager()).await;
+    scene.assert_free(&scene.storage.manager()).await;
     drop(manager);
     scene.end(0).await;
 }
 
 /// A guard can be dropped outside any runtime.
-pub(crate) async fn guard_dropped_outside_of_a_runtime<P: Place>(scene: Scene<P>) {
+pub(crate) async fn guard_dropped_outside_of_a_runtime<S: Storage>(scene: Scene<S>) {
     let guard = scene
-        .place
+        .storage
         .manager()
         .lock(&scene.key)
         .lease(timing::long_lease())
@@ -159,16 +159,16 @@ pub(crate) async fn guard_dropped_outside_of_a_runtime<P: Place>(scene: Scene<P>
         .await
         .unwrap();
     std::thread::spawn(move || drop(guard)).join().unwrap();
-    scene.assert_free(&scene.place.manager()).await;
+    scene.assert_free(&scene.storage.manager()).await;
     scene.end(0).await;
 }
 
 /// A manager that shuts down stops functions, refuses calls, and leaves nothing behind.
-pub(crate) async fn manager_shutdown<P: Place>(scene: Scene<P>) {
-    let (manager, inside) = (scene.place.manager(), Arc::new(Notify::new()));
+pub(crate) async fn manager_shutdown<S: Storage>(scene: Scene<S>) {
+    let (manager, inside) = (scene.storage.manager(), Arc::new(Notify::new()));
     let task = tokio::spawn({
         let (id, inside, manager) = (scene.id.clone(), Arc::clone(&inside), manager.clone());
-        async move { manager.scope(pay(&id, Way::Never, inside)).await }
+        async move { manager.scope(pay(&id, Exit::Never, inside)).await }
     });
     timing::soon("the body begins", inside.notified()).await;
     let waiting = tokio::spawn({
@@ -190,6 +190,6 @@ pub(crate) async fn manager_shutdown<P: Place>(scene: Scene<P>) {
         matches!(refused, LockError::ShuttingDown { .. }),
         "{refused}"
     );
-    scene.assert_free(&scene.place.manager()).await;
+    scene.assert_free(&scene.storage.manager()).await;
     scene.end(1).await;
 }

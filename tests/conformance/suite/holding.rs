@@ -10,11 +10,11 @@ use tests::timing;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Log, Place, Scene};
+use super::{Log, Scene, Storage};
 
 /// The function is dropped after `max_hold`, although its lease is renewed. The call returns an error, and the next waiter gets the lock.
-pub(crate) async fn max_hold<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn max_hold<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let (lease, cap) = (timing::millis(200), timing::millis(500));
     let begun = Arc::new(tokio::sync::Notify::new());
     let call = tokio::spawn({
@@ -35,7 +35,7 @@ pub(crate) async fn max_hold<P: Place>(scene: Scene<P>) {
         .unwrap();
     let (error, took) = call.await.unwrap();
     assert!(
-        matches!(error, LockError::HoldCapReached { cap: told, .. } if told == cap),
+        matches!(error, LockError::HoldCapReached { cap: actual, .. } if actual == cap),
         "{error:?}"
     );
     assert!(!error.is_lost() && !error.is_busy());
@@ -45,8 +45,8 @@ pub(crate) async fn max_hold<P: Place>(scene: Scene<P>) {
 }
 
 /// After `max_hold`, a guard's `lost` completes, its lease is no longer renewed, and the release returns an error.
-pub(crate) async fn max_hold_of_a_guard<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+pub(crate) async fn max_hold_of_a_guard<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let cap = timing::millis(300);
     let start = Instant::now();
     // `max_hold` is over before the first renewal, so it must have its own timer
@@ -58,7 +58,7 @@ pub(crate) async fn max_hold_of_a_guard<P: Place>(scene: Scene<P>) {
         .await
         .unwrap();
     assert!(guard.remaining() <= cap);
-    let reason = timing::soon("the guard is told", guard.lost()).await;
+    let reason = timing::soon("the guard is notified", guard.lost()).await;
     assert_eq!(reason, LossReason::CapReached);
     let took = start.elapsed();
     assert!(took >= cap && took < cap + timing::moment(), "{took:?}");
@@ -73,8 +73,8 @@ pub(crate) async fn max_hold_of_a_guard<P: Place>(scene: Scene<P>) {
 }
 
 /// The call of a short function returns at once, and the key stays locked until `min_hold` is over. Only then a waiter gets the lock.
-pub(crate) async fn min_hold<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn min_hold<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let (lease, least) = (timing::millis(300), timing::millis(900));
     let request = manager.lock(&scene.key).lease(lease).min_hold(least);
     let start = request.run(async { Instant::now() }).await.unwrap();
@@ -94,7 +94,7 @@ pub(crate) async fn min_hold<P: Place>(scene: Scene<P>) {
         }
     });
     scene.until_waiting(&manager, 1).await;
-    let third = scene.place.manager();
+    let third = scene.storage.manager();
     while start.elapsed() + timing::moment() < least {
         let busy = third.lock(&scene.key).try_acquire().await.unwrap_err();
         assert!(
@@ -114,13 +114,13 @@ pub(crate) async fn min_hold<P: Place>(scene: Scene<P>) {
 }
 
 /// `min_hold` applies however the function ends. If the function took longer, the lock is released at once.
-pub(crate) async fn min_hold_on_every_way_out<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+pub(crate) async fn min_hold_on_every_exit_path<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let least = timing::millis(300);
     let request = || manager.lock(&scene.key).min_hold(least);
-    for way in ["cancelled", "guard dropped", "guard released", "early"] {
+    for exit in ["cancelled", "guard dropped", "guard released", "early"] {
         let start = Instant::now();
-        match way {
+        match exit {
             "cancelled" => {
                 let begun = Notify::new();
                 let stuck = async {
@@ -144,7 +144,7 @@ pub(crate) async fn min_hold_on_every_way_out<P: Place>(scene: Scene<P>) {
         let after = start.elapsed();
         assert!(
             after >= least && after < least + timing::moment() * 2,
-            "{way}: {after:?}"
+            "{exit}: {after:?}"
         );
         next.release().await.unwrap();
     }
@@ -160,9 +160,9 @@ pub(crate) async fn min_hold_on_every_way_out<P: Place>(scene: Scene<P>) {
     scene.end(0).await;
 }
 
-/// With `watchdog = false` the lease limits the hold: the function is dropped at its end, with `HoldCapReached` instead of `Lost`.
-pub(crate) async fn no_watchdog<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+/// With `watchdog = false` the lease is the time limit: the function is dropped at its end, with `HoldCapReached` instead of `Lost`.
+pub(crate) async fn no_watchdog<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let lease = timing::millis(400);
     let call = manager.lock(&scene.key).lease(lease).watchdog(false);
     let start = Instant::now();
@@ -180,8 +180,8 @@ pub(crate) async fn no_watchdog<P: Place>(scene: Scene<P>) {
 }
 
 /// After a handoff, the lease is short until the first renewal. With `watchdog = false` there is this renewal, and no other.
-pub(crate) async fn no_watchdog_after_a_handoff<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn no_watchdog_after_a_handoff<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let lease = timing::presence() * 3;
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let waiter = tokio::spawn({
@@ -207,9 +207,9 @@ pub(crate) async fn no_watchdog_after_a_handoff<P: Place>(scene: Scene<P>) {
 }
 
 /// An extended lock survives an outage that is longer than its lease. Later renewals request the same length.
-pub(crate) async fn extend<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
-    let other = scene.place.manager();
+pub(crate) async fn extend<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
+    let other = scene.storage.manager();
     let (lease, length) = (timing::millis(250), timing::millis(1_200));
     let guard = fragile
         .lock(&scene.key)
@@ -219,17 +219,17 @@ pub(crate) async fn extend<P: Place>(scene: Scene<P>) {
         .unwrap();
     guard.extend(length).await.unwrap();
     assert!(guard.remaining() > lease && guard.remaining() <= length);
-    link.cut();
+    connection.cut();
     timing::pass(lease * 3).await;
     assert!(guard.is_held(), "lost within the extension");
     let busy = other.lock(&scene.key).try_acquire().await.unwrap_err();
     assert!(busy.is_busy(), "{busy}");
-    link.heal();
+    connection.heal();
     // after the end of the extension, so it must have been renewed
     timing::pass(length).await;
     assert!(guard.is_held());
     scene
-        .until(&other, "a renewal asks for it", |snapshot| {
+        .until(&other, "a renewal requests it", |snapshot| {
             snapshot
                 .held
                 .as_ref()
@@ -242,17 +242,17 @@ pub(crate) async fn extend<P: Place>(scene: Scene<P>) {
 }
 
 /// With `watchdog = false` the lock is extended once. Then it reaches its limit.
-pub(crate) async fn extend_without_a_watchdog<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+pub(crate) async fn extend_without_a_watchdog<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let (lease, length) = (timing::millis(200), timing::millis(600));
     let begun = Mutex::new(Instant::now());
     let body = async {
         *begun.lock().unwrap() = Instant::now();
-        let hold = lockruntime::current().unwrap();
+        let held_lock = lockruntime::current().unwrap();
         timing::pass(lease / 2).await;
-        hold.extend(length).await.unwrap();
+        held_lock.extend(length).await.unwrap();
         let start = Instant::now();
-        assert_eq!(hold.lost().await, LossReason::CapReached);
+        assert_eq!(held_lock.lost().await, LossReason::CapReached);
         unreachable!("dropped {:?} after the extension", start.elapsed());
     };
     let call = manager.lock(&scene.key).lease(lease).watchdog(false);
@@ -270,8 +270,8 @@ pub(crate) async fn extend_without_a_watchdog<P: Place>(scene: Scene<P>) {
 }
 
 /// Extending fails with an invalid length, and after the lock was lost or released.
-pub(crate) async fn vain_extension<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
+pub(crate) async fn failed_extension<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
     let guard = fragile.lock(&scene.key).acquire().await.unwrap();
     for wrong in [Duration::ZERO, Duration::from_secs(90_000)] {
         let error = guard.extend(wrong).await.unwrap_err();
@@ -281,19 +281,19 @@ pub(crate) async fn vain_extension<P: Place>(scene: Scene<P>) {
             "{error}"
         );
     }
-    let hold = guard.held_lock();
-    link.cut();
+    let held_lock = guard.held_lock();
+    connection.cut();
     let start = Instant::now();
-    let error = timing::soon("it ends with the lease", hold.extend(timing::lease()))
+    let error = timing::soon("it ends with the lease", held_lock.extend(timing::lease()))
         .await
         .unwrap_err();
     assert!(
         error.is_lost() && start.elapsed() < timing::lease() + timing::moment(),
         "{error:?}"
     );
-    link.heal();
+    connection.heal();
     drop(guard);
-    let error = hold.extend(timing::lease()).await.unwrap_err();
+    let error = held_lock.extend(timing::lease()).await.unwrap_err();
     assert!(
         matches!(
             error,
@@ -308,17 +308,17 @@ pub(crate) async fn vain_extension<P: Place>(scene: Scene<P>) {
 }
 
 /// A function releases its lock early and runs on. Others can get the lock, and the end of the function doesn't release theirs.
-pub(crate) async fn early_release<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn early_release<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let body = async {
-        let hold = lockruntime::current().unwrap();
-        assert!(hold.is_held());
-        hold.release().await.unwrap();
-        assert!(!hold.is_held() && hold.remaining().is_zero());
-        hold.release().await.unwrap();
-        assert_eq!(hold.lost().await, LossReason::Released);
+        let held_lock = lockruntime::current().unwrap();
+        assert!(held_lock.is_held());
+        held_lock.release().await.unwrap();
+        assert!(!held_lock.is_held() && held_lock.remaining().is_zero());
+        held_lock.release().await.unwrap();
+        assert_eq!(held_lock.lost().await, LossReason::Released);
         let second = other.lock(&scene.key).try_acquire().await.unwrap();
-        assert!(second.fencing_token() > hold.fencing_token());
+        assert!(second.fencing_token() > held_lock.fencing_token());
         // this call no longer runs under the function's lock, so it has to wait like any other
         let nested = manager.lock(&scene.key).wait(timing::tick() * 4);
         let refused = nested.run(async {}).await.unwrap_err();
@@ -334,13 +334,13 @@ pub(crate) async fn early_release<P: Place>(scene: Scene<P>) {
 }
 
 /// If a nested function releases early, the outer function keeps the lock.
-pub(crate) async fn nested_release<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn nested_release<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let body = async {
         let nested = async {
-            let hold = lockruntime::current().unwrap();
-            hold.release().await.unwrap();
-            hold.is_held()
+            let held_lock = lockruntime::current().unwrap();
+            held_lock.release().await.unwrap();
+            held_lock.is_held()
         };
         assert!(manager.lock(&scene.key).run(nested).await.unwrap());
         let busy = other.lock(&scene.key).try_acquire().await.unwrap_err();
@@ -352,9 +352,9 @@ pub(crate) async fn nested_release<P: Place>(scene: Scene<P>) {
 }
 
 /// A call doesn't join a queue with `max_waiters` tickets. Dead waiters don't count.
-pub(crate) async fn max_waiters<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
-    let (fragile, link) = scene.place.fragile();
+pub(crate) async fn max_waiters<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
+    let (fragile, connection) = scene.storage.fragile();
     let guard = manager
         .lock(&scene.key)
         .lease(timing::long_lease())
@@ -399,7 +399,7 @@ pub(crate) async fn max_waiters<P: Place>(scene: Scene<P>) {
     let error = unlimited.acquire().await.unwrap_err();
     assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error:?}");
 
-    link.cut();
+    connection.cut();
     let third = async {
         loop {
             match request().wait(timing::lease()).acquire().await {
@@ -413,7 +413,7 @@ pub(crate) async fn max_waiters<P: Place>(scene: Scene<P>) {
         .unwrap_err();
     assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error:?}");
     second.abort();
-    link.heal();
+    connection.heal();
     guard.release().await.unwrap();
     timing::soon("the first enters", first)
         .await
@@ -425,8 +425,8 @@ pub(crate) async fn max_waiters<P: Place>(scene: Scene<P>) {
 }
 
 /// With `max_waiters` 0, a call gets the lock at once or is refused at once.
-pub(crate) async fn no_waiters<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn no_waiters<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let guard = manager.lock(&scene.key).max_waiters(0).acquire();
     let guard = guard.await.unwrap();
     let error = other
@@ -450,31 +450,31 @@ pub(crate) async fn no_waiters<P: Place>(scene: Scene<P>) {
 }
 
 /// With `OnLost::Continue` the function runs on after a loss, can notice it, and the call returns its value.
-pub(crate) async fn on_lost_continue<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
-    let other = scene.place.manager();
+pub(crate) async fn on_lost_continue<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
+    let other = scene.storage.manager();
     let log = Arc::new(Log::default());
     let call = tokio::spawn({
         let (key, log) = (scene.key.clone(), Arc::clone(&log));
         async move {
             let body = async {
                 log.note("begun");
-                let hold = lockruntime::current().unwrap();
-                let reason = hold.lost().await;
-                log.note("told");
+                let held_lock = lockruntime::current().unwrap();
+                let reason = held_lock.lost().await;
+                log.note("notified");
                 timing::pass(timing::moment()).await;
-                (reason, hold.is_held())
+                (reason, held_lock.is_held())
             };
             let call = fragile.lock(&key).on_lost(OnLost::Continue);
             let start = Instant::now();
             (call.run(body).await, start.elapsed())
         }
     });
-    timing::until("the body begins", timing::patience(), || {
+    timing::until("the body begins", timing::timeout(), || {
         !log.all().is_empty()
     })
     .await;
-    link.cut();
+    connection.cut();
     let second = timing::soon("the lease ends", other.lock(&scene.key).acquire())
         .await
         .unwrap();
@@ -483,21 +483,21 @@ pub(crate) async fn on_lost_continue<P: Place>(scene: Scene<P>) {
     // the call doesn't wait for the unreachable storage
     assert!(took < timing::lease() + timing::moment() * 3, "{took:?}");
     assert!(second.is_held());
-    link.heal();
+    connection.heal();
     second.release().await.unwrap();
     scene.end(1).await;
 }
 
 /// A function that runs on after a loss is still stopped by `max_hold` and by a shutdown.
-pub(crate) async fn runs_on_to_its_end<P: Place>(scene: Scene<P>) {
+pub(crate) async fn runs_on_to_its_end<S: Storage>(scene: Scene<S>) {
     let (lease, cap) = (timing::millis(300), timing::millis(800));
     for capped in [true, false] {
-        let (fragile, link) = scene.place.fragile();
-        let (begun, told) = (Notify::new(), Notify::new());
+        let (fragile, connection) = scene.storage.fragile();
+        let (begun, lost) = (Notify::new(), Notify::new());
         let body = async {
             begun.notify_one();
             lockruntime::current().unwrap().lost().await;
-            told.notify_one();
+            lost.notify_one();
             pending::<()>().await;
         };
         let mut call = fragile.lock(&scene.key).lease(lease);
@@ -507,9 +507,9 @@ pub(crate) async fn runs_on_to_its_end<P: Place>(scene: Scene<P>) {
         let loses = async {
             begun.notified().await;
             let since = Instant::now();
-            link.cut();
-            told.notified().await;
-            link.heal();
+            connection.cut();
+            lost.notified().await;
+            connection.heal();
             if !capped {
                 fragile.shutdown(timing::moment()).await;
             }
@@ -522,7 +522,7 @@ pub(crate) async fn runs_on_to_its_end<P: Place>(scene: Scene<P>) {
         let error = outcome.unwrap_err();
         if capped {
             assert!(
-                matches!(error, LockError::HoldCapReached { cap: told, .. } if told == cap),
+                matches!(error, LockError::HoldCapReached { cap: actual, .. } if actual == cap),
                 "{error:?}"
             );
             let (least, most) = (start.elapsed(), since.elapsed());
@@ -533,7 +533,7 @@ pub(crate) async fn runs_on_to_its_end<P: Place>(scene: Scene<P>) {
         } else {
             let reason = LossReason::ShutDown;
             assert!(
-                matches!(error, LockError::Lost { reason: told, .. } if told == reason),
+                matches!(error, LockError::Lost { reason: actual, .. } if actual == reason),
                 "{error:?}"
             );
         }
@@ -542,39 +542,39 @@ pub(crate) async fn runs_on_to_its_end<P: Place>(scene: Scene<P>) {
 }
 
 /// If a dropped future has begun a release, and the storage is unreachable, a second release doesn't wait for longer than usual.
-pub(crate) async fn release_after_a_drop<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
+pub(crate) async fn release_after_a_drop<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
     let request = fragile.lock(&scene.key).lease(timing::long_lease());
     let guard = request.acquire().await.unwrap();
-    let hold = guard.held_lock();
-    link.cut();
+    let held_lock = guard.held_lock();
+    connection.cut();
     drop(guard);
     let start = Instant::now();
-    let told = timing::soon("it is told", hold.release()).await;
+    let result = timing::soon("the release returns", held_lock.release()).await;
     let took = start.elapsed();
     assert!(
-        matches!(told, Err(LockError::Backend { .. })),
-        "{told:?} after {took:?}"
+        matches!(result, Err(LockError::Backend { .. })),
+        "{result:?} after {took:?}"
     );
     let limit = Duration::from_secs(1);
     assert!(
         took >= limit && took < limit + timing::moment(),
         "{took:?} with a release timeout of {limit:?}"
     );
-    link.heal();
-    let other = scene.place.manager();
-    let next = timing::soon("it is given back", other.lock(&scene.key).acquire());
+    connection.heal();
+    let other = scene.storage.manager();
+    let next = timing::soon("it is released", other.lock(&scene.key).acquire());
     next.await.unwrap().release().await.unwrap();
     scene.end(0).await;
 }
 
 /// With `release_in_background` the call returns at once although the storage is unreachable. The lock is released later.
-pub(crate) async fn release_in_background<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
-    let other = scene.place.manager();
+pub(crate) async fn release_in_background<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
+    let other = scene.storage.manager();
     let ran = AtomicBool::new(false);
     let body = async {
-        link.cut();
+        connection.cut();
         ran.store(true, Ordering::SeqCst);
         Instant::now()
     };
@@ -587,8 +587,8 @@ pub(crate) async fn release_in_background<P: Place>(scene: Scene<P>) {
     assert!(ran.load(Ordering::SeqCst));
     let busy = other.lock(&scene.key).try_acquire().await.unwrap_err();
     assert!(busy.is_busy(), "{busy}");
-    link.heal();
-    let next = timing::soon("it is given back", other.lock(&scene.key).acquire());
+    connection.heal();
+    let next = timing::soon("it is released", other.lock(&scene.key).acquire());
     next.await.unwrap().release().await.unwrap();
     scene.end(0).await;
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use lockruntime::{LockError, LossReason};
 use tests::timing;
 
-use super::{Log, Place, Scene};
+use super::{Log, Scene, Storage};
 
 /// A lock is held for ten leases under the same token, while another caller waits.
-pub(crate) async fn renewal_past_many_leases<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn renewal_past_many_leases<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let lease = timing::millis(200);
     let guard = manager
         .lock(&scene.key)
@@ -45,9 +45,9 @@ pub(crate) async fn renewal_past_many_leases<P: Place>(scene: Scene<P>) {
 
 /// The storage is unreachable for longer than the lease. The function is stopped before the other caller gets the lock, and the call
 /// returns `Lost`.
-pub(crate) async fn lost_lease<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
-    let other = scene.place.manager();
+pub(crate) async fn lost_lease<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
+    let other = scene.storage.manager();
     let log = Arc::new(Log::default());
     let task = tokio::spawn({
         let (key, log) = (scene.key.clone(), Arc::clone(&log));
@@ -63,8 +63,8 @@ pub(crate) async fn lost_lease<P: Place>(scene: Scene<P>) {
         }
     });
     let begun = || !log.all().is_empty();
-    timing::until("the body begins", timing::patience(), begun).await;
-    link.cut();
+    timing::until("the body begins", timing::timeout(), begun).await;
+    connection.cut();
     let second = timing::soon(
         "the rival enters",
         other.lock(&scene.key).run(async { log.note("second") }),
@@ -90,24 +90,24 @@ pub(crate) async fn lost_lease<P: Place>(scene: Scene<P>) {
     let log = log.all();
     assert_eq!(log.last().unwrap(), "second");
     assert_eq!(log.iter().filter(|line| *line == "second").count(), 1);
-    link.heal();
+    connection.heal();
     scene.end(1).await;
 }
 
 /// If another caller has the lock by now, the old holder's release changes nothing.
-pub(crate) async fn owner_check<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
-    let other = scene.place.manager();
+pub(crate) async fn owner_check<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
+    let other = scene.storage.manager();
     let guard = fragile.lock(&scene.key).acquire().await.unwrap();
     let another = fragile.lock(&scene.key);
     let waiting = another.clone().wait(timing::moment());
     assert!(waiting.acquire().await.unwrap_err().is_busy());
-    link.cut();
+    connection.cut();
     let second = timing::soon("the lease ends", other.lock(&scene.key).acquire())
         .await
         .unwrap();
     assert!(second.fencing_token() > guard.fencing_token() && !guard.is_held());
-    link.heal();
+    connection.heal();
     let error = guard.release().await.unwrap_err();
     assert!(error.is_lost(), "{error}");
     let held = other.snapshot(&scene.key).await.unwrap().held.unwrap();
@@ -121,10 +121,10 @@ pub(crate) async fn owner_check<P: Place>(scene: Scene<P>) {
 }
 
 /// The guard's `lost` completes.
-pub(crate) async fn guard_learns_of_the_loss<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
+pub(crate) async fn guard_learns_of_the_loss<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
     let guard = fragile.lock(&scene.key).acquire().await.unwrap();
-    link.cut();
+    connection.cut();
     let start = tokio::time::Instant::now();
     assert_eq!(
         timing::soon("the guard learns of it", guard.lost()).await,
@@ -136,7 +136,7 @@ pub(crate) async fn guard_learns_of_the_loss<P: Place>(scene: Scene<P>) {
         start.elapsed()
     );
     assert!(!guard.is_held() && guard.remaining().is_zero());
-    link.heal();
+    connection.heal();
     drop(guard);
     scene.end(1).await;
 }

@@ -1,4 +1,4 @@
-//! The cases for all backends. Each case gets its own [`Place`] and ends with [`Scene::end`].
+//! The cases for all backends. Each case gets its own [`Storage`] and ends with [`Scene::end`].
 
 pub(crate) mod exits;
 pub(crate) mod holding;
@@ -20,7 +20,7 @@ use tests::fault::Proxy;
 use tests::timing;
 
 /// One backend.
-pub(crate) trait Place {
+pub(crate) trait Storage {
     /// Starts an empty storage.
     fn start() -> Self;
 
@@ -28,14 +28,14 @@ pub(crate) trait Place {
     fn manager(&self) -> LockManager;
 
     /// A manager whose connection can be cut.
-    fn fragile(&self) -> (LockManager, Box<dyn Link>);
+    fn fragile(&self) -> (LockManager, Box<dyn Connection>);
 
     /// Checks that nothing of `boleto:<id>` is left, that nothing panicked, and that there were exactly `warnings` warnings.
     async fn end(&self, id: &str, warnings: usize);
 }
 
 /// The connection of one manager.
-pub(crate) trait Link: Send {
+pub(crate) trait Connection: Send {
     /// Makes the storage unreachable, silently.
     fn cut(&self);
     /// Makes the storage reachable again.
@@ -43,7 +43,7 @@ pub(crate) trait Link: Send {
 }
 
 /// The proxies of all servers.
-impl Link for Arc<Vec<Proxy>> {
+impl Connection for Arc<Vec<Proxy>> {
     fn cut(&self) {
         self.iter().for_each(Proxy::black_hole);
     }
@@ -60,38 +60,38 @@ pub(crate) fn new_environment() -> String {
 }
 
 /// One case on one backend.
-pub(crate) struct Scene<P> {
-    pub(crate) place: P,
+pub(crate) struct Scene<S> {
+    pub(crate) storage: S,
     /// The boleto, different in every test of the process.
     pub(crate) id: String,
     pub(crate) key: String,
 }
 
-impl<P: Place> Scene<P> {
+impl<S: Storage> Scene<S> {
     pub(crate) fn start(id: String) -> Self {
         Self {
-            place: P::start(),
+            storage: S::start(),
             key: format!("boleto:{id}"),
             id,
         }
     }
 
-    /// Waits until the key's snapshot is as wanted.
+    /// Waits until the key's snapshot meets the condition.
     pub(crate) async fn until(
         &self,
         manager: &LockManager,
         what: &str,
-        wanted: impl Fn(&Snapshot) -> bool,
+        condition: impl Fn(&Snapshot) -> bool,
     ) {
-        let look = async {
+        let polling = async {
             loop {
-                if wanted(&manager.snapshot(&self.key).await.unwrap()) {
+                if condition(&manager.snapshot(&self.key).await.unwrap()) {
                     return;
                 }
                 timing::pass(timing::tick()).await;
             }
         };
-        timing::soon(what, look).await;
+        timing::soon(what, polling).await;
     }
 
     /// Waits until `count` tickets wait.
@@ -117,7 +117,7 @@ impl<P: Place> Scene<P> {
     }
 
     pub(crate) async fn end(self, warnings: usize) {
-        self.place.end(&self.id, warnings).await;
+        self.storage.end(&self.id, warnings).await;
     }
 }
 
@@ -143,47 +143,47 @@ impl Log {
 
 /// Creates the suite's tests for one backend.
 macro_rules! conformance {
-    ($place:ty) => {
-        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $place, shared }
-        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $place, in_real_time }
+    ($storage:ty) => {
+        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $storage, shared }
+        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $storage, in_real_time }
     };
-    ($place:ty, alone) => {
-        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $place, alone }
-        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $place, in_real_time }
+    ($storage:ty, alone) => {
+        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $storage, alone }
+        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $storage, in_real_time }
     };
     // cases with other processes
-    ($place:ty, across_processes) => {
-        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $place:
+    ($storage:ty, across_processes) => {
+        $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $storage:
             processes::holder_killed, processes::holder_paused,
         }
     };
     // cases in virtual time
-    ($place:ty, paused) => {
-        $crate::suite::conformance! { @[start_paused = true] $place, shared }
+    ($storage:ty, paused) => {
+        $crate::suite::conformance! { @[start_paused = true] $storage, shared }
     };
-    (@$runtime:tt $place:ty, shared) => {
-        $crate::suite::conformance! { @$runtime $place, alone }
-        $crate::suite::conformance! { @$runtime $place:
+    (@$runtime:tt $storage:ty, shared) => {
+        $crate::suite::conformance! { @$runtime $storage, alone }
+        $crate::suite::conformance! { @$runtime $storage:
             sharing::permits, sharing::permits_in_order, sharing::readers_and_writers, sharing::groups_in_order,
             sharing::a_writer_that_leaves, sharing::permits_differ, sharing::leases_of_their_own,
-            sharing::bounds_of_shared_holds, sharing::nested_access, sharing::shared_limits,
+            sharing::bounds_of_shared_locks, sharing::nested_access, sharing::shared_limits,
             once::later_calls_get_the_value, once::waiting_calls_get_the_value, once::stored_after_an_outage, once::results_expire,
             once::values_that_do_not_fit, once::no_lock_of_its_own, once::with_the_attribute,
         }
     };
-    (@$runtime:tt $place:ty, alone) => {
-        $crate::suite::conformance! { @$runtime $place:
+    (@$runtime:tt $storage:ty, alone) => {
+        $crate::suite::conformance! { @$runtime $storage:
             taking::exclusion, taking::fencing_order, taking::reject, taking::reject_behind_a_live_queue, taking::skip, taking::different_keys,
             queueing::fifo, queueing::wait_limit, queueing::no_wait, queueing::cancelled_waiter, queueing::woken_at_once,
             exits::value, exits::question_mark, exits::early_return, exits::panic, exits::abort, exits::select_loss,
             exits::guard_dropped_outside_of_a_runtime, exits::manager_shutdown,
-            holding::max_hold, holding::max_hold_of_a_guard, holding::min_hold, holding::min_hold_on_every_way_out,
+            holding::max_hold, holding::max_hold_of_a_guard, holding::min_hold, holding::min_hold_on_every_exit_path,
             holding::no_watchdog, holding::no_watchdog_after_a_handoff,
-            holding::extend, holding::extend_without_a_watchdog, holding::vain_extension,
+            holding::extend, holding::extend_without_a_watchdog, holding::failed_extension,
             holding::early_release, holding::nested_release, holding::max_waiters, holding::no_waiters,
             holding::on_lost_continue, holding::runs_on_to_its_end, holding::release_in_background,
             holding::release_after_a_drop,
-            nesting::outlives_its_outer, nesting::given_back_meanwhile, nesting::lost_under_a_body_that_runs_on,
+            nesting::outlives_its_outer, nesting::released_meanwhile, nesting::lost_under_a_body_that_runs_on,
             several::all_at_once, several::all_or_none, several::one_wait_budget, several::d17_unrenewed_keys, several::opposite_orders,
             several::cancelled_half_way, several::nested, several::nested_turns,
             loss::renewal_past_many_leases, loss::lost_lease, loss::owner_check, loss::guard_learns_of_the_loss,
@@ -191,17 +191,17 @@ macro_rules! conformance {
     };
     // cases that need real time: a second runtime has its own virtual time, and with a caller that is never idle, virtual time doesn't
     // advance
-    (@$runtime:tt $place:ty, in_real_time) => {
-        $crate::suite::conformance! { @$runtime $place: exits::runtime_shutdown, queueing::nobody_barges }
+    (@$runtime:tt $storage:ty, in_real_time) => {
+        $crate::suite::conformance! { @$runtime $storage: exits::runtime_shutdown, queueing::nobody_barges }
     };
-    (@$runtime:tt $place:ty: $($room:ident :: $case:ident),* $(,)?) => {
-        $($crate::suite::conformance! { @$runtime $place => $room :: $case })*
+    (@$runtime:tt $storage:ty: $($module:ident :: $case:ident),* $(,)?) => {
+        $($crate::suite::conformance! { @$runtime $storage => $module :: $case })*
     };
-    (@[$($runtime:tt)*] $place:ty => $room:ident :: $case:ident) => {
+    (@[$($runtime:tt)*] $storage:ty => $module:ident :: $case:ident) => {
             #[tokio::test($($runtime)*)]
             async fn $case() {
                 let id = concat!(module_path!(), "-", stringify!($case)).replace("::", "-");
-                $crate::suite::$room::$case($crate::suite::Scene::<$place>::start(id)).await;
+                $crate::suite::$module::$case($crate::suite::Scene::<$storage>::start(id)).await;
             }
     };
 }

@@ -8,12 +8,12 @@ use lockruntime::{LockError, LockManager, LossReason, OnLost};
 use tests::timing;
 use tokio::sync::Notify;
 
-use super::{Place, Scene};
+use super::{Scene, Storage};
 
 #[track_caller]
 fn assert_lost(error: &LockError, reason: LossReason, key: &str) {
     assert!(
-        matches!(error, LockError::Lost { reason: told, .. } if *told == reason),
+        matches!(error, LockError::Lost { reason: actual, .. } if *actual == reason),
         "{error:?}"
     );
     assert_eq!(error.key(), key);
@@ -51,8 +51,8 @@ async fn begun<T>(
 
 /// A nested call is moved out of its outer function. It is stopped before it could run at the same time as the next holder, even if it also
 /// has its own lock.
-pub(crate) async fn outlives_its_outer<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn outlives_its_outer<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let own = format!("{}:own", scene.key);
     for keys in [
         vec![scene.key.clone()],
@@ -70,24 +70,24 @@ pub(crate) async fn outlives_its_outer<P: Place>(scene: Scene<P>) {
         go.notify_one();
         let error = timing::soon("it is stopped", nested).await.unwrap_err();
         assert_lost(&error, LossReason::Released, &scene.key);
-        assert!(!ran.load(Ordering::SeqCst), "it ran beside the next one");
+        assert!(!ran.load(Ordering::SeqCst), "it overlapped the next holder");
         assert!(next.is_held());
         next.release().await.unwrap();
-        let own = timing::soon("its own is given back", other.lock(&own).acquire());
+        let own = timing::soon("its own is released", other.lock(&own).acquire());
         own.await.unwrap().release().await.unwrap();
     }
     scene.end(0).await;
 }
 
 /// The outer function releases its lock while nested calls run, or wait for their turn.
-pub(crate) async fn given_back_meanwhile<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+pub(crate) async fn released_meanwhile<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let nested = || manager.lock(&scene.key).run(pending::<()>());
     let body = async {
-        let hold = lockruntime::current().unwrap();
+        let held_lock = lockruntime::current().unwrap();
         let keys = vec![scene.key.clone()];
         let running = begun(&manager, keys, pending::<()>()).await;
-        tokio::join!(running, nested(), hold.release())
+        tokio::join!(running, nested(), held_lock.release())
     };
     let call = manager.lock(&scene.key).run(body);
     let (running, waiting, released) = timing::soon("both are stopped", call).await.unwrap();
@@ -99,14 +99,14 @@ pub(crate) async fn given_back_meanwhile<P: Place>(scene: Scene<P>) {
 }
 
 /// With `OnLost::Continue` the outer function runs on after a loss, but nested calls under its lock are stopped.
-pub(crate) async fn lost_under_a_body_that_runs_on<P: Place>(scene: Scene<P>) {
-    let (fragile, link) = scene.place.fragile();
+pub(crate) async fn lost_under_a_body_that_runs_on<S: Storage>(scene: Scene<S>) {
+    let (fragile, connection) = scene.storage.fragile();
     let body = async {
         let keys = vec![scene.key.clone()];
         let nested = begun(&fragile, keys, pending::<()>()).await;
-        link.cut();
+        connection.cut();
         let error = nested.await.unwrap_err();
-        link.heal();
+        connection.heal();
         error
     };
     let call = fragile.lock(&scene.key).on_lost(OnLost::Continue).run(body);

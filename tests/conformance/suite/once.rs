@@ -9,7 +9,7 @@ use tests::timing;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::{Log, Place, Scene};
+use super::{Log, Scene, Storage};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -25,7 +25,7 @@ fn done(value: usize, replayed: bool) -> Done<usize> {
     Done { value, replayed }
 }
 
-impl<P: Place> Scene<P> {
+impl<S: Storage> Scene<S> {
     async fn once(&self, manager: &LockManager, runs: &AtomicUsize) -> Paid {
         manager.lock(&self.key).once(DAY).run(pay(runs)).await
     }
@@ -39,10 +39,10 @@ impl<P: Place> Scene<P> {
 }
 
 /// Later calls return the first value, in every manager. An error, a cancelled call and a panic store nothing.
-pub(crate) async fn later_calls_get_the_value<P: Place>(scene: Scene<P>) {
+pub(crate) async fn later_calls_get_the_value<S: Storage>(scene: Scene<S>) {
     let (manager, other, runs) = (
-        scene.place.manager(),
-        scene.place.manager(),
+        scene.storage.manager(),
+        scene.storage.manager(),
         AtomicUsize::new(0),
     );
     let lock = || manager.lock(&scene.key).once(DAY);
@@ -69,8 +69,8 @@ pub(crate) async fn later_calls_get_the_value<P: Place>(scene: Scene<P>) {
 }
 
 /// Waiting calls with `once` get the value together, and the lock goes to the first call without it.
-pub(crate) async fn waiting_calls_get_the_value<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn waiting_calls_get_the_value<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let (runs, finish, log) = (
         Arc::new(AtomicUsize::new(0)),
         Arc::new(Notify::new()),
@@ -115,11 +115,11 @@ pub(crate) async fn waiting_calls_get_the_value<P: Place>(scene: Scene<P>) {
 
 /// The storage is out of reach when the function ends. The caller gets its value, and the result is stored as soon as possible, even after the
 /// lease.
-pub(crate) async fn stored_after_an_outage<P: Place>(scene: Scene<P>) {
-    let (manager, (fragile, link)) = (scene.place.manager(), scene.place.fragile());
+pub(crate) async fn stored_after_an_outage<S: Storage>(scene: Scene<S>) {
+    let (manager, (fragile, connection)) = (scene.storage.manager(), scene.storage.fragile());
     let runs = AtomicUsize::new(0);
     let function = async {
-        link.cut();
+        connection.cut();
         Ok::<_, String>(7)
     };
     let paid = fragile.lock(&scene.key).once(DAY).run(function).await;
@@ -129,7 +129,7 @@ pub(crate) async fn stored_after_an_outage<P: Place>(scene: Scene<P>) {
             snapshot.held.is_none()
         })
         .await;
-    link.heal();
+    connection.heal();
     let stored = async {
         while manager.stored_result(&scene.key).await.unwrap().is_none() {
             timing::pass(timing::tick()).await;
@@ -141,13 +141,13 @@ pub(crate) async fn stored_after_an_outage<P: Place>(scene: Scene<P>) {
         Ok(done(7, true))
     );
     scene.forget(&manager).await;
-    drop((fragile, link));
+    drop((fragile, connection));
     scene.end(0).await;
 }
 
 /// After its time a result is gone, and the function runs again.
-pub(crate) async fn results_expire<P: Place>(scene: Scene<P>) {
-    let (manager, runs) = (scene.place.manager(), AtomicUsize::new(0));
+pub(crate) async fn results_expire<S: Storage>(scene: Scene<S>) {
+    let (manager, runs) = (scene.storage.manager(), AtomicUsize::new(0));
     let keep = timing::millis(300);
     let pay = || manager.lock(&scene.key).once(keep).run(pay(&runs));
     assert_eq!(pay().await.unwrap(), Ok(done(1, false)));
@@ -166,8 +166,8 @@ pub(crate) async fn results_expire<P: Place>(scene: Scene<P>) {
 }
 
 /// Another fingerprint is another request. A value that can't be returned is an error, and never a second run.
-pub(crate) async fn values_that_do_not_fit<P: Place>(scene: Scene<P>) {
-    let (manager, runs) = (scene.place.manager(), AtomicUsize::new(0));
+pub(crate) async fn values_that_do_not_fit<S: Storage>(scene: Scene<S>) {
+    let (manager, runs) = (scene.storage.manager(), AtomicUsize::new(0));
     let lock = || manager.lock(&scene.key).once(DAY);
     let paid = lock().fingerprint("100:ACME").run(pay(&runs)).await;
     assert_eq!(paid.unwrap(), Ok(done(1, false)));
@@ -201,8 +201,8 @@ pub(crate) async fn values_that_do_not_fit<P: Place>(scene: Scene<P>) {
 }
 
 /// What can't have a result of its own is refused before anything runs.
-pub(crate) async fn no_lock_of_its_own<P: Place>(scene: Scene<P>) {
-    let (manager, runs) = (scene.place.manager(), AtomicUsize::new(0));
+pub(crate) async fn no_lock_of_its_own<S: Storage>(scene: Scene<S>) {
+    let (manager, runs) = (scene.storage.manager(), AtomicUsize::new(0));
     let other = format!("{}-other", scene.key);
     for request in [
         manager.lock(&scene.key).permits(2),
@@ -260,8 +260,8 @@ async fn cancel(locks: &LockManager, id: &str, runs: &AtomicUsize) -> Result<(),
 }
 
 /// The same with the attribute. Another function doesn't get the result, and a job that panics runs again.
-pub(crate) async fn with_the_attribute<P: Place>(scene: Scene<P>) {
-    let (manager, runs) = (scene.place.manager(), Arc::new(AtomicUsize::new(0)));
+pub(crate) async fn with_the_attribute<S: Storage>(scene: Scene<S>) {
+    let (manager, runs) = (scene.storage.manager(), Arc::new(AtomicUsize::new(0)));
     for _ in 0..3 {
         let paid = attributed(&manager, &scene.id, 100, &runs).await;
         assert_eq!(paid.unwrap(), (100, 1));

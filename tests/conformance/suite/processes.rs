@@ -2,31 +2,31 @@
 
 use std::time::Instant;
 
-use tests::process::{Body, Door, Holder, Setup};
+use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::{check, timing};
 
-use super::{Place, Scene};
+use super::{Scene, Storage};
 
 /// A backend that other processes can reach.
-pub(crate) trait Reachable: Place {
+pub(crate) trait Reachable: Storage {
     /// Its URL.
     fn url(&self) -> String;
 }
 
 /// Starts a process that holds the key with a short lease.
-fn holding<P: Reachable>(scene: &Scene<P>, register: &Register, body: Body) -> Holder {
-    let setup = Setup::at(scene.place.url(), register).lease(timing::short_lease());
+fn holding<S: Reachable>(scene: &Scene<S>, register: &Register, body: Body) -> Holder {
+    let setup = Setup::at(scene.storage.url(), register).lease(timing::short_lease());
     let mut holder = Holder::start(env!("CARGO_BIN_EXE_holder"), &setup);
-    holder.call("holder", &scene.id, Door::Queue, body);
+    holder.call("holder", &scene.id, Api::Queue, body);
     holder.entered("holder");
     holder
 }
 
 /// After `kill -9` of the holder, the next waiter gets the lock when the lease ends.
-pub(crate) async fn holder_killed<P: Reachable>(scene: Scene<P>) {
-    let (manager, register) = (scene.place.manager(), Register::start());
-    let mut holder = holding(&scene, &register, Body::UntilTold);
+pub(crate) async fn holder_killed<S: Reachable>(scene: Scene<S>) {
+    let (manager, register) = (scene.storage.manager(), Register::start());
+    let mut holder = holding(&scene, &register, Body::UntilFinish);
     let next = tokio::spawn({
         let (manager, key) = (manager.clone(), scene.key.clone());
         async move { manager.lock(&key).acquire().await }
@@ -44,8 +44,8 @@ pub(crate) async fn holder_killed<P: Reachable>(scene: Scene<P>) {
 
 /// A holder is paused for longer than its lease, and another caller gets the lock. When the old holder continues, its function runs no
 /// further statement, and the new holder keeps the lock.
-pub(crate) async fn holder_paused<P: Reachable>(scene: Scene<P>) {
-    let (manager, register) = (scene.place.manager(), Register::start());
+pub(crate) async fn holder_paused<S: Reachable>(scene: Scene<S>) {
+    let (manager, register) = (scene.storage.manager(), Register::start());
     let lease = timing::short_lease();
     // its await ends during the pause
     let mut holder = holding(&scene, &register, Body::Quiet(lease * 2));
@@ -58,7 +58,7 @@ pub(crate) async fn holder_paused<P: Reachable>(scene: Scene<P>) {
     holder.process().resume();
     let error = holder.returned("holder");
     assert!(error.starts_with("Lost: "), "{error}");
-    assert!(!holder.went_on("holder"), "it ran beside the next holder");
+    assert!(!holder.went_on("holder"), "it overlapped the next holder");
     // before it ends, its manager releases everything
     holder.quit();
     let held = manager.snapshot(&scene.key).await.unwrap().held.unwrap();

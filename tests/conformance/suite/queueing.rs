@@ -9,41 +9,41 @@ use tests::timing;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Log, Place, Scene};
+use super::{Log, Scene, Storage};
 
 /// Waiters of two managers get the lock in the order of their arrival.
-pub(crate) async fn fifo<P: Place>(scene: Scene<P>) {
-    let managers = [scene.place.manager(), scene.place.manager()];
+pub(crate) async fn fifo<S: Storage>(scene: Scene<S>) {
+    let managers = [scene.storage.manager(), scene.storage.manager()];
     let log = Arc::new(Log::default());
     let guard = managers[0].lock(&scene.key).acquire().await.unwrap();
     let mut tasks = JoinSet::new();
-    for place in 0..12 {
+    for index in 0..12 {
         let (manager, key, log) = (
-            managers[place % 2].clone(),
+            managers[index % 2].clone(),
             scene.key.clone(),
             Arc::clone(&log),
         );
         tasks.spawn(async move {
             let body = async {
-                log.note(place.to_string());
+                log.note(index.to_string());
                 timing::pass(timing::millis(1)).await;
             };
             manager.lock(&key).run(body).await.unwrap();
         });
-        scene.until_waiting(&managers[0], place + 1).await;
+        scene.until_waiting(&managers[0], index + 1).await;
     }
     guard.release().await.unwrap();
     timing::soon("all are through", tasks.join_all()).await;
     assert_eq!(
         log.all(),
-        (0..12).map(|place| place.to_string()).collect::<Vec<_>>()
+        (0..12).map(|index| index.to_string()).collect::<Vec<_>>()
     );
     scene.end(0).await;
 }
 
 /// A call waits exactly for `wait`. Then its function doesn't run, and no ticket is left.
-pub(crate) async fn wait_limit<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn wait_limit<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let (limit, ran, start) = (timing::millis(150), AtomicBool::new(false), Instant::now());
     let call = other
@@ -67,8 +67,8 @@ pub(crate) async fn wait_limit<P: Place>(scene: Scene<P>) {
 }
 
 /// `wait` 0 means one attempt: the call gets a free lock, or returns an error at once.
-pub(crate) async fn no_wait<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn no_wait<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let guard = manager
         .lock(&scene.key)
         .wait(Duration::ZERO)
@@ -90,8 +90,8 @@ pub(crate) async fn no_wait<P: Place>(scene: Scene<P>) {
 }
 
 /// A waiter that is dropped leaves the queue, and doesn't delay the next one.
-pub(crate) async fn cancelled_waiter<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn cancelled_waiter<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let mut waiters = Vec::new();
     for count in 1..=2 {
@@ -116,12 +116,12 @@ pub(crate) async fn cancelled_waiter<P: Place>(scene: Scene<P>) {
 }
 
 /// Callers in reject mode that try in a tight loop never overtake waiters.
-pub(crate) async fn nobody_barges<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn nobody_barges<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let log = Arc::new(Log::default());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let mut tasks = JoinSet::new();
-    for place in 0..10 {
+    for index in 0..10 {
         let (other, key, log) = (other.clone(), scene.key.clone(), Arc::clone(&log));
         tasks.spawn(async move {
             let body = async {
@@ -130,7 +130,7 @@ pub(crate) async fn nobody_barges<P: Place>(scene: Scene<P>) {
             };
             other.lock(&key).run(body).await.unwrap();
         });
-        scene.until_waiting(&manager, place + 1).await;
+        scene.until_waiting(&manager, index + 1).await;
     }
     let barger = tokio::spawn({
         let (manager, key, log) = (manager.clone(), scene.key.clone(), Arc::clone(&log));
@@ -161,15 +161,15 @@ pub(crate) async fn nobody_barges<P: Place>(scene: Scene<P>) {
 }
 
 /// Handoffs between two managers don't wait for the next heartbeat.
-pub(crate) async fn woken_at_once<P: Place>(scene: Scene<P>) {
+pub(crate) async fn woken_at_once<S: Storage>(scene: Scene<S>) {
     const HANDOFFS: u32 = 20;
-    let managers = [scene.place.manager(), scene.place.manager()];
+    let managers = [scene.storage.manager(), scene.storage.manager()];
     let guard = managers[1].lock(&scene.key).acquire().await.unwrap();
     let mut tasks = JoinSet::new();
-    for place in 0..HANDOFFS {
-        let (manager, key) = (managers[place as usize % 2].clone(), scene.key.clone());
+    for index in 0..HANDOFFS {
+        let (manager, key) = (managers[index as usize % 2].clone(), scene.key.clone());
         tasks.spawn(async move { manager.lock(&key).run(async {}).await.unwrap() });
-        scene.until_waiting(&managers[0], place as usize + 1).await;
+        scene.until_waiting(&managers[0], index as usize + 1).await;
     }
     let start = Instant::now();
     guard.release().await.unwrap();

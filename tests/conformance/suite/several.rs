@@ -9,10 +9,10 @@ use tests::timing;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Place, Scene};
+use super::{Scene, Storage};
 
 /// Keys of this scene: `boleto:<id>` and others, which its end also checks.
-fn keys<P>(scene: &Scene<P>, names: [&str; 3]) -> [String; 3] {
+fn keys<S>(scene: &Scene<S>, names: [&str; 3]) -> [String; 3] {
     names.map(|name| format!("{}:{name}", scene.key))
 }
 
@@ -23,22 +23,28 @@ async fn assert_free(manager: &LockManager, key: &str) {
 }
 
 /// Each key has its own record and token. The held lock stands for all keys, and returns each in the order of the call.
-pub(crate) async fn all_at_once<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn all_at_once<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     // not sorted, and one key twice
     let [c, a, b] = &keys(&scene, ["c", "a", "b"]);
     let given = [c, a, b, a].map(String::as_str);
     let guard = manager.lock_all(given).acquire().await.unwrap();
-    let named: Vec<_> = guard.each().map(|hold| hold.key().to_string()).collect();
+    let named: Vec<_> = guard
+        .each()
+        .map(|held_lock| held_lock.key().to_string())
+        .collect();
     assert_eq!(named, [c, a, b].map(String::as_str));
-    let tokens: HashSet<_> = guard.each().map(|hold| hold.fencing_token()).collect();
+    let tokens: HashSet<_> = guard
+        .each()
+        .map(|held_lock| held_lock.fencing_token())
+        .collect();
     assert_eq!(tokens.len(), 3, "{tokens:?}");
     assert_eq!(guard.key().as_str(), c);
     assert!(guard.is_held() && guard.remaining() <= timing::lease());
-    let hold = guard.held_lock();
+    let held_lock = guard.held_lock();
     for key in [a, b, c] {
         let held = other.snapshot(key).await.unwrap().held.unwrap();
-        let part = hold.of(key).unwrap();
+        let part = held_lock.of(key).unwrap();
         assert_eq!(
             (held.owner, held.token),
             (part.owner_token(), part.fencing_token())
@@ -47,7 +53,7 @@ pub(crate) async fn all_at_once<P: Place>(scene: Scene<P>) {
         let busy = other.lock(key).try_acquire().await.unwrap_err();
         assert!(busy.is_busy() && busy.key() == key, "{busy}");
     }
-    assert!(hold.of("boleto").is_none());
+    assert!(held_lock.of("boleto").is_none());
     // as long as one of the keys is locked
     guard.extend(timing::lease() * 5).await.unwrap();
     assert!(guard.remaining() > timing::lease() * 4);
@@ -56,7 +62,7 @@ pub(crate) async fn all_at_once<P: Place>(scene: Scene<P>) {
         assert_free(&other, key).await;
     }
     let again = manager.lock_all(given).try_acquire().await.unwrap();
-    for (before, after) in hold.each().zip(again.each()) {
+    for (before, after) in held_lock.each().zip(again.each()) {
         assert!(after.fencing_token() > before.fencing_token());
     }
     drop(again);
@@ -64,8 +70,8 @@ pub(crate) async fn all_at_once<P: Place>(scene: Scene<P>) {
 }
 
 /// Somebody else holds the second key. The call is refused and holds no key when it returns, in spite of `min_hold`.
-pub(crate) async fn all_or_none<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn all_or_none<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let [a, b, c] = &keys(&scene, ["a", "b", "c"]);
     let taken = other.lock(b).acquire().await.unwrap();
     let request = || {
@@ -99,8 +105,8 @@ pub(crate) async fn all_or_none<P: Place>(scene: Scene<P>) {
 }
 
 /// One `wait` is for all keys together.
-pub(crate) async fn one_wait_budget<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn one_wait_budget<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let (first, second) = (
         other.lock(a).acquire().await.unwrap(),
@@ -131,7 +137,7 @@ pub(crate) async fn one_wait_budget<P: Place>(scene: Scene<P>) {
 }
 
 /// Callers of two managers that name their keys in opposite orders all succeed, one at a time for each key.
-pub(crate) async fn opposite_orders<P: Place>(scene: Scene<P>) {
+pub(crate) async fn opposite_orders<S: Storage>(scene: Scene<S>) {
     let [a, b, c] = keys(&scene, ["a", "b", "c"]);
     let orders = [
         [a.clone(), b.clone()],
@@ -141,28 +147,30 @@ pub(crate) async fn opposite_orders<P: Place>(scene: Scene<P>) {
     ];
     let inside: Arc<[AtomicU64; 3]> = Arc::default();
     let mut tasks = JoinSet::new();
-    let managers = [scene.place.manager(), scene.place.manager()];
+    let managers = [scene.storage.manager(), scene.storage.manager()];
     for task in 0..8 {
         let (manager, keys) = (managers[task % 2].clone(), orders[task / 2].clone());
         let inside = Arc::clone(&inside);
         tasks.spawn(async move {
             for _ in 0..25 {
                 let body = async {
-                    let hold = lockruntime::current().unwrap();
-                    let places: Vec<_> = hold
+                    let held_lock = lockruntime::current().unwrap();
+                    let places: Vec<_> = held_lock
                         .each()
-                        .map(|hold| {
-                            "abc".find(&hold.key().as_str()[hold.key().as_str().len() - 1..])
+                        .map(|held_lock| {
+                            "abc".find(
+                                &held_lock.key().as_str()[held_lock.key().as_str().len() - 1..],
+                            )
                         })
                         .collect();
-                    for place in places.iter().flatten() {
-                        let before = inside[*place].fetch_add(1, Ordering::SeqCst);
-                        assert_eq!(before, 0, "another body runs under {place}");
+                    for index in places.iter().flatten() {
+                        let before = inside[*index].fetch_add(1, Ordering::SeqCst);
+                        assert_eq!(before, 0, "another body runs under {index}");
                     }
                     assert_eq!(places.len(), 2);
                     timing::pass(timing::micros(300)).await;
-                    for place in places.iter().flatten() {
-                        inside[*place].fetch_sub(1, Ordering::SeqCst);
+                    for index in places.iter().flatten() {
+                        inside[*index].fetch_sub(1, Ordering::SeqCst);
                     }
                 };
                 let call = manager.lock_all(keys.iter().map(String::as_str));
@@ -175,8 +183,8 @@ pub(crate) async fn opposite_orders<P: Place>(scene: Scene<P>) {
 }
 
 /// A call that is dropped while it waits for its second key releases the first one.
-pub(crate) async fn cancelled_half_way<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn cancelled_half_way<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let taken = other.lock(b).acquire().await.unwrap();
     let call = tokio::spawn({
@@ -196,7 +204,7 @@ pub(crate) async fn cancelled_half_way<P: Place>(scene: Scene<P>) {
     timing::soon("it waits for the second", waits).await;
     assert!(other.lock(a).try_acquire().await.unwrap_err().is_busy());
     call.abort();
-    let first = timing::soon("the first is given back", other.lock(a).acquire());
+    let first = timing::soon("the first is released", other.lock(a).acquire());
     first.await.unwrap().release().await.unwrap();
     // on a quorum, the masters get the two releases at different times
     let left = async {
@@ -210,27 +218,30 @@ pub(crate) async fn cancelled_half_way<P: Place>(scene: Scene<P>) {
 }
 
 /// A nested call uses the keys that its call chain holds, and locks the others. At its end it only releases those others.
-pub(crate) async fn nested<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn nested<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let [a, b, c] = &keys(&scene, ["a", "b", "c"]);
     let outer = async {
-        let hold = lockruntime::current().unwrap();
-        let [of_b, of_c] = [b, c].map(|key| hold.of(key).unwrap().fencing_token());
+        let held_lock = lockruntime::current().unwrap();
+        let [of_b, of_c] = [b, c].map(|key| held_lock.of(key).unwrap().fencing_token());
         let all = [c, b, a].map(String::as_str);
         let inner = async {
-            let hold = lockruntime::current().unwrap();
-            let tokens: Vec<_> = hold.each().map(|hold| hold.fencing_token()).collect();
+            let held_lock = lockruntime::current().unwrap();
+            let tokens: Vec<_> = held_lock
+                .each()
+                .map(|held_lock| held_lock.fencing_token())
+                .collect();
             assert_eq!(tokens[..2], [of_c, of_b]);
             assert!(other.lock(a).try_acquire().await.unwrap_err().is_busy());
             // nested calls of one of the keys, and of all
             manager.lock(b).run(async {}).await.unwrap();
             manager.lock_all(all).run(async {}).await.unwrap();
-            hold.release().await.unwrap();
+            held_lock.release().await.unwrap();
             // its own key is released, the outer call's are not
-            assert!(hold.of(b).unwrap().is_held() && !hold.of(a).unwrap().is_held());
+            assert!(held_lock.of(b).unwrap().is_held() && !held_lock.of(a).unwrap().is_held());
         };
         manager.lock_all(all).run(inner).await.unwrap();
-        assert!(hold.is_held());
+        assert!(held_lock.is_held());
         assert_free(&other, a).await;
         for key in [b, c] {
             assert!(other.lock(key).try_acquire().await.unwrap_err().is_busy());
@@ -243,7 +254,7 @@ pub(crate) async fn nested<P: Place>(scene: Scene<P>) {
         }
         let refused = manager.lock_all(all).try_acquire().await.unwrap_err();
         assert!(refused.is_busy(), "{refused:?}");
-        timing::soon("the first of them is given back", other.lock(a).acquire())
+        timing::soon("the first of them is released", other.lock(a).acquire())
             .await
             .unwrap()
     };
@@ -257,8 +268,8 @@ pub(crate) async fn nested<P: Place>(scene: Scene<P>) {
 }
 
 /// Concurrent nested calls take turns for each key.
-pub(crate) async fn nested_turns<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+pub(crate) async fn nested_turns<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let inside = AtomicU64::new(0);
     let nested = |keys: Vec<&'static str>| {
@@ -293,9 +304,9 @@ pub(crate) async fn nested_turns<P: Place>(scene: Scene<P>) {
     scene.end(0).await;
 }
 
-/// With `watchdog = false` the first key's lease was over before the second was free, and the call said that its function had run too long.
-pub(crate) async fn d17_unrenewed_keys<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+/// With `watchdog = false` the first key's lease was over before the second was free, and the call reported that its function had run too long.
+pub(crate) async fn d17_unrenewed_keys<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let lease = timing::lease();
     let taken = other.lock(b).acquire().await.unwrap();
@@ -303,10 +314,14 @@ pub(crate) async fn d17_unrenewed_keys<P: Place>(scene: Scene<P>) {
         .lock_all([a, b].map(String::as_str))
         .watchdog(false)
         .lease(lease)
-        .wait(timing::patience());
+        .wait(timing::timeout());
     let call = request.run(async {
-        let hold = lockruntime::current().unwrap();
-        assert!(hold.remaining() > lease * 3 / 4, "{:?}", hold.remaining());
+        let held_lock = lockruntime::current().unwrap();
+        assert!(
+            held_lock.remaining() > lease * 3 / 4,
+            "{:?}",
+            held_lock.remaining()
+        );
         timing::pass(lease * 2).await;
     });
     let free = async {

@@ -8,7 +8,7 @@ use lockruntime::{LockError, LockGuard, LockManager, LockRequest, Sharing};
 use tests::timing;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::{Log, Place, Scene};
+use super::{Log, Scene, Storage};
 
 type Outcome = Result<LockGuard, LockError>;
 
@@ -28,27 +28,35 @@ fn by_permit(request: LockRequest<'_>) -> LockRequest<'_> {
     request.permits(2)
 }
 
-type How = fn(LockRequest<'_>) -> LockRequest<'_>;
+type Configure = fn(LockRequest<'_>) -> LockRequest<'_>;
 
-impl<P: Place> Scene<P> {
+impl<S: Storage> Scene<S> {
     /// Starts a call that waits for the lock at position `rank`.
-    async fn waits(&self, manager: &LockManager, how: How, rank: usize) -> JoinHandle<Outcome> {
+    async fn waits(
+        &self,
+        manager: &LockManager,
+        configure: Configure,
+        rank: usize,
+    ) -> JoinHandle<Outcome> {
         let waiter = tokio::spawn({
             let (manager, key) = (manager.clone(), self.key.clone());
-            async move { how(manager.lock(&key)).acquire().await }
+            async move { configure(manager.lock(&key)).acquire().await }
         });
         self.until_waiting(manager, rank).await;
         waiter
     }
 
-    async fn refused(&self, manager: &LockManager, how: How) {
-        let refused = how(manager.lock(&self.key)).try_acquire().await;
+    async fn refused(&self, manager: &LockManager, configure: Configure) {
+        let refused = configure(manager.lock(&self.key)).try_acquire().await;
         let error = refused.unwrap_err();
         assert!(matches!(error, LockError::Busy { .. }), "{error}");
     }
 
-    async fn taken(&self, manager: &LockManager, how: How) -> LockGuard {
-        how(manager.lock(&self.key)).try_acquire().await.unwrap()
+    async fn taken(&self, manager: &LockManager, configure: Configure) -> LockGuard {
+        configure(manager.lock(&self.key))
+            .try_acquire()
+            .await
+            .unwrap()
     }
 }
 
@@ -57,12 +65,12 @@ async fn entered(what: &str, waiter: JoinHandle<Outcome>) -> LockGuard {
 }
 
 /// Forty calls of two managers with two permits: often two functions run at the same time, but never more. Each has its own token.
-pub(crate) async fn permits<P: Place>(scene: Scene<P>) {
+pub(crate) async fn permits<S: Storage>(scene: Scene<S>) {
     let inside = Arc::new(AtomicUsize::new(0));
     let most = Arc::new(AtomicUsize::new(0));
     let tokens = Arc::new(Log::default());
     let mut tasks = JoinSet::new();
-    for manager in [scene.place.manager(), scene.place.manager()] {
+    for manager in [scene.storage.manager(), scene.storage.manager()] {
         for _ in 0..4 {
             let (manager, key) = (manager.clone(), scene.key.clone());
             let (inside, most, tokens) = (inside.clone(), most.clone(), tokens.clone());
@@ -71,8 +79,8 @@ pub(crate) async fn permits<P: Place>(scene: Scene<P>) {
                     let body = async {
                         let now = inside.fetch_add(1, Ordering::SeqCst) + 1;
                         most.fetch_max(now, Ordering::SeqCst);
-                        let hold = lockruntime::current().unwrap();
-                        tokens.note(hold.fencing_token().to_string());
+                        let held_lock = lockruntime::current().unwrap();
+                        tokens.note(held_lock.fencing_token().to_string());
                         timing::pass(timing::millis(2)).await;
                         inside.fetch_sub(1, Ordering::SeqCst);
                     };
@@ -91,8 +99,8 @@ pub(crate) async fn permits<P: Place>(scene: Scene<P>) {
 }
 
 /// Waiters get permits in the order of their arrival, and nobody overtakes them.
-pub(crate) async fn permits_in_order<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn permits_in_order<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let first = scene.taken(&manager, by_permit).await;
     let second = scene.taken(&other, by_permit).await;
     scene.refused(&manager, by_permit).await;
@@ -118,9 +126,9 @@ pub(crate) async fn permits_in_order<P: Place>(scene: Scene<P>) {
 }
 
 /// Readers share the lock, and everybody else is refused. A writer excludes all others, and so does a call without `access`.
-pub(crate) async fn readers_and_writers<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
-    for writer in [as_writer as How, alone] {
+pub(crate) async fn readers_and_writers<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    for writer in [as_writer as Configure, alone] {
         let mut readers = Vec::new();
         for manager in [&manager, &other, &manager] {
             readers.push(scene.taken(manager, as_reader).await);
@@ -138,8 +146,8 @@ pub(crate) async fn readers_and_writers<P: Place>(scene: Scene<P>) {
             reader.release().await.unwrap();
         }
         let writer_of = scene.taken(&other, writer).await;
-        for how in [as_reader as How, as_writer, alone] {
-            scene.refused(&manager, how).await;
+        for configure in [as_reader as Configure, as_writer, alone] {
+            scene.refused(&manager, configure).await;
         }
         writer_of.release().await.unwrap();
     }
@@ -147,8 +155,8 @@ pub(crate) async fn readers_and_writers<P: Place>(scene: Scene<P>) {
 }
 
 /// Later readers don't overtake a waiting writer. Waiting readers all get the lock together, before the next writer.
-pub(crate) async fn groups_in_order<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn groups_in_order<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let reader = scene.taken(&manager, as_reader).await;
     let writer = scene.waits(&other, as_writer, 1).await;
     // it could share the lock with the reader, but the writer came first
@@ -178,9 +186,9 @@ pub(crate) async fn groups_in_order<P: Place>(scene: Scene<P>) {
 }
 
 /// If a waiting writer is cancelled, the readers behind it get the lock at once.
-pub(crate) async fn a_writer_that_leaves<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
-    for writer in [as_writer as How, alone] {
+pub(crate) async fn a_writer_that_leaves<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    for writer in [as_writer as Configure, alone] {
         let reader = scene.taken(&manager, as_reader).await;
         let writer = scene.waits(&other, writer, 1).await;
         let next = scene.waits(&manager, as_reader, 2).await;
@@ -195,10 +203,10 @@ pub(crate) async fn a_writer_that_leaves<P: Place>(scene: Scene<P>) {
 }
 
 /// All callers of a key must use the same number of permits, or all must be readers and writers. Otherwise they get an error.
-pub(crate) async fn permits_differ<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn permits_differ<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let holder = scene.taken(&manager, by_permit).await;
-    let differs = |outcome: Outcome, wanted: Sharing| {
+    let differs = |outcome: Outcome, expected: Sharing| {
         let error = outcome.unwrap_err();
         let LockError::PermitsDiffer {
             requested, present, ..
@@ -208,7 +216,7 @@ pub(crate) async fn permits_differ<P: Place>(scene: Scene<P>) {
         };
         assert_eq!(
             (*requested, *present),
-            (wanted, Sharing::Permits(2)),
+            (expected, Sharing::Permits(2)),
             "{error}"
         );
         assert!(!error.is_busy() && !error.is_retryable());
@@ -233,7 +241,7 @@ pub(crate) async fn permits_differ<P: Place>(scene: Scene<P>) {
     scene.until_waiting(&manager, 2).await;
     writer.release().await.unwrap();
     let holder = entered("the one that agrees enters", agrees).await;
-    let late = timing::soon("the other one is told", late).await;
+    let late = timing::soon("the other call returns", late).await;
     differs(late.unwrap(), Sharing::Permits(3));
     holder.release().await.unwrap();
     let none = request().permits(0).acquire().await.unwrap_err();
@@ -242,12 +250,12 @@ pub(crate) async fn permits_differ<P: Place>(scene: Scene<P>) {
 }
 
 /// Each holder has its own lease, with its own renewals. If one loses it, the others continue.
-pub(crate) async fn leases_of_their_own<P: Place>(scene: Scene<P>) {
-    let (manager, (fragile, link)) = (scene.place.manager(), scene.place.fragile());
+pub(crate) async fn leases_of_their_own<S: Storage>(scene: Scene<S>) {
+    let (manager, (fragile, connection)) = (scene.storage.manager(), scene.storage.fragile());
     let lives = scene.taken(&manager, by_permit).await;
     let cut_off = scene.taken(&fragile, by_permit).await;
     scene.refused(&manager, by_permit).await;
-    link.cut();
+    connection.cut();
     timing::soon("the loss is noticed", cut_off.lost()).await;
     // its permit is free when its lease ends, while the other holder is renewed
     let next = timing::soon(
@@ -256,7 +264,7 @@ pub(crate) async fn leases_of_their_own<P: Place>(scene: Scene<P>) {
     );
     let next = next.await.unwrap();
     assert!(lives.is_held() && next.is_held() && !cut_off.is_held());
-    link.heal();
+    connection.heal();
     timing::pass(timing::lease() * 2).await;
     assert!(lives.is_held() && next.is_held());
     drop(cut_off);
@@ -266,20 +274,20 @@ pub(crate) async fn leases_of_their_own<P: Place>(scene: Scene<P>) {
 }
 
 /// Each holder has its own `min_hold`, `max_hold` and extension.
-pub(crate) async fn bounds_of_shared_holds<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+pub(crate) async fn bounds_of_shared_locks<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let least = timing::millis(200);
     let start = tokio::time::Instant::now();
     let short = manager.lock(&scene.key).permits(2).min_hold(least);
     short.run(async {}).await.unwrap();
-    let beside = scene.taken(&manager, by_permit).await;
+    let other_holder = scene.taken(&manager, by_permit).await;
     scene.refused(&manager, by_permit).await;
-    beside.extend(timing::lease() * 2).await.unwrap();
-    assert!(beside.remaining() > timing::lease());
+    other_holder.extend(timing::lease() * 2).await.unwrap();
+    assert!(other_holder.remaining() > timing::lease());
     let next = manager.lock(&scene.key).permits(2).acquire().await.unwrap();
     assert!(start.elapsed() >= least, "{:?}", start.elapsed());
     next.release().await.unwrap();
-    beside.release().await.unwrap();
+    other_holder.release().await.unwrap();
     let most = manager.lock(&scene.key).read().max_hold(timing::millis(50));
     let ended = most.run(std::future::pending::<()>()).await.unwrap_err();
     assert!(matches!(ended, LockError::HoldCapReached { .. }), "{ended}");
@@ -287,8 +295,8 @@ pub(crate) async fn bounds_of_shared_holds<P: Place>(scene: Scene<P>) {
 }
 
 /// A nested reader runs under a writer. A nested writer under a reader would wait for itself, so it gets an error.
-pub(crate) async fn nested_access<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+pub(crate) async fn nested_access<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let request = || manager.lock(&scene.key);
     let token = || lockruntime::current().unwrap().fencing_token();
     let nested = async {
@@ -334,8 +342,8 @@ pub(crate) async fn nested_access<P: Place>(scene: Scene<P>) {
 }
 
 /// Several keys at once, as readers; limits of waits and queues.
-pub(crate) async fn shared_limits<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn shared_limits<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let second = format!("{}:2", scene.key);
     let both = || [scene.key.as_str(), second.as_str()];
     let one = manager.lock_all(both()).read().acquire().await.unwrap();

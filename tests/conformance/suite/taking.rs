@@ -7,13 +7,13 @@ use lockruntime::LockError;
 use tests::timing;
 use tokio::task::JoinSet;
 
-use super::{Place, Scene};
+use super::{Scene, Storage};
 
 /// Two managers with ten tasks each, and ten calls for each task: one function runs at a time, and no update is lost.
-pub(crate) async fn exclusion<P: Place>(scene: Scene<P>) {
+pub(crate) async fn exclusion<S: Storage>(scene: Scene<S>) {
     let (inside, balance) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let mut tasks = JoinSet::new();
-    for manager in [scene.place.manager(), scene.place.manager()] {
+    for manager in [scene.storage.manager(), scene.storage.manager()] {
         for _ in 0..10 {
             let (manager, key, inside, balance) = (
                 manager.clone(),
@@ -45,8 +45,8 @@ pub(crate) async fn exclusion<P: Place>(scene: Scene<P>) {
 }
 
 /// Tokens grow with each holder, across managers, and also if the lock was free in between.
-pub(crate) async fn fencing_order<P: Place>(scene: Scene<P>) {
-    let managers = [scene.place.manager(), scene.place.manager()];
+pub(crate) async fn fencing_order<S: Storage>(scene: Scene<S>) {
+    let managers = [scene.storage.manager(), scene.storage.manager()];
     let mut last = 0;
     for round in 0..20 {
         let guard = managers[round % 2]
@@ -63,8 +63,8 @@ pub(crate) async fn fencing_order<P: Place>(scene: Scene<P>) {
 }
 
 /// A call in reject mode is refused at once without running, and succeeds when the lock is free.
-pub(crate) async fn reject<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn reject<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     for manager in [&manager, &other] {
         let error = manager.lock(&scene.key).try_acquire().await.unwrap_err();
@@ -91,8 +91,8 @@ pub(crate) async fn reject<P: Place>(scene: Scene<P>) {
 }
 
 /// While somebody waits, a call in reject mode is refused, even if the lock is just being handed off.
-pub(crate) async fn reject_behind_a_live_queue<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn reject_behind_a_live_queue<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let waiter = tokio::spawn({
         let (other, key) = (other.clone(), scene.key.clone());
@@ -121,8 +121,8 @@ pub(crate) async fn reject_behind_a_live_queue<P: Place>(scene: Scene<P>) {
 }
 
 /// A call in skip mode doesn't run while somebody holds the lock or waits for it, and runs when it is free.
-pub(crate) async fn skip<P: Place>(scene: Scene<P>) {
-    let (manager, other) = (scene.place.manager(), scene.place.manager());
+pub(crate) async fn skip<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
     let skips = async || {
         let skipped = manager
             .lock(&scene.key)
@@ -149,8 +149,8 @@ pub(crate) async fn skip<P: Place>(scene: Scene<P>) {
 }
 
 /// Different keys are different locks.
-pub(crate) async fn different_keys<P: Place>(scene: Scene<P>) {
-    let manager = scene.place.manager();
+pub(crate) async fn different_keys<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let another = manager
         .lock(&format!("{}:2", scene.key))

@@ -1,10 +1,10 @@
 //! Key templates and durations, as people may write them in the attribute.
 #![no_main]
 
-#[allow(dead_code, reason = "the macro's files are looked at from outside here")]
+#[allow(dead_code, reason = "only a part of the macro's files is used here")]
 #[path = "../../../lockmacro/src/duration.rs"]
 mod duration;
-#[allow(dead_code, reason = "the macro's files are looked at from outside here")]
+#[allow(dead_code, reason = "only a part of the macro's files is used here")]
 #[path = "../../../lockmacro/src/template.rs"]
 mod template;
 

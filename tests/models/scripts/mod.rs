@@ -1,4 +1,4 @@
-//! The real scripts beside the model's server functions, on a real server. After each of many random steps both must have given the same
+//! Compares the real scripts with the model's server functions, on a real server. After each of many random steps both must have given the same
 //! reply, and have the same owner, queue, presences and expiries.
 
 mod real;
@@ -9,7 +9,7 @@ use tests::server::Raw;
 use tests::{RedisServer, timing};
 
 use crate::rules::{Config, NONE};
-use crate::server::{Acquire, Acquired, Beat, Number, Process, Released, Server, Ticket};
+use crate::server::{Acquire, Acquired, HeartbeatReply, Number, Process, Released, Server, Ticket};
 use real::{Real, Stored};
 
 /// Stands for the ticket that has the lock.
@@ -48,7 +48,7 @@ enum Step {
 #[derive(Debug, PartialEq, Eq)]
 enum Reply {
     Acquired(Acquired),
-    Beat(Beat),
+    Heartbeat(HeartbeatReply),
     Renewed(bool),
     Released(Released),
     None,
@@ -109,7 +109,7 @@ impl<'a> Pair<'a> {
             Step::Heartbeat(process) => {
                 let presence = c.times.presence;
                 parts = real.heartbeat(process, presence);
-                Reply::Beat(model.heartbeat(c, process, presence))
+                Reply::Heartbeat(model.heartbeat(c, process, presence))
             }
             Step::Renew {
                 ticket,
@@ -173,7 +173,7 @@ impl<'a> Pair<'a> {
         let real = &mut self.real;
         let reply = match expected {
             Reply::Acquired(_) => Reply::Acquired(real.acquired(&parts)),
-            Reply::Beat(_) => Reply::Beat(real.beat(&parts)),
+            Reply::Heartbeat(_) => Reply::Heartbeat(real.heartbeat_reply(&parts)),
             Reply::Renewed(_) => Reply::Renewed(parts == ["1"]),
             Reply::Released(_) => Reply::Released(real.released(&parts)),
             Reply::None => Reply::None,

@@ -5,7 +5,9 @@ use tests::server::Raw;
 use tests::wire;
 
 use crate::rules::Config;
-use crate::server::{Acquire, Acquired, Beat, Handoff, Number, Process, Released, Ticket};
+use crate::server::{
+    Acquire, Acquired, Handoff, HeartbeatReply, Number, Process, Released, Ticket,
+};
 
 macro_rules! script {
     ($($part:literal),*) => {
@@ -164,10 +166,10 @@ impl<'a> Real<'a> {
         }
     }
 
-    pub(super) fn beat(&mut self, parts: &[String]) -> Beat {
+    pub(super) fn heartbeat_reply(&mut self, parts: &[String]) -> HeartbeatReply {
         let more = parts[3] == "1";
         let first = Some(parts[1].as_str()).filter(|first| *first != "0");
-        Beat {
+        HeartbeatReply {
             first: first.map(|first| self.number(first)),
             left: left(&parts[2]),
             more,

@@ -92,7 +92,7 @@ async fn use_keys(manager: &LockManager, raw: &Raw, keys: Range<usize>) {
 /// The resident memory in KiB, after all releases in the background are done.
 async fn resident() -> u64 {
     timing::pass(Duration::from_millis(1_000)).await;
-    let text = std::fs::read_to_string("/proc/self/status").expect("Linux says it");
+    let text = std::fs::read_to_string("/proc/self/status").expect("Linux provides it");
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let number = line.and_then(|line| line.split_whitespace().next());
     number

@@ -60,12 +60,16 @@ fn workers(url: &str) -> bool {
     let worker = || {
         let locks = LockManager::from_url(url).expect("the URL is the kit's");
         let work = async {
-            let hold = lockruntime::current().expect("it runs under the lock");
-            println!("in {} {}", hold.owner_token(), hold.fencing_token());
+            let held_lock = lockruntime::current().expect("it runs under the lock");
+            println!(
+                "in {} {}",
+                held_lock.owner_token(),
+                held_lock.fencing_token()
+            );
             timing::pass(timing::short_body()).await;
             println!("out");
         };
-        let lock = locks.lock("boleto:forked").wait(timing::patience());
+        let lock = locks.lock("boleto:forked").wait(timing::timeout());
         runtime().block_on(lock.run(work)).expect("its turn comes");
     };
     let workers: Vec<_> = (0..3).map(|_| fork(worker)).collect();
@@ -85,10 +89,13 @@ async fn pay(id: &str) -> Result<u32, LockError> {
 /// The result of a call that must return at once.
 fn at_once<T: std::fmt::Debug>(what: &str, call: impl Future<Output = T>) -> T {
     let start = Instant::now();
-    let said = runtime().block_on(call);
+    let outcome = runtime().block_on(call);
     let took = start.elapsed();
-    assert!(took < timing::moment(), "{what}: {said:?} after {took:?}");
-    said
+    assert!(
+        took < timing::moment(),
+        "{what}: {outcome:?} after {took:?}"
+    );
+    outcome
 }
 
 /// A manager is installed and a lock is acquired before the process forks.
@@ -114,7 +121,7 @@ fn inherited(url: &str) -> bool {
         assert!(!guard.is_held());
         assert_eq!(guard.remaining(), Duration::ZERO);
         assert_eq!(at_once("lost", guard.lost()), LossReason::WatchdogEnded);
-        let says = |what: &str, error: LockError| {
+        let check_error = |what: &str, error: LockError| {
             let text = error.to_string();
             assert!(
                 text.contains("build a manager in each process, after the fork"),
@@ -122,32 +129,34 @@ fn inherited(url: &str) -> bool {
             );
             assert!(!error.is_retryable(), "{what}");
         };
-        let request = || locks.lock("boleto:7").wait(timing::patience());
-        says(
+        let request = || locks.lock("boleto:7").wait(timing::timeout());
+        check_error(
             "acquire",
             at_once("acquire", request().acquire()).expect_err("inherited"),
         );
-        says(
+        check_error(
             "run",
             at_once("run", request().run(async {})).expect_err("inherited"),
         );
-        says("call", at_once("call", pay("7")).expect_err("inherited"));
+        check_error("call", at_once("call", pay("7")).expect_err("inherited"));
         let reject = locks.lock("boleto:7");
-        says(
+        check_error(
             "try_acquire",
             at_once("try_acquire", reject.try_acquire()).expect_err("inherited"),
         );
-        says(
+        check_error(
             "snapshot",
             at_once("snapshot", locks.snapshot("boleto:7")).expect_err("inherited"),
         );
         at_once("health", locks.health()).expect_err("inherited");
-        let hold = guard.held_lock();
-        assert!(at_once("extend", hold.extend(timing::long_lease())).is_err_and(|e| e.is_lost()));
-        assert!(at_once("release", hold.release()).is_err_and(|e| e.is_lost()));
-        drop(hold);
+        let held_lock = guard.held_lock();
+        assert!(
+            at_once("extend", held_lock.extend(timing::long_lease())).is_err_and(|e| e.is_lost())
+        );
+        assert!(at_once("release", held_lock.release()).is_err_and(|e| e.is_lost()));
+        drop(held_lock);
         at_once("finish", guard.release()).expect_err("it is the parent's");
-        at_once("shutdown", locks.shutdown(timing::patience()));
+        at_once("shutdown", locks.shutdown(timing::timeout()));
         drop(locks);
         // its own manager works, and replaces the inherited one
         let own = build();
@@ -176,7 +185,7 @@ fn inherited(url: &str) -> bool {
                 "the parent's connections are disturbed"
             );
         }
-        locks.shutdown(timing::patience()).await;
+        locks.shutdown(timing::timeout()).await;
     });
     sound
 }

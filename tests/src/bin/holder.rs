@@ -1,4 +1,4 @@
-//! A process that acquires locks on command, and can be killed. It reads orders from standard input and writes reports to standard output,
+//! A process that acquires locks on command, and can be killed. It reads instructions from standard input and writes reports to standard output,
 //! as one line of JSON each; see `tests::process`.
 
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use lockruntime::{LockError, LockManager, distributed_lock};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use tests::history::What;
-use tests::process::{Body, Call, Door, Order, Report, Schedule, Setup};
+use tests::process::{Api, Body, Call, Instruction, Report, Schedule, Setup};
 use tests::register::Witness;
 use tests::timing;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -35,7 +35,7 @@ async fn main() {
         .build()
         .expect("the URL is the kit's");
     manager.install().expect("it is the first of this process");
-    let house = Arc::new(House {
+    let shared = Arc::new(Shared {
         witness: Witness::connect(&setup.register).await,
         manager,
     });
@@ -45,13 +45,13 @@ async fn main() {
     // the tests have ended if standard input ends
     while let Ok(Some(line)) = lines.next_line().await {
         match serde_json::from_str(&line).expect("an order, as tests::process::Holder writes it") {
-            Order::Call(call) => {
-                let (finish, told) = watch::channel(false);
+            Instruction::Call(call) => {
+                let (finish, finished) = watch::channel(false);
                 let name = call.name.clone();
-                let house = Arc::clone(&house);
+                let shared = Arc::clone(&shared);
                 let task = tokio::spawn(async move {
-                    let error = house
-                        .run(&call, told)
+                    let error = shared
+                        .run(&call, finished)
                         .await
                         .err()
                         .map(describe)
@@ -69,46 +69,46 @@ async fn main() {
                     },
                 );
             }
-            Order::Finish(name) => drop(
+            Instruction::Finish(name) => drop(
                 running
                     .get(&name)
                     .expect("the call was started")
                     .finish
                     .send_replace(true),
             ),
-            Order::Cancel(name) => running
+            Instruction::Cancel(name) => running
                 .remove(&name)
                 .expect("the call was started")
                 .abort
                 .abort(),
-            Order::Pay {
+            Instruction::Pay {
                 tasks,
                 payments,
                 boletos,
-                door,
+                api,
             } => {
-                let errors = house.pay_all(tasks, payments, boletos, door).await;
+                let errors = shared.pay_all(tasks, payments, boletos, api).await;
                 report(&Report::Paid { errors });
             }
-            Order::Charge {
+            Instruction::Charge {
                 boletos,
                 requests,
                 once,
                 keyed,
             } => {
-                let witness = house.witness.clone();
-                // this process may be killed meanwhile, or get other orders
+                let witness = shared.witness.clone();
+                // this process may be killed meanwhile, or get other instructions
                 tokio::spawn(async move {
                     let receipts = charge_all(boletos, requests, once, keyed, &witness).await;
                     report(&Report::Charged { receipts });
                 });
             }
-            Order::Schedule(schedule) => {
-                let ran = follow(&schedule, &house.witness).await;
+            Instruction::Schedule(schedule) => {
+                let ran = follow(&schedule, &shared.witness).await;
                 report(&Report::Ticked { ran });
             }
-            Order::Quit => {
-                house.manager.shutdown(timing::patience()).await;
+            Instruction::Quit => {
+                shared.manager.shutdown(timing::timeout()).await;
                 return;
             }
         }
@@ -116,7 +116,7 @@ async fn main() {
 }
 
 /// The shared state of all calls.
-struct House {
+struct Shared {
     witness: Witness,
     manager: LockManager,
 }
@@ -131,20 +131,20 @@ struct Running {
 struct Work<'a> {
     call: &'a Call,
     witness: &'a Witness,
-    told: watch::Receiver<bool>,
+    finished: watch::Receiver<bool>,
 }
 
-impl House {
-    async fn run(&self, call: &Call, told: watch::Receiver<bool>) -> Result<(), LockError> {
+impl Shared {
+    async fn run(&self, call: &Call, finished: watch::Receiver<bool>) -> Result<(), LockError> {
         let work = Work {
             call,
             witness: &self.witness,
-            told,
+            finished,
         };
-        match call.door {
-            Door::Queue => in_turn(&call.id, work).await,
-            Door::Reject => or_not_at_all(&call.id, work).await,
-            Door::Guard => {
+        match call.api {
+            Api::Queue => in_turn(&call.id, work).await,
+            Api::Reject => or_not_at_all(&call.id, work).await,
+            Api::Guard => {
                 let guard = self.manager.lock(&key(&call.id)).acquire().await?;
                 work.under(
                     &guard.owner_token().to_string(),
@@ -153,15 +153,15 @@ impl House {
                 .await;
                 guard.release().await
             }
-            Door::AtLeast(least) => {
+            Api::AtLeast(least) => {
                 let key = key(&call.id);
                 let request = self.manager.lock(&key).min_hold(least);
                 request.run(work.under_current()).await
             }
-            Door::Permits(permits) => by_permit(&call.id, permits, work).await,
-            Door::Read => as_reader(&call.id, work).await,
-            Door::Write => as_writer(&call.id, work).await,
-            Door::Unlocked => {
+            Api::Permits(permits) => by_permit(&call.id, permits, work).await,
+            Api::Read => as_reader(&call.id, work).await,
+            Api::Write => as_writer(&call.id, work).await,
+            Api::Unlocked => {
                 let body: u128 = rand::rng().random();
                 work.under(&format!("{body:032x}"), 0).await;
                 Ok(())
@@ -174,11 +174,11 @@ impl House {
         tasks: u64,
         payments: u64,
         boletos: u64,
-        door: Door,
+        api: Api,
     ) -> Vec<String> {
         let mut running = JoinSet::new();
         for task in 0..tasks {
-            let house = Arc::clone(self);
+            let shared = Arc::clone(self);
             running.spawn(async move {
                 let mut errors = Vec::new();
                 for payment in 0..payments {
@@ -186,11 +186,11 @@ impl House {
                     let call = Call {
                         name: String::new(),
                         id,
-                        door,
+                        api,
                         body: Body::Payment,
                     };
                     errors.extend(
-                        house
+                        shared
                             .run(&call, watch::channel(false).1)
                             .await
                             .err()
@@ -235,15 +235,15 @@ struct Receipt {
 
 #[distributed_lock(key = "boleto:<id>", once = "24h")]
 async fn charge_once(id: u64, keyed: bool, bank: &Witness) -> Result<Receipt, LockError> {
-    Ok(ask_bank(id, keyed, bank).await)
+    Ok(charge_bank(id, keyed, bank).await)
 }
 
 #[distributed_lock(key = "boleto:<id>")]
 async fn charge(id: u64, keyed: bool, bank: &Witness) -> Result<Receipt, LockError> {
-    Ok(ask_bank(id, keyed, bank).await)
+    Ok(charge_bank(id, keyed, bank).await)
 }
 
-async fn ask_bank(id: u64, keyed: bool, bank: &Witness) -> Receipt {
+async fn charge_bank(id: u64, keyed: bool, bank: &Witness) -> Receipt {
     let key = if keyed {
         format!("boleto:{id}")
     } else {
@@ -270,8 +270,11 @@ async fn follow(schedule: &Schedule, witness: &Witness) -> Vec<u32> {
 /// The job. It doesn't run if another process runs it, or has just done so.
 #[distributed_lock(key = "boleto:<id>", mode = "skip", min_hold = least)]
 async fn job(id: &str, least: Duration, tick: u32, witness: &Witness) -> Option<u32> {
-    let hold = lockruntime::current().expect("the body of a locked function has a hold");
-    let (owner, token) = (hold.owner_token().to_string(), hold.fencing_token().get());
+    let held_lock = lockruntime::current().expect("the body of a locked function holds a lock");
+    let (owner, token) = (
+        held_lock.owner_token().to_string(),
+        held_lock.fencing_token().get(),
+    );
     witness.note(What::Entered, &key(id), &owner, token).await;
     witness.note(What::Left, &key(id), &owner, token).await;
     Some(tick)
@@ -309,9 +312,12 @@ async fn as_writer(id: &str, work: Work<'_>) -> Result<(), LockError> {
 
 impl Work<'_> {
     async fn under_current(self) {
-        let hold = lockruntime::current().expect("the body of a locked function has a hold");
-        self.under(&hold.owner_token().to_string(), hold.fencing_token().get())
-            .await;
+        let held_lock = lockruntime::current().expect("the body of a locked function holds a lock");
+        self.under(
+            &held_lock.owner_token().to_string(),
+            held_lock.fencing_token().get(),
+        )
+        .await;
     }
 
     /// The function itself. It records its events in the register, which has no faults.
@@ -319,7 +325,7 @@ impl Work<'_> {
         let Self {
             call,
             witness,
-            told,
+            finished,
         } = &mut self;
         let key = key(&call.id);
         witness.note(What::Entered, &key, owner, token).await;
@@ -332,8 +338,8 @@ impl Work<'_> {
         }
         match call.body {
             Body::For(time) => timing::pass(time).await,
-            Body::UntilTold => {
-                while !*told.borrow() {
+            Body::UntilFinish => {
+                while !*finished.borrow() {
                     timing::pass(timing::tick()).await;
                     witness.note(What::Ticked, &key, owner, token).await;
                 }

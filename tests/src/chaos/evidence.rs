@@ -5,7 +5,7 @@
 //! | `run.txt` | `seed 7`, and so on: the run's settings, and when its parts began |
 //! | `plan.txt` | the planned faults, for people |
 //! | `faults.txt` | `<from> <to> <kind> <worker or ->`: the faults that happened |
-//! | `worker-<worker>.<life>.txt` | a [`journal`](super::journal) |
+//! | `worker-<worker>.<generation>.txt` | a [`journal`](super::journal) |
 //! | `arrivals.txt` | `<time> <key> <ticket>`, in the order in which they joined the queue or got the lock |
 //! | `stalls.txt` | `<from> <to>`: when the server replied slowly without a fault |
 //! | `skipped.txt` | `<kind>`: a planned fault that isn't possible on this machine |
@@ -17,7 +17,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use super::journal::{Entry, What, Wish};
+use super::journal::{CallOptions, Entry, What};
 use super::plan::Kind;
 use super::topology::Topology;
 
@@ -102,7 +102,7 @@ pub struct Call {
     /// Its process.
     pub worker: usize,
     /// The lock that it requested.
-    pub wish: Wish,
+    pub options: CallOptions,
     /// When the call began.
     pub want: u64,
     /// Its function, if that ran.
@@ -132,7 +132,7 @@ pub struct Body {
 
 /// One access to the store with fencing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Deed {
+pub struct StoreAccess {
     /// The value's key.
     pub key: String,
     /// The token of the access.
@@ -167,7 +167,7 @@ pub struct Evidence {
     /// When waiting tickets got the lock, with the key and the process id.
     pub grants: Vec<(u64, String, u32)>,
     /// The store's log.
-    pub store: Vec<Deed>,
+    pub store: Vec<StoreAccess>,
     /// Problems at the end: leftover keys, processes that didn't end.
     pub outcome: Vec<String>,
 }
@@ -187,7 +187,7 @@ impl Evidence {
             skipped: lines(folder, "skipped.txt", Kind::named)?,
             deaths: lines(folder, "deaths.txt", death)?,
             grants: lines(folder, "grants.txt", grant)?,
-            store: lines(folder, "store.txt", deed)?,
+            store: lines(folder, "store.txt", access)?,
             outcome: lines(folder, "outcome.txt", |line| Some(line.to_owned()))?,
             ..Self::default()
         };
@@ -236,11 +236,11 @@ impl Evidence {
                 continue;
             }
             let id = format!("{process}/{name}");
-            if let What::Want(wish) = what {
+            if let What::Want(options) = what {
                 let call = Call {
                     id,
                     worker,
-                    wish,
+                    options,
                     want: at,
                     body: None,
                     left: None,
@@ -415,9 +415,9 @@ fn arrival(line: &str) -> Option<(u64, String, String)> {
     Some((at, words.next()?.to_owned(), words.next()?.to_owned()))
 }
 
-fn deed(line: &str) -> Option<Deed> {
+fn access(line: &str) -> Option<StoreAccess> {
     let mut words = line.split(' ');
-    Some(Deed {
+    Some(StoreAccess {
         key: words.next()?.to_owned(),
         token: words.next()?.parse().ok()?,
         call: words.next()?.to_owned(),
@@ -499,6 +499,8 @@ mod tests {
             worker: None,
         };
         assert_eq!(fault(seen.line().trim_end()), Some(seen));
-        assert!(deed("chaos:1 7 1.0/c1 w 0 3").is_some_and(|deed| deed.write && !deed.accepted));
+        assert!(
+            access("chaos:1 7 1.0/c1 w 0 3").is_some_and(|access| access.write && !access.accepted)
+        );
     }
 }

@@ -56,7 +56,7 @@ impl Share {
 
 /// The request of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct CallOptions {
     /// The lock.
     pub key: String,
     /// Whether it waits. Otherwise it is refused if somebody holds the lock.
@@ -75,7 +75,7 @@ pub struct Wish {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
     /// A call begins.
-    Want(Wish),
+    Want(CallOptions),
     /// The first poll of its body begins.
     Begin {
         /// The fencing token.
@@ -125,14 +125,14 @@ impl Entry {
     #[must_use]
     pub fn line(&self) -> String {
         let event = match &self.what {
-            What::Want(wish) => format!(
+            What::Want(options) => format!(
                 "want {} {} {} {} {} {}",
-                wish.key,
-                if wish.queues { "queue" } else { "reject" },
-                wish.lease,
-                wish.tries_for,
-                wish.body,
-                wish.share.word()
+                options.key,
+                if options.queues { "queue" } else { "reject" },
+                options.lease,
+                options.tries_for,
+                options.body,
+                options.share.word()
             ),
             What::Begin { token, owner } => format!("begin {token} {owner}"),
             What::Poll { late } => format!("poll {late}"),
@@ -152,7 +152,7 @@ impl Entry {
         let at = words.next()?.parse().ok()?;
         let call = words.next()?.to_owned();
         let what = match words.next()? {
-            "want" => What::Want(Wish {
+            "want" => What::Want(CallOptions {
                 key: words.next()?.to_owned(),
                 queues: words.next()? == "queue",
                 lease: words.next()?.parse().ok()?,
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn lines_come_back() {
-        let wish = Wish {
+        let options = CallOptions {
             key: "chaos:1".to_owned(),
             queues: true,
             lease: 600,
@@ -231,7 +231,7 @@ mod tests {
         };
         let owner = "ab".repeat(16);
         for what in [
-            What::Want(wish),
+            What::Want(options),
             What::Begin { token: 7, owner },
             What::Poll { late: 3 },
             What::Long { from: 5 },

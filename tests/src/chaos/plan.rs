@@ -267,21 +267,21 @@ pub fn plan(
     workers: usize,
     only: &[Kind],
 ) -> (Vec<Planned>, Vec<Planned>) {
-    let wanted = |kinds: &[Kind]| -> Vec<Kind> {
-        let wanted = |kind: &&Kind| only.is_empty() || only.contains(kind);
-        kinds.iter().filter(wanted).copied().collect()
+    let selected = |kinds: &[Kind]| -> Vec<Kind> {
+        let selected = |kind: &&Kind| only.is_empty() || only.contains(kind);
+        kinds.iter().filter(selected).copied().collect()
     };
     let mut random = StdRng::seed_from_u64(seed);
     let until = time.mul_f64(QUIET_FROM);
     let of_workers = lane(
         &mut random,
-        &wanted(topology.of_workers()),
+        &selected(topology.of_workers()),
         &[],
         until,
         250,
         |random| Some(random.random_range(0..workers)),
     );
-    let (often, rare) = (wanted(topology.of_servers()), wanted(topology.rare()));
+    let (often, rare) = (selected(topology.of_servers()), selected(topology.rare()));
     let of_the_servers = lane(&mut random, &often, &rare, until, 1_200, |_| None);
     (of_workers, of_the_servers)
 }

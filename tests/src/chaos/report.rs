@@ -66,25 +66,29 @@ fn write_page(page: &mut String, evidence: &Evidence, verdicts: &[Verdict]) -> s
         "\ncalls: {}, sections: {bodies}, of which {during} began during a fault",
         evidence.calls.len()
     )?;
-    let mut ways: HashMap<&str, usize> = HashMap::new();
+    let mut outcomes: HashMap<&str, usize> = HashMap::new();
     for call in &evidence.calls {
-        *ways
+        *outcomes
             .entry(call.left.as_ref().map_or("killed", |(_, how)| how))
             .or_default() += 1;
     }
-    let mut ways: Vec<_> = ways.into_iter().collect();
-    ways.sort_by_key(|(how, count)| (usize::MAX - count, *how));
-    let ways: Vec<_> = ways
+    let mut outcomes: Vec<_> = outcomes.into_iter().collect();
+    outcomes.sort_by_key(|(how, count)| (usize::MAX - count, *how));
+    let outcomes: Vec<_> = outcomes
         .iter()
         .map(|(how, count)| format!("{how} {count}"))
         .collect();
-    writeln!(page, "  ended: {}", ways.join(", "))?;
+    writeln!(page, "  ended: {}", outcomes.join(", "))?;
     let accepted = evidence
         .store
         .iter()
-        .filter(|deed| deed.accepted && deed.write)
+        .filter(|access| access.accepted && access.write)
         .count();
-    let refused = evidence.store.iter().filter(|deed| !deed.accepted).count();
+    let refused = evidence
+        .store
+        .iter()
+        .filter(|access| !access.accepted)
+        .count();
     writeln!(
         page,
         "  guarded store: {accepted} writes accepted, {refused} stale reads and writes refused"

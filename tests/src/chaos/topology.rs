@@ -155,7 +155,7 @@ impl Topology {
 
     /// After how many heartbeats a waiter gets a free lock without a handoff message.
     #[must_use]
-    pub fn asks_for_a_free_lock(self) -> u8 {
+    pub fn attempts_for_a_free_lock(self) -> u8 {
         match self {
             Self::Quorum => 2,
             Self::Standalone | Self::Managed | Self::Sentinel | Self::Cluster => 1,

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Request;
 use super::resp::{first_message, first_word};
 use super::rewrite::replace;
-use super::rules::{Armed, Close, Flow, Rules, Takes};
+use super::rules::{Armed, Close, Flow, Rules, TrapTarget};
 
 const HOST: &[u8] = b"127.0.0.1";
 
@@ -21,7 +21,7 @@ pub(crate) type Traps = Arc<Mutex<Vec<Armed>>>;
 
 /// The state of the rules when a connection was accepted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Born {
+pub(crate) struct RulesAtAccept {
     pub(crate) cuts: u64,
     pub(crate) forgotten: u64,
 }
@@ -31,20 +31,20 @@ pub(crate) async fn carry(
     mut client: TcpStream,
     server: &str,
     rules: watch::Receiver<Rules>,
-    born: Born,
+    at_accept: RulesAtAccept,
     traps: Traps,
 ) {
     let cut = {
         let mut rules = rules.clone();
         async move {
-            match rules.wait_for(|rules| rules.cuts > born.cuts).await {
+            match rules.wait_for(|rules| rules.cuts > at_accept.cuts).await {
                 Ok(rules) => rules.close,
                 Err(_) => Close::Fin,
             }
         }
     };
     let close = {
-        let transfer = transfer(&mut client, server, &rules, born, &traps);
+        let transfer = transfer(&mut client, server, &rules, at_accept, &traps);
         // first, so that nothing is forwarded that the client sends after the cut
         tokio::select! {
             biased;
@@ -62,7 +62,7 @@ async fn transfer(
     client: &mut TcpStream,
     server: &str,
     rules: &watch::Receiver<Rules>,
-    born: Born,
+    at_accept: RulesAtAccept,
     traps: &Traps,
 ) -> Close {
     // a black hole gives no reply: neither side notices the other until the network heals, and then it is too late
@@ -82,10 +82,10 @@ async fn transfer(
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     let waiting = Mutex::new(Waiting::default());
-    let up = Pump::new(from_client, to_server, rules.clone(), born, |rules| {
+    let up = Pump::new(from_client, to_server, rules.clone(), at_accept, |rules| {
         rules.to_server
     });
-    let mut down = Pump::new(from_server, to_client, rules.clone(), born, |rules| {
+    let mut down = Pump::new(from_server, to_client, rules.clone(), at_accept, |rules| {
         rules.to_client
     });
     down.from_client = false;
@@ -97,7 +97,7 @@ async fn transfer(
 }
 
 /// What happens to a message.
-enum Fate {
+enum Action {
     Forward,
     Drop,
     /// Another message is forwarded instead.
@@ -114,7 +114,7 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn request(&mut self, message: &[u8], traps: &Traps) -> Fate {
+    fn request(&mut self, message: &[u8], traps: &Traps) -> Action {
         let request = Request::parse(message);
         if request.is("HELLO") {
             self.resp3 = request.has("3");
@@ -132,18 +132,18 @@ impl Waiting {
             })
         };
         match caught {
-            Some((Takes::Request, then, sprung)) => {
+            Some((TrapTarget::Request, then, sprung)) => {
                 sprung.send_replace(true);
-                then.map_or(Fate::Drop, Fate::End)
+                then.map_or(Action::Drop, Action::End)
             }
-            Some((Takes::Name, _, sprung)) => {
+            Some((TrapTarget::Name, _, sprung)) => {
                 sprung.send_replace(true);
                 self.replies.push_back(None);
-                Fate::Replace(b"*1\r\n$7\r\nREFUSED\r\n")
+                Action::Replace(b"*1\r\n$7\r\nREFUSED\r\n")
             }
-            Some((Takes::Reply, then, sprung)) => {
+            Some((TrapTarget::Reply, then, sprung)) => {
                 self.replies.push_back(Some((sprung, then)));
-                Fate::Forward
+                Action::Forward
             }
             None => {
                 // over RESP3 a subscription is confirmed by a push, not by a reply
@@ -158,12 +158,12 @@ impl Waiting {
                 if !(self.resp3 && subscribes.iter().any(|name| request.is(name))) {
                     self.replies.push_back(None);
                 }
-                Fate::Forward
+                Action::Forward
             }
         }
     }
 
-    fn reply(&mut self, message: &[u8], rules: &Rules) -> Fate {
+    fn reply(&mut self, message: &[u8], rules: &Rules) -> Action {
         let push = message.first() == Some(&b'>');
         let word = if push || !self.resp3 {
             first_word(message)
@@ -173,17 +173,17 @@ impl Waiting {
         if push || [&b"message"[..], b"smessage", b"pmessage"].contains(&&*word) {
             let delivery = word.ends_with(b"message");
             return if delivery && rules.drop_messages {
-                Fate::Drop
+                Action::Drop
             } else {
-                Fate::Forward
+                Action::Forward
             };
         }
         match self.replies.pop_front().flatten() {
             Some((sprung, then)) => {
                 sprung.send_replace(true);
-                then.map_or(Fate::Drop, Fate::End)
+                then.map_or(Action::Drop, Action::End)
             }
-            None => Fate::Forward,
+            None => Action::Forward,
         }
     }
 }
@@ -193,7 +193,7 @@ struct Pump<'a> {
     reader: ReadHalf<'a>,
     writer: WriteHalf<'a>,
     rules: watch::Receiver<Rules>,
-    born: Born,
+    at_accept: RulesAtAccept,
     flow: fn(&Rules) -> Flow,
     /// An incomplete message.
     part: Vec<u8>,
@@ -210,14 +210,14 @@ impl<'a> Pump<'a> {
         reader: ReadHalf<'a>,
         writer: WriteHalf<'a>,
         rules: watch::Receiver<Rules>,
-        born: Born,
+        at_accept: RulesAtAccept,
         flow: fn(&Rules) -> Flow,
     ) -> Self {
         Self {
             reader,
             writer,
             rules,
-            born,
+            at_accept,
             flow,
             part: Vec::new(),
             travelling: VecDeque::new(),
@@ -226,12 +226,12 @@ impl<'a> Pump<'a> {
         }
     }
 
-    async fn run(mut self, mut judge: impl FnMut(&[u8], &Rules) -> Fate) -> io::Result<Close> {
+    async fn run(mut self, mut judge: impl FnMut(&[u8], &Rules) -> Action) -> io::Result<Close> {
         let mut ended = false;
         let mut lost = false;
         loop {
             let rules = self.rules.borrow_and_update().clone();
-            let forgotten = rules.forgotten > self.born.forgotten;
+            let forgotten = rules.forgotten > self.at_accept.forgotten;
             let flow = if forgotten {
                 Flow::Swallow
             } else {
@@ -282,7 +282,7 @@ impl<'a> Pump<'a> {
     fn sort(
         &mut self,
         rules: &Rules,
-        judge: &mut impl FnMut(&[u8], &Rules) -> Fate,
+        judge: &mut impl FnMut(&[u8], &Rules) -> Action,
     ) -> Option<Close> {
         let due = Instant::now() + rules.delay;
         while !self.part.is_empty() && !self.opaque {
@@ -297,12 +297,12 @@ impl<'a> Pump<'a> {
                         replace(&mut message, &rules.words);
                     }
                     match judge(&message, rules) {
-                        Fate::Forward => self.travelling.push_back((due, message)),
-                        Fate::Drop => {}
-                        Fate::Replace(other) => {
+                        Action::Forward => self.travelling.push_back((due, message)),
+                        Action::Drop => {}
+                        Action::Replace(other) => {
                             self.travelling.push_back((due, other.to_vec()));
                         }
-                        Fate::End(close) => return Some(close),
+                        Action::End(close) => return Some(close),
                     }
                 }
                 Err(_) => self.opaque = true,

@@ -91,7 +91,7 @@ fn nft(rules: &str) {
     child
         .stdin
         .take()
-        .expect("it was asked for")
+        .expect("it is piped")
         .write_all(rules.as_bytes())
         .expect("nft reads its rules");
     let status = child.wait().expect("it is our child");

@@ -8,8 +8,8 @@ use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::connection::{Born, Traps, carry};
-use super::rules::{Armed, Rules, Takes};
+use super::connection::{RulesAtAccept, Traps, carry};
+use super::rules::{Armed, Rules, TrapTarget};
 use super::{Close, Flow, Request, Trap};
 use crate::server::{Port, stop_listening};
 use crate::timing;
@@ -172,7 +172,7 @@ impl Proxy {
         matches: impl FnMut(&Request) -> bool + Send + 'static,
         then: Option<Close>,
     ) -> Trap {
-        self.arm(Box::new(matches), Takes::Reply, then, false)
+        self.arm(Box::new(matches), TrapTarget::Reply, then, false)
     }
 
     /// Drops the next request for which `matches` is true, so the server never receives it.
@@ -181,23 +181,23 @@ impl Proxy {
         matches: impl FnMut(&Request) -> bool + Send + 'static,
         then: Option<Close>,
     ) -> Trap {
-        self.arm(Box::new(matches), Takes::Request, then, false)
+        self.arm(Box::new(matches), TrapTarget::Request, then, false)
     }
 
     /// Drops all requests for which `matches` is true, until [`heal`](Self::heal).
     pub fn swallow_requests(&self, matches: impl FnMut(&Request) -> bool + Send + 'static) -> Trap {
-        self.arm(Box::new(matches), Takes::Request, None, true)
+        self.arm(Box::new(matches), TrapTarget::Request, None, true)
     }
 
     /// Replies "unknown command" to all requests for which `matches` is true, until [`heal`](Self::heal).
     pub fn refuse_requests(&self, matches: impl FnMut(&Request) -> bool + Send + 'static) -> Trap {
-        self.arm(Box::new(matches), Takes::Name, None, true)
+        self.arm(Box::new(matches), TrapTarget::Name, None, true)
     }
 
     fn arm(
         &self,
         matches: Box<dyn FnMut(&Request) -> bool + Send>,
-        takes: Takes,
+        takes: TrapTarget,
         then: Option<Close>,
         stays: bool,
     ) -> Trap {
@@ -223,7 +223,7 @@ impl Proxy {
             rules.version += 1;
             version = rules.version;
         });
-        timing::block_until("the proxy follows", timing::patience(), || {
+        timing::block_until("the proxy follows", timing::timeout(), || {
             *self.version.borrow() >= Some(version)
         });
     }
@@ -248,13 +248,13 @@ async fn serve(
     let mut connections = JoinSet::new();
     let mut listener = None;
     loop {
-        let (listening, version, born) = {
+        let (listening, version, at_accept) = {
             let rules = rules.borrow_and_update();
-            let born = Born {
+            let at_accept = RulesAtAccept {
                 cuts: rules.cuts,
                 forgotten: rules.forgotten,
             };
-            (rules.listening, rules.version, born)
+            (rules.listening, rules.version, at_accept)
         };
         if listening != listener.is_some() {
             listener = if listening {
@@ -278,7 +278,7 @@ async fn serve(
                 if let Ok((client, _)) = client {
                     let server = rules.borrow().instead.as_deref().unwrap_or(&server).to_owned();
                     let (rules, traps) = (rules.clone(), Arc::clone(&traps));
-                    connections.spawn(async move { carry(client, &server, rules, born, traps).await });
+                    connections.spawn(async move { carry(client, &server, rules, at_accept, traps).await });
                 }
             }
             Some(_) = connections.join_next() => {}
@@ -303,7 +303,7 @@ mod tests {
     impl Plain {
         fn connect(proxy: &Proxy) -> Self {
             let stream = TcpStream::connect(proxy.address()).unwrap();
-            stream.set_read_timeout(Some(timing::patience())).unwrap();
+            stream.set_read_timeout(Some(timing::timeout())).unwrap();
             Self(stream)
         }
 
@@ -327,7 +327,7 @@ mod tests {
                 ),
                 "{error}"
             );
-            self.0.set_read_timeout(Some(timing::patience())).unwrap();
+            self.0.set_read_timeout(Some(timing::timeout())).unwrap();
         }
 
         fn end(&mut self) -> std::io::Result<usize> {
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn cuts_end_connections_as_asked() {
+    fn cuts_end_connections_as_configured() {
         let (_server, proxy) = pair();
         let mut client = Plain::connect(&proxy);
         client.send("PING\r\n");
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_black_hole_says_nothing_and_resets_when_healed() {
+    fn a_black_hole_is_silent_and_resets_when_healed() {
         let (server, proxy) = pair();
         let mut before = Plain::connect(&proxy);
         before.send("PING\r\n");
@@ -456,7 +456,7 @@ mod tests {
         client.expect("+OK\r\n");
         proxy.flow(Flow::Pass, Flow::Hold);
         client.send("SET b 1\r\n");
-        timing::block_until("the server has it", timing::patience(), || {
+        timing::block_until("the server has it", timing::timeout(), || {
             server.raw().has("b")
         });
         client.expect_silence(timing::millis(1));

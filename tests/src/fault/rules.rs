@@ -71,7 +71,7 @@ impl Default for Rules {
 
 /// What a trap does to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub(crate) enum TrapTarget {
     Request,
     Reply,
     /// The server gets an unknown command instead.
@@ -81,7 +81,7 @@ pub(crate) enum Takes {
 /// Waits for one request.
 pub(crate) struct Armed {
     pub(crate) matches: Box<dyn FnMut(&Request) -> bool + Send>,
-    pub(crate) takes: Takes,
+    pub(crate) takes: TrapTarget,
     pub(crate) then: Option<Close>,
     /// Whether the trap stays active after its first request.
     pub(crate) stays: bool,

@@ -24,7 +24,7 @@ pub use port::Port;
 pub(crate) use port::stop_listening;
 pub use raw::Raw;
 pub use rights::documented_rights;
-use settings::Duty;
+use settings::Role;
 pub use settings::{ClientCertificate, Settings};
 pub use tls::Certificates;
 
@@ -57,9 +57,9 @@ impl RedisServer {
     pub fn with(settings: Settings) -> Self {
         let folder = Folder::new("redis");
         let clock = settings.own_clock.then(|| Clock::new(folder.path()));
-        let claim = match settings.duty {
-            Duty::Cluster => Port::claim_with_bus,
-            Duty::Data | Duty::Sentinel => Port::claim,
+        let claim = match settings.role {
+            Role::Cluster => Port::claim_with_bus,
+            Role::Data | Role::Sentinel => Port::claim,
         };
         let tls = settings.tls.map(|_| {
             let shared = settings.certificates.clone();
@@ -218,7 +218,7 @@ impl RedisServer {
             "kill the server before restarting it"
         );
         self.spawn();
-        timing::block_until("it loads its data", timing::patience(), || {
+        timing::block_until("it loads its data", timing::timeout(), || {
             let answer = answer(&self.address());
             assert!(answer != *b"+PONG", "it has loaded its data already");
             answer == *b"-LOAD"
@@ -254,10 +254,10 @@ impl RedisServer {
         let configuration = self.folder.path().join("redis.conf");
         let mut lines = self.settings.lines(self.port.number(), self.folder.path());
         if let Some((port, certificates)) = &self.tls {
-            let asks = self.settings.tls == Some(ClientCertificate::Required);
-            lines += &certificates.lines(port.number(), asks);
+            let requires_certificate = self.settings.tls == Some(ClientCertificate::Required);
+            lines += &certificates.lines(port.number(), requires_certificate);
         }
-        let is_sentinel = self.settings.duty == Duty::Sentinel;
+        let is_sentinel = self.settings.role == Role::Sentinel;
         // sentinels add their state to their configuration file
         if !(is_sentinel && configuration.exists()) {
             std::fs::write(&configuration, lines).expect("the server's own folder is writable");
@@ -285,7 +285,7 @@ impl RedisServer {
                 self.log()
             );
             assert!(
-                start.elapsed() < timing::patience(),
+                start.elapsed() < timing::timeout(),
                 "redis-server doesn't answer:\n{}",
                 self.log()
             );

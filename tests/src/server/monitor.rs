@@ -91,7 +91,7 @@ impl Monitor {
         let flag = format!("monitor mark {}", COUNT.fetch_add(1, Ordering::Relaxed));
         self.raw.run::<()>(&["ECHO", &flag]);
         let mut place = None;
-        timing::block_until("MONITOR shows the mark", timing::patience(), || {
+        timing::block_until("MONITOR shows the mark", timing::timeout(), || {
             place = self
                 .list()
                 .iter()
@@ -132,7 +132,7 @@ impl Drop for Monitor {
     }
 }
 
-/// Calls `look` for every command that the server at `address` executes, until the connection ends or `stopped` returns true. Calls
+/// Calls `visit` for every command that the server at `address` executes, until the connection ends or `stopped` returns true. Calls
 /// `stopped` at least every `interval`.
 ///
 /// # Errors
@@ -141,7 +141,7 @@ pub fn follow(
     address: &str,
     interval: Duration,
     stopped: impl Fn() -> bool,
-    mut look: impl FnMut(&Seen),
+    mut visit: impl FnMut(&Seen),
 ) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(interval))?;
@@ -153,7 +153,7 @@ pub fn follow(
             Ok(0) => return Ok(()),
             Ok(_) if line.ends_with(b"\n") => {
                 if let Some(seen) = parse(String::from_utf8_lossy(&line).trim_end()) {
-                    look(&seen);
+                    visit(&seen);
                 }
                 line.clear();
             }

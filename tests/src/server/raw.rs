@@ -21,7 +21,7 @@ impl Raw {
     #[must_use]
     pub fn connect(url: &str) -> Self {
         let connection = redis::Client::open(url)
-            .and_then(|client| client.get_connection_with_timeout(timing::patience()))
+            .and_then(|client| client.get_connection_with_timeout(timing::timeout()))
             .unwrap_or_else(|error| panic!("{url}: {error}"));
         Self(Mutex::new(connection))
     }

@@ -17,7 +17,7 @@ pub enum ClientCertificate {
 
 /// The role of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Duty {
+pub(super) enum Role {
     /// Keeps data.
     #[default]
     Data,
@@ -33,7 +33,7 @@ pub struct Settings {
     append_only: bool,
     password: Option<String>,
     pub(super) own_clock: bool,
-    pub(super) duty: Duty,
+    pub(super) role: Role,
     pub(super) tls: Option<ClientCertificate>,
     pub(super) certificates: Option<Arc<Certificates>>,
     lines: Vec<String>,
@@ -64,14 +64,14 @@ impl Settings {
     /// Makes the server part of a cluster.
     #[must_use]
     pub fn cluster(mut self) -> Self {
-        self.duty = Duty::Cluster;
+        self.role = Role::Cluster;
         self
     }
 
     /// Makes the server a sentinel.
     #[must_use]
     pub fn sentinel(mut self) -> Self {
-        self.duty = Duty::Sentinel;
+        self.role = Role::Sentinel;
         self
     }
 
@@ -119,7 +119,7 @@ impl Settings {
         if let Some(password) = &self.password {
             writeln!(text, "requirepass {password}").expect("writing to a string never fails");
         }
-        if self.duty == Duty::Cluster {
+        if self.role == Role::Cluster {
             text += "cluster-enabled yes\ncluster-config-file nodes.conf\n";
         }
         for line in &self.lines {

@@ -69,13 +69,13 @@ impl Certificates {
         fs::read_to_string(self.file(name)).expect("it was made with the others")
     }
 
-    pub(super) fn lines(&self, port: u16, asks: bool) -> String {
+    pub(super) fn lines(&self, port: u16, requires_certificate: bool) -> String {
         format!(
             "tls-port {port}\ntls-ca-cert-file {}\ntls-cert-file {}\ntls-key-file {}\ntls-auth-clients {}\n",
             self.file("ca.pem"),
             self.file("server.pem"),
             self.file("server.key"),
-            if asks { "yes" } else { "no" }
+            if requires_certificate { "yes" } else { "no" }
         )
     }
 }

@@ -83,7 +83,7 @@ impl Cluster {
         }
         let all = raws.len();
         for raw in &raws {
-            timing::block_until("the servers have met", timing::patience(), || {
+            timing::block_until("the servers have met", timing::timeout(), || {
                 let nodes: String = raw.run(&["CLUSTER", "NODES"]);
                 nodes.matches(" connected").count() == all && !nodes.contains("handshake")
             });
@@ -98,7 +98,7 @@ impl Cluster {
     /// Waits until all servers that reply have the same data and agree on the masters.
     pub fn settle(&self) {
         for server in &self.servers {
-            timing::block_until("the cluster has settled", timing::patience() * 3, || {
+            timing::block_until("the cluster has settled", timing::timeout() * 3, || {
                 Raw::try_connect(&server.address()).is_some_and(|raw| {
                     let info: String = raw.attempt(&["CLUSTER", "INFO"]).unwrap_or_default();
                     let nodes: String = raw.attempt(&["CLUSTER", "NODES"]).unwrap_or_default();
@@ -209,7 +209,7 @@ impl Topology for Cluster {
         let has = |server: &RedisServer| takes(server, &["SET", &probe, "1", "PX", "100"]);
         let mut found = None;
         // during a failover there may be none
-        timing::block_until("a master has the slot", timing::patience(), || {
+        timing::block_until("a master has the slot", timing::timeout(), || {
             found = self.servers.iter().position(has);
             found.is_some()
         });

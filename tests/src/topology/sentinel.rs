@@ -54,7 +54,7 @@ impl Sentinel {
         }
         for replica in servers.iter().skip(1) {
             let raw = replica.raw();
-            timing::block_until("a replica is in step", timing::patience(), || {
+            timing::block_until("a replica is in step", timing::timeout(), || {
                 raw.run::<String>(&["INFO", "replication"])
                     .contains("master_link_status:up")
             });
@@ -64,7 +64,7 @@ impl Sentinel {
             .collect();
         for sentinel in &sentinels {
             let raw = sentinel.raw();
-            timing::block_until("the sentinels know all", timing::patience(), || {
+            timing::block_until("the sentinels know all", timing::timeout(), || {
                 knows_all(&raw)
             });
         }
@@ -118,7 +118,7 @@ impl Sentinel {
     /// Waits until all sentinels agree on a master, and both other servers follow it. A sentinel that was paused for seconds does nothing
     /// for half a minute.
     pub fn settle(&self) {
-        timing::block_until("all have settled", timing::patience() * 6, || {
+        timing::block_until("all have settled", timing::timeout() * 6, || {
             // a pause, because each check connects to all sentinels
             timing::block(timing::millis(20));
             let master = self.master();
@@ -127,9 +127,9 @@ impl Sentinel {
             });
             let follow = self.servers.get(master).is_some_and(|server| {
                 Raw::try_connect(&server.address()).is_some_and(|raw| {
-                    let said: String = raw.attempt(&["INFO", "replication"]).unwrap_or_default();
-                    said.contains("role:master")
-                        && said.matches("state=online").count() == self.servers.len() - 1
+                    let info: String = raw.attempt(&["INFO", "replication"]).unwrap_or_default();
+                    info.contains("role:master")
+                        && info.matches("state=online").count() == self.servers.len() - 1
                 })
             });
             agree && follow

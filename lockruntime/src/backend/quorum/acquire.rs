@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use super::cleaner::Leftover;
 use super::tally::{Tally, Verdict, majority};
-use super::{FORGETS, Shared, next_token};
+use super::{FORGETS, Quorum, next_token};
 use crate::backend::redis::{Node, NodeReply};
 use crate::backend::{AcquireReply, AcquireRequest, Acquired, BackendError, BackendErrorKind};
 use crate::clock::{self, Moment};
@@ -20,7 +20,7 @@ use crate::token::{FencingToken, OwnerToken};
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LAST_PAUSE: Duration = Duration::from_millis(25);
 /// A node that has been without data for less than this may be one of a new quorum.
-const JUST_BORN: Duration = Duration::from_secs(1);
+const JUST_STARTED: Duration = Duration::from_secs(1);
 /// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them.
 const CLOCK_JUMP: u64 = 50_000;
 
@@ -38,11 +38,11 @@ struct Votes {
     ranks: Vec<u64>,
     full: Option<u64>,
     /// For each node without data, how long it doesn't count.
-    newborn: Vec<Duration>,
+    empty: Vec<Duration>,
 }
 
 /// The result of one attempt.
-enum Outcome {
+enum AttemptOutcome {
     Held,
     /// Other tickets have the lock or wait for it.
     Taken,
@@ -65,7 +65,7 @@ impl Votes {
             queued: 0,
             ranks: Vec::new(),
             full: None,
-            newborn: Vec::new(),
+            empty: Vec::new(),
         }
     }
 
@@ -95,8 +95,8 @@ impl Votes {
                 self.full = self.full.max(Some(waiting));
                 self.tally.no(left);
             }
-            Ok(NodeReply::Newborn { left }) => {
-                self.newborn.push(left);
+            Ok(NodeReply::Empty { left }) => {
+                self.empty.push(left);
                 self.tally.failed(node, not_counted(left));
             }
             Err(error) => self.tally.failed(node, error),
@@ -106,32 +106,36 @@ impl Votes {
     /// Whether the quorum is new: no node that replied has data, and none has been without data for long. A node that has been without data
     /// for longer has lost it.
     fn is_new_quorum(&self, nodes: usize) -> bool {
-        let just_born = |left: &Duration| *left + JUST_BORN > FORGETS;
+        let just_started = |left: &Duration| *left + JUST_STARTED > FORGETS;
         let none_has_data = !self.tally.has_votes();
-        none_has_data && self.newborn.len() >= majority(nodes) && self.newborn.iter().all(just_born)
+        none_has_data && self.empty.len() >= majority(nodes) && self.empty.iter().all(just_started)
     }
 
-    fn outcome(&self, nodes: usize, no_quorum: impl FnOnce(&Tally) -> BackendError) -> Outcome {
+    fn outcome(
+        &self,
+        nodes: usize,
+        no_quorum: impl FnOnce(&Tally) -> BackendError,
+    ) -> AttemptOutcome {
         let needed = majority(nodes);
         if self.tally.verdict() == Verdict::Won {
-            Outcome::Held
+            AttemptOutcome::Held
         } else if self.is_new_quorum(nodes) {
-            Outcome::NewQuorum
+            AttemptOutcome::NewQuorum
         } else if !self.tally.is_quorate() {
-            Outcome::Failed(no_quorum(&self.tally))
+            AttemptOutcome::Failed(no_quorum(&self.tally))
         } else if self.last > 0 {
-            Outcome::Old
+            AttemptOutcome::Old
         } else if self.queued + self.owners.values().max().unwrap_or(&0) >= needed
             || self.full.is_some()
         {
-            Outcome::Taken
+            AttemptOutcome::Taken
         } else {
-            Outcome::Split
+            AttemptOutcome::Split
         }
     }
 }
 
-impl Shared {
+impl Quorum {
     pub(super) async fn acquire(self: &Arc<Self>, request: &AcquireRequest) -> AcquireReply {
         let until = clock::now() + request.valid;
         // by this process's clock, because each node has its own
@@ -155,18 +159,23 @@ impl Shared {
             let has_time = clock::now() + pause + request.valid / 4 < until;
             let outcome = votes.outcome(self.nodes.len(), |tally| self.no_quorum(tally));
             match outcome {
-                Outcome::Held => {
+                AttemptOutcome::Held => {
                     let lease = short_lease(request);
                     return Ok(Acquired::Held { token, lease });
                 }
-                Outcome::Failed(error) => return Err(error),
-                Outcome::NewQuorum if has_time => self.establish(&request.record, until).await,
-                Outcome::Old if has_time => {}
+                AttemptOutcome::Failed(error) => return Err(error),
+                AttemptOutcome::NewQuorum if has_time => {
+                    self.establish(&request.record, until).await
+                }
+                AttemptOutcome::Old if has_time => {}
                 // in reject mode, try again: otherwise all callers could be refused although the lock is free
-                Outcome::Split if has_time && request.mode != Mode::Queue => {
+                AttemptOutcome::Split if has_time && request.mode != Mode::Queue => {
                     clock::sleep(pause).await;
                 }
-                Outcome::Taken | Outcome::Split | Outcome::Old | Outcome::NewQuorum => {
+                AttemptOutcome::Taken
+                | AttemptOutcome::Split
+                | AttemptOutcome::Old
+                | AttemptOutcome::NewQuorum => {
                     return Ok(refused(request, &votes, arrival));
                 }
             }
@@ -225,7 +234,7 @@ impl Shared {
         }
         // wait a little for the other nodes: they may have no data either
         let soon = until.min(clock::now() + request.valid / 4);
-        while !votes.newborn.is_empty()
+        while !votes.empty.is_empty()
             && !votes.tally.has_votes()
             && let Some((node, reply)) = round.next(soon).await
         {
@@ -241,7 +250,7 @@ impl Shared {
         };
         if votes.tally.verdict() == Verdict::Won {
             if request.mode == Mode::Queue {
-                // it still waits where it doesn't have the lock, and maybe where there was an error, and would be in the way of the others
+                // it still waits where it doesn't have the lock, and maybe where there was an error, and would block the others
                 leftover.leave_queue(request.ticket_name());
                 leftover.token = Some(FencingToken::new(0));
                 let failed: Vec<_> = votes.tally.failures().collect();
@@ -273,7 +282,7 @@ impl Shared {
             let record = Arc::clone(record);
             async move {
                 let left = until.since(clock::now());
-                node.establish(&record, (JUST_BORN, FORGETS), left).await
+                node.establish(&record, (JUST_STARTED, FORGETS), left).await
             }
         });
         let mut done = 0;
@@ -341,12 +350,12 @@ mod tests {
     fn outcome(replies: &[NodeReply]) -> &'static str {
         let no = |_: &Tally| BackendError::new(BackendErrorKind::NoQuorum, "no");
         match votes(replies).outcome(5, no) {
-            Outcome::Held => "held",
-            Outcome::Taken => "taken",
-            Outcome::Old => "old",
-            Outcome::Split => "split",
-            Outcome::NewQuorum => "new",
-            Outcome::Failed(_) => "failed",
+            AttemptOutcome::Held => "held",
+            AttemptOutcome::Taken => "taken",
+            AttemptOutcome::Old => "old",
+            AttemptOutcome::Split => "split",
+            AttemptOutcome::NewQuorum => "new",
+            AttemptOutcome::Failed(_) => "failed",
         }
     }
 
@@ -384,18 +393,18 @@ mod tests {
 
     #[test]
     fn a_quorum_is_new_if_the_majority_that_answers_is() {
-        let born = |ms: u32| NodeReply::Newborn {
+        let empty_for = |ms: u32| NodeReply::Empty {
             left: FORGETS - MS * ms,
         };
-        assert_eq!(outcome(&[born(0), born(1)]), "failed");
-        assert_eq!(outcome(&[born(0), born(1), born(2)]), "new");
+        assert_eq!(outcome(&[empty_for(0), empty_for(1)]), "failed");
+        assert_eq!(outcome(&[empty_for(0), empty_for(1), empty_for(2)]), "new");
         assert_eq!(
-            outcome(&[born(0), born(1), born(1_500)]),
+            outcome(&[empty_for(0), empty_for(1), empty_for(1_500)]),
             "failed",
             "one lost its data earlier"
         );
         assert_eq!(
-            outcome(&[born(0), born(1), born(2), NodeReply::Held]),
+            outcome(&[empty_for(0), empty_for(1), empty_for(2), NodeReply::Held]),
             "failed",
             "one has data"
         );

@@ -14,7 +14,7 @@ pub(super) struct Background {
 impl Background {
     pub(super) fn add(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.count.send_modify(|count| *count += 1);
-        let done = Done(Arc::clone(&self.count));
+        let done = PendingGuard(Arc::clone(&self.count));
         #[expect(
             clippy::disallowed_methods,
             reason = "the watchdog's runtime calls this, and ends the task when it ends"
@@ -36,9 +36,9 @@ impl Background {
 }
 
 /// Decrements the count when dropped, even if the work didn't finish.
-struct Done(Arc<watch::Sender<usize>>);
+struct PendingGuard(Arc<watch::Sender<usize>>);
 
-impl Drop for Done {
+impl Drop for PendingGuard {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }

@@ -69,7 +69,7 @@ struct Work {
 }
 
 /// The next step of the task.
-enum Next {
+enum CleanerStep {
     Release(Vec<Job>),
     Wait(Duration),
     /// Nothing is left, and the task ends.
@@ -113,34 +113,34 @@ impl Cleaner {
         }
     }
 
-    fn next(&self) -> Next {
+    fn next(&self) -> CleanerStep {
         let mut work = lock(&self.work);
         let now = clock::now();
         (work.jobs).retain(|job| job.valid_until() + job.leftover.lease > now);
         let Some(first) = work.jobs.iter().map(|job| job.due).min() else {
             work.is_running = false;
-            return Next::End;
+            return CleanerStep::End;
         };
         if first > now {
-            return Next::Wait(first.since(now));
+            return CleanerStep::Wait(first.since(now));
         }
         let (mut due, later): (VecDeque<_>, _) =
             work.jobs.drain(..).partition(|job| job.due <= now);
         work.jobs = due.split_off(due.len().min(AT_ONCE));
         work.jobs.extend(later);
-        Next::Release(due.into())
+        CleanerStep::Release(due.into())
     }
 
     async fn run(&self) {
         let mut pause = FIRST_PAUSE;
         loop {
             let mut jobs = match self.next() {
-                Next::Release(jobs) => jobs,
-                Next::Wait(time) => {
+                CleanerStep::Release(jobs) => jobs,
+                CleanerStep::Wait(time) => {
                     clock::within(time, self.news.notified()).await;
                     continue;
                 }
-                Next::End => return,
+                CleanerStep::End => return,
             };
             // a node that didn't reply gets one request at a time
             let replied = match jobs.pop() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::tally::majority;
-use super::{SNAPSHOT, Shared};
+use super::{Quorum, SNAPSHOT};
 use crate::backend::redis::Node;
 use crate::backend::{
     Backend, BackendError, Held, Listed, Listing, LockState, ServerInfo, Snapshot,
@@ -14,7 +14,7 @@ use crate::clock;
 /// How long listing all locks of all nodes may take.
 const LIST: Duration = Duration::from_secs(10);
 
-impl Shared {
+impl Quorum {
     /// Lists the locks that are held on a majority, and those that somebody waits for. If only a minority reports a holder, nobody holds
     /// the lock: a request is still running, or has left something behind.
     pub(super) async fn list(&self, listing: &Listing) -> Result<Vec<Listed>, BackendError> {

@@ -64,10 +64,10 @@ const SNAPSHOT: Duration = Duration::from_secs(1);
 /// Locks stay exclusive as long as only a minority of the masters fails. A master that lost its data doesn't count for 60 s; this works
 /// without configuration. Callers get the lock roughly in the order of their arrival.
 pub struct QuorumBackend {
-    shared: Arc<Shared>,
+    shared: Arc<Quorum>,
 }
 
-struct Shared {
+struct Quorum {
     nodes: Vec<Node>,
     watches: Vec<Arc<Watch>>,
     cleaners: Vec<Arc<Cleaner>>,
@@ -79,7 +79,7 @@ struct Shared {
 }
 
 /// The reply of a node.
-type Reply<T> = (usize, Result<T, BackendError>);
+type IndexedReply<T> = (usize, Result<T, BackendError>);
 
 impl QuorumBackend {
     /// Creates the backend for these masters, which must be different servers.
@@ -103,7 +103,7 @@ impl QuorumBackend {
             .iter()
             .map(|node| Arc::new(Cleaner::new(node.clone())));
         Ok(Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(Quorum {
                 cleaners: cleaners.collect(),
                 watches: nodes.iter().map(|_| Arc::default()).collect(),
                 nodes,
@@ -115,7 +115,7 @@ impl QuorumBackend {
     }
 }
 
-impl Shared {
+impl Quorum {
     /// Calls all nodes.
     fn all<T, F>(&self, call: impl Fn(Node) -> F) -> Round<T>
     where
@@ -245,7 +245,12 @@ impl Shared {
         count: usize,
         replies: Replies<T>,
         send: impl Fn(Node, Replies<T>) -> BoxFuture<()>,
-        read: impl Fn(usize, Reply<T>, &mut Tally, &mut Vec<S>) -> Option<Result<T, BackendError>>,
+        read: impl Fn(
+            usize,
+            IndexedReply<T>,
+            &mut Tally,
+            &mut Vec<S>,
+        ) -> Option<Result<T, BackendError>>,
     ) {
         let (sender, mut received) = tokio::sync::mpsc::unbounded_channel();
         let sent = self.nodes.iter().enumerate().map(|(index, node)| {

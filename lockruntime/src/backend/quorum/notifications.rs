@@ -15,12 +15,12 @@ use crate::token::{FencingToken, OwnerToken};
 const TOGETHER: Duration = Duration::from_secs(2);
 /// If a majority has sent messages to a ticket, but after different locks, other tickets may try too. The ticket then waits for this time
 /// first.
-const PATIENCE: Duration = Duration::from_millis(5);
+const CONTENTION_DELAY: Duration = Duration::from_millis(5);
 /// After this time a node may have given the lock to somebody else.
 const FORGOTTEN: Duration = Duration::from_millis(200);
 
 /// A ticket that nodes have sent a message to.
-struct Told {
+struct TicketMessages {
     ticket: OwnerToken,
     /// The last token of each node. It is the same on all nodes after the release of the same lock.
     nodes: BTreeMap<usize, FencingToken>,
@@ -29,34 +29,34 @@ struct Told {
     passed_on: Option<FencingToken>,
 }
 
-struct State {
+struct NodeEvents {
     /// When each node reconnected.
     back: Vec<Moment>,
     /// The round trip to each node.
     round_trips: Vec<Duration>,
-    told: Vec<Told>,
+    tickets: Vec<TicketMessages>,
 }
 
 /// What to do after a node's message to a ticket.
 #[derive(Debug, PartialEq, Eq)]
-enum Tell {
+enum Forward {
     Now,
     Later,
     No,
 }
 
 pub(super) struct Notifications {
-    state: Mutex<State>,
+    state: Mutex<NodeEvents>,
     background: Background,
 }
 
 impl Notifications {
     pub(super) fn new(nodes: usize, background: Background) -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(NodeEvents {
                 back: vec![Moment::ZERO; nodes],
                 round_trips: vec![Duration::ZERO; nodes],
-                told: Vec::new(),
+                tickets: Vec::new(),
             }),
             background,
         }
@@ -66,7 +66,7 @@ impl Notifications {
     pub(super) fn notifier_of(self: &Arc<Self>, node: usize, notifier: Notifier) -> Notifier {
         let all = Arc::clone(self);
         Notifier::new(move |notification| match notification {
-            Notification::Handoff(handoff) => all.tell(node, handoff, &notifier),
+            Notification::Handoff(handoff) => all.forward(node, handoff, &notifier),
             // as long as a majority was always reachable, locks can't have been lost
             Notification::Reconnected => {
                 if lock(&all.state).is_back(node, clock::now()) {
@@ -80,54 +80,70 @@ impl Notifications {
         })
     }
 
-    fn tell(self: &Arc<Self>, node: usize, handoff: Handoff, notifier: &Notifier) {
+    fn forward(self: &Arc<Self>, node: usize, handoff: Handoff, notifier: &Notifier) {
         let (ticket, last) = (handoff.ticket, handoff.token);
-        let tell = lock(&self.state).tells(node, ticket, last, clock::now());
+        let forward = lock(&self.state).record_message(node, ticket, last, clock::now());
         // token 0: the ticket doesn't have the lock yet, but should try
         let handoff = Handoff::new(ticket, handoff.number, FencingToken::new(0));
-        match tell {
-            Tell::Now => notifier.handoff(handoff),
-            Tell::Later => {
+        match forward {
+            Forward::Now => notifier.handoff(handoff),
+            Forward::Later => {
                 let notifier = notifier.clone();
                 self.background.add(async move {
-                    clock::sleep(PATIENCE).await;
+                    clock::sleep(CONTENTION_DELAY).await;
                     notifier.handoff(handoff);
                 });
             }
-            Tell::No => {}
+            Forward::No => {}
         }
     }
 }
 
-impl State {
+impl NodeEvents {
     /// Handles a node's message to a ticket. The ticket tries to acquire the lock once a majority has sent one. Before that it would be
     /// refused.
-    fn tells(&mut self, node: usize, ticket: OwnerToken, last: FencingToken, now: Moment) -> Tell {
-        self.told.retain(|told| told.since + FORGOTTEN > now);
+    fn record_message(
+        &mut self,
+        node: usize,
+        ticket: OwnerToken,
+        last: FencingToken,
+        now: Moment,
+    ) -> Forward {
+        self.tickets
+            .retain(|messages| messages.since + FORGOTTEN > now);
         let needed = majority(self.back.len());
-        let place = self.told.iter().position(|told| told.ticket == ticket);
+        let place = self
+            .tickets
+            .iter()
+            .position(|messages| messages.ticket == ticket);
         let place = place.unwrap_or_else(|| {
-            self.told.push(Told {
+            self.tickets.push(TicketMessages {
                 ticket,
                 nodes: BTreeMap::new(),
                 since: now,
                 passed_on: None,
             });
-            self.told.len() - 1
+            self.tickets.len() - 1
         });
-        let Some(told) = self.told.get_mut(place) else {
-            return Tell::No;
+        let Some(messages) = self.tickets.get_mut(place) else {
+            return Forward::No;
         };
-        told.since = now;
-        told.nodes.insert(node, last);
-        if told.nodes.len() < needed || told.passed_on == Some(last) {
-            return Tell::No;
+        messages.since = now;
+        messages.nodes.insert(node, last);
+        if messages.nodes.len() < needed || messages.passed_on == Some(last) {
+            return Forward::No;
         }
-        told.passed_on = Some(last);
-        if told.nodes.values().filter(|seen| **seen == last).count() >= needed {
-            Tell::Now
+        messages.passed_on = Some(last);
+        if messages
+            .nodes
+            .values()
+            .filter(|seen| **seen == last)
+            .count()
+            >= needed
+        {
+            Forward::Now
         } else {
-            Tell::Later
+            Forward::Later
         }
     }
 
@@ -164,7 +180,7 @@ mod tests {
         Moment::ZERO + Duration::from_millis(1) * ms
     }
 
-    fn state(nodes: usize) -> State {
+    fn state(nodes: usize) -> NodeEvents {
         let notifications = Notifications::new(nodes, Background::default());
         notifications.state.into_inner().unwrap()
     }
@@ -178,21 +194,33 @@ mod tests {
         assert!(!state.is_back(1, at(10_000)));
         assert!(!state.is_back(2, at(10_100)));
         assert!(state.is_back(3, at(10_200)), "a majority was away");
-        assert!(!state.is_back(4, at(10_300)), "told once");
+        assert!(!state.is_back(4, at(10_300)), "reported once");
     }
 
     #[test]
-    fn a_majority_tells_a_ticket_to_try() {
+    fn a_majority_wakes_a_ticket() {
         let mut state = state(3);
         let [first, second] = [1, 2].map(|n| OwnerToken::parse(&format!("{n:032x}")).unwrap());
         let [one, two] = [1, 2].map(FencingToken::new);
-        assert_eq!(state.tells(0, first, one, at(1)), Tell::No);
-        assert_eq!(state.tells(1, second, one, at(1)), Tell::No);
-        assert_eq!(state.tells(2, first, one, at(2)), Tell::Now);
-        assert_eq!(state.tells(1, first, one, at(3)), Tell::No, "once");
-        assert_eq!(state.tells(2, first, two, at(4)), Tell::Later, "others try");
-        assert_eq!(state.tells(0, first, two, at(5)), Tell::No);
-        assert_eq!(state.tells(0, second, two, at(300)), Tell::No, "long ago");
+        assert_eq!(state.record_message(0, first, one, at(1)), Forward::No);
+        assert_eq!(state.record_message(1, second, one, at(1)), Forward::No);
+        assert_eq!(state.record_message(2, first, one, at(2)), Forward::Now);
+        assert_eq!(
+            state.record_message(1, first, one, at(3)),
+            Forward::No,
+            "once"
+        );
+        assert_eq!(
+            state.record_message(2, first, two, at(4)),
+            Forward::Later,
+            "others try"
+        );
+        assert_eq!(state.record_message(0, first, two, at(5)), Forward::No);
+        assert_eq!(
+            state.record_message(0, second, two, at(300)),
+            Forward::No,
+            "long ago"
+        );
     }
 
     #[test]

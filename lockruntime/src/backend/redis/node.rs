@@ -46,7 +46,7 @@ pub(crate) enum NodeReply {
     /// The token isn't greater than `last`, the node's last one.
     Old { last: u64 },
     /// The node has no data, and may have lost a lock. It counts again after `left`.
-    Newborn { left: Duration },
+    Empty { left: Duration },
     /// Another ticket has the lock on this node, or is before this one in the queue.
     Taken {
         left: Duration,
@@ -174,7 +174,7 @@ impl Node {
             Some(match word {
                 "HELD" => NodeReply::Held,
                 "OLD" => NodeReply::Old { last: number(0)? },
-                "NEWBORN" => NodeReply::Newborn { left: left()? },
+                "NEWBORN" => NodeReply::Empty { left: left()? },
                 "TAKEN" => NodeReply::Taken {
                     left: left()?,
                     owner: OwnerToken::parse(reply::text(rest.get(1)?)?),
@@ -283,7 +283,7 @@ impl Node {
         let servers = self.backend.server_info(listing.clone()).await?;
         // there is exactly one server
         servers.into_iter().next().ok_or_else(|| {
-            let message = "there was no server to look at";
+            let message = "there was no server to check";
             BackendError::new(BackendErrorKind::Unreachable, message)
         })
     }

@@ -40,7 +40,7 @@ impl Shared {
         let mut inventory = Inventory::from(locks);
         if elsewhere > 0 {
             inventory.gaps.push(format!(
-                "{elsewhere} locks are on their way between Redis at {} and another server; list them again soon",
+                "{elsewhere} locks are migrating between Redis at {} and another server; list them again soon",
                 connection.address()
             ));
         }

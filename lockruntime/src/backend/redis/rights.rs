@@ -54,10 +54,10 @@ impl Missing {
         findings
     }
 
-    fn add(&mut self, command: &str, said: &str) {
-        if server_error::kind_of_message(said) == BackendErrorKind::Unsupported {
+    fn add(&mut self, command: &str, error_text: &str) {
+        if server_error::kind_of_message(error_text) == BackendErrorKind::Unsupported {
             self.commands.push(command.to_uppercase());
-        } else if names_keys(said) {
+        } else if names_keys(error_text) {
             self.rights.push(keys_right(&self.prefix));
         } else {
             self.rights.push(format!("+{}", command.to_lowercase()));
@@ -108,10 +108,10 @@ pub(super) struct RightsCheck {
 
 impl RightsCheck {
     /// Adds a refused command that only some locks need.
-    pub(super) fn add_missing(&mut self, command: &str, said: &str, channel: &str) {
+    pub(super) fn add_missing(&mut self, command: &str, error_text: &str, channel: &str) {
         let missing = self.missing.take();
         let mut missing = missing.unwrap_or_else(|| Missing::new(prefix_of(channel)));
-        missing.add(command, said);
+        missing.add(command, error_text);
         self.missing = Some(missing);
     }
 }
@@ -149,20 +149,20 @@ pub(super) fn evaluate(
             // the cluster is moving these keys; a missing right is found with the first lock
             Err(error) if server_error::is_elsewhere(&error) => {}
             Err(error) => match server_error::message(&error) {
-                Some(said) if is_refused(&said) => missing.add(command, &said),
+                Some(error_text) if is_refused(&error_text) => missing.add(command, &error_text),
                 Some(_) | None => return Err(error),
             },
             Ok(answer) => {
                 let answered = reply::refusals(&answer).unwrap_or_default();
                 check.now = check.now.or(answered.now);
-                for (command, said) in answered.refused {
-                    if is_refused(&said) && command == "PUBLISH" {
-                        check.unpublished = Some(channel_right("+publish", channel, &said));
-                    } else if is_refused(&said) {
-                        missing.add(&command, &said);
+                for (command, error_text) in answered.refused {
+                    if is_refused(&error_text) && command == "PUBLISH" {
+                        check.unpublished = Some(channel_right("+publish", channel, &error_text));
+                    } else if is_refused(&error_text) {
+                        missing.add(&command, &error_text);
                     } else {
-                        check.replica |=
-                            server_error::kind_of_message(&said) == BackendErrorKind::ReadOnly;
+                        check.replica |= server_error::kind_of_message(&error_text)
+                            == BackendErrorKind::ReadOnly;
                     }
                 }
             }
@@ -176,20 +176,20 @@ pub(super) fn evaluate(
 }
 
 /// Whether the command was refused whatever its arguments, to this user or to all.
-fn is_refused(said: &str) -> bool {
+fn is_refused(error_text: &str) -> bool {
     matches!(
-        server_error::kind_of_message(said),
+        server_error::kind_of_message(error_text),
         BackendErrorKind::Permission | BackendErrorKind::Unsupported
     )
 }
 
-fn names_keys(said: &str) -> bool {
-    said.contains(" key")
+fn names_keys(error_text: &str) -> bool {
+    error_text.contains(" key")
 }
 
 /// The missing right for `command` on a channel. The server's message shows whether the command or the channel was refused.
-pub(super) fn channel_right(command: &str, channel: &str, said: &str) -> String {
-    if said.contains("channel") {
+pub(super) fn channel_right(command: &str, channel: &str, error_text: &str) -> String {
+    if error_text.contains("channel") {
         wake_right(&prefix_of(channel))
     } else {
         command.to_owned()
@@ -237,21 +237,21 @@ mod tests {
 
     fn check(refused: &[(&str, &str)]) -> RightsCheck {
         let mut answer = vec![bulk("1796000000"), bulk("5000")];
-        for (command, said) in refused {
-            answer.extend([bulk(command), bulk(said)]);
+        for (command, error_text) in refused {
+            answer.extend([bulk(command), bulk(error_text)]);
         }
         evaluate(CHANNEL, Ok(Value::Nil), Ok(Value::Array(answer))).unwrap()
     }
 
     #[test]
     fn messages_of_all_server_versions_are_understood() {
-        let missing = |said| {
-            check(&[("HSET", said)])
+        let missing = |error_text| {
+            check(&[("HSET", error_text)])
                 .missing
                 .map(|missing| missing.rights)
         };
         let keys = keys_right("lib_lock:app:prod:");
-        for (said, right) in [
+        for (error_text, right) in [
             (
                 "ACL failure in script: User w has no permissions to run the 'hset' command",
                 Some("+hset"),
@@ -275,9 +275,9 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                missing(said),
+                missing(error_text),
                 right.map(|right| vec![right.to_owned()]),
-                "{said}"
+                "{error_text}"
             );
         }
     }
@@ -285,13 +285,13 @@ mod tests {
     /// With `rename-command DEL ""` a lock could be acquired, but never released.
     #[test]
     fn a_disabled_command_is_missing() {
-        for said in [
+        for error_text in [
             "@user_script: 12: Unknown Redis command called from Lua script",
             "ERR Unknown Redis command called from script script: 5f0c, on @user_script:12.",
             "ERR This Redis command is not allowed from script script: 5f0c",
         ] {
-            let missing = check(&[("DEL", said)]).missing.unwrap();
-            assert_eq!(missing.commands, ["DEL"], "{said}");
+            let missing = check(&[("DEL", error_text)]).missing.unwrap();
+            assert_eq!(missing.commands, ["DEL"], "{error_text}");
             assert_eq!(missing.kind(), BackendErrorKind::Unsupported);
         }
         let disabled = || redis::parse_redis_value(b"-ERR unknown command 'EVALSHA'\r\n");

@@ -327,8 +327,8 @@ mod tests {
     use super::*;
 
     /// Parses an error like the client library does.
-    fn answered(said: &str) -> RedisError {
-        let line = format!("-{said}\r\n");
+    fn answered(error_text: &str) -> RedisError {
+        let line = format!("-{error_text}\r\n");
         let value = redis::parse_redis_value(line.as_bytes()).unwrap();
         value.extract_error().unwrap_err()
     }
@@ -336,7 +336,7 @@ mod tests {
     /// Exact messages of several versions of servers and proxies.
     #[test]
     fn every_error_is_known() {
-        for (said, kind) in [
+        for (error_text, kind) in [
             ("LOADING Redis is loading the dataset in memory", NotReady),
             (
                 "LOADING Dragonfly is loading the dataset in memory",
@@ -505,7 +505,7 @@ mod tests {
                 Protocol,
             ),
         ] {
-            assert_eq!(kind_of(&answered(said)), kind, "{said}");
+            assert_eq!(kind_of(&answered(error_text)), kind, "{error_text}");
         }
     }
 
@@ -513,9 +513,9 @@ mod tests {
     #[test]
     fn the_docs_show_the_table() {
         let page = include_str!("../../docs/errors.md");
-        let row = |(said, kind, what): &Row, quote: &str| {
+        let row = |(error_text, kind, what): &Row, quote: &str| {
             let passes = if kind.is_transient() { "yes" } else { "**no**" };
-            format!("| {quote}{said}{quote} | {what} | `{kind:?}` | {passes} |")
+            format!("| {quote}{error_text}{quote} | {what} | `{kind:?}` | {passes} |")
         };
         let rows = CODES.iter().map(|code| row(code, "`"));
         let rows: Vec<_> = rows

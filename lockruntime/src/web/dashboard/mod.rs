@@ -53,7 +53,7 @@ pub struct Dashboard {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct DashboardState {
     locks: LockManager,
     may_release: bool,
     seen: tokio::sync::Mutex<Seen>,
@@ -77,7 +77,7 @@ impl Dashboard {
     /// The router, with the page at `/`. You can serve or nest it.
     pub fn into_router(self) -> Router {
         let Self { locks, may_release } = self;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(DashboardState {
             locks,
             may_release,
             seen: tokio::sync::Mutex::default(),
@@ -108,7 +108,7 @@ async fn page() -> Response {
 
 /// Sends all locks now and every second.
 async fn live(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<DashboardState>>,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
     let updates = stream::unfold((shared, false), |(shared, again)| async move {
         if again {
@@ -123,7 +123,7 @@ async fn live(
     Sse::new(updates).keep_alive(KeepAlive::default())
 }
 
-impl Shared {
+impl DashboardState {
     /// The content of an update. If several pages are open, they share one request to the storage.
     async fn update(&self) -> Arc<Value> {
         let mut seen = self.seen.lock().await;
@@ -156,12 +156,15 @@ impl Shared {
 }
 
 #[derive(Deserialize)]
-struct Which {
+struct KeyQuery {
     key: String,
 }
 
 /// One lock with its queue.
-async fn lock(State(shared): State<Arc<Shared>>, Query(Which { key }): Query<Which>) -> Response {
+async fn lock(
+    State(shared): State<Arc<DashboardState>>,
+    Query(KeyQuery { key }): Query<KeyQuery>,
+) -> Response {
     match shared.locks.snapshot(&key).await {
         Ok(snapshot) => Json(report::snapshot(&key, &snapshot)).into_response(),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response(),
@@ -182,7 +185,7 @@ fn is_from_elsewhere(headers: &HeaderMap) -> bool {
 
 /// Takes a lock from its holder. The request must be JSON, which browsers don't let other sites send without permission.
 async fn release(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<DashboardState>>,
     headers: HeaderMap,
     Json(Release { key, owner }): Json<Release>,
 ) -> Response {

@@ -15,8 +15,8 @@ use actix_web::{Error, HttpMessage, HttpRequest, HttpResponse, ResponseError};
 use futures_util::StreamExt;
 
 use super::{
-    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, StoredAnswer, TOO_LARGE, ToItsEnd, hash,
-    is_final, rest, to_bytes, to_text,
+    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, RunToCompletion, StoredAnswer, TOO_LARGE,
+    hash, is_final, rest, to_bytes, to_text,
 };
 use crate::manager::Done;
 use crate::web::actix::respond;
@@ -72,7 +72,7 @@ where
             Ok(Some(key)) => {
                 let answer = answer(keys, key, inner, request);
                 let spawn = |handler, locks| drop(actix_web::rt::spawn(rest(handler, locks)));
-                Box::pin(ToItsEnd::new(answer, spawn))
+                Box::pin(RunToCompletion::new(answer, spawn))
             }
             Err(refusal) => Box::pin(ready(Ok(request.into_response(respond(&refusal, None))))),
         }

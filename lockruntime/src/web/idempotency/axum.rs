@@ -15,8 +15,8 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::{
-    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, StoredAnswer, TOO_LARGE, ToItsEnd, hash,
-    is_final, rest, to_bytes, to_text,
+    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, RunToCompletion, StoredAnswer, TOO_LARGE,
+    hash, is_final, rest, to_bytes, to_text,
 };
 use crate::manager::Done;
 use crate::web::axum::respond;
@@ -67,7 +67,7 @@ where
                 let answer = answer(keys, key, inner, request);
                 #[expect(clippy::disallowed_methods, reason = "the rest has its manager")]
                 let spawn = |handler, locks| drop(tokio::spawn(rest(handler, locks)));
-                Box::pin(ToItsEnd::new(answer, spawn))
+                Box::pin(RunToCompletion::new(answer, spawn))
             }
             Err(refusal) => Box::pin(ready(Ok(respond(&refusal, None)))),
         }

@@ -184,14 +184,14 @@ const TOO_LARGE: Refusal = Refusal {
 
 /// A handler that runs to its end, even if its client closes the connection: dropping this spawns the rest of it. The client will repeat its
 /// request, and must get this answer.
-struct ToItsEnd<F> {
+struct RunToCompletion<F> {
     handler: Option<Pin<Box<F>>>,
     /// The manager of this task.
     locks: Option<LockManager>,
     spawn: fn(Pin<Box<F>>, Option<LockManager>),
 }
 
-impl<F> ToItsEnd<F> {
+impl<F> RunToCompletion<F> {
     fn new(handler: F, spawn: fn(Pin<Box<F>>, Option<LockManager>)) -> Self {
         Self {
             handler: Some(Box::pin(handler)),
@@ -201,7 +201,7 @@ impl<F> ToItsEnd<F> {
     }
 }
 
-impl<F: Future> Future for ToItsEnd<F> {
+impl<F: Future> Future for RunToCompletion<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
@@ -215,7 +215,7 @@ impl<F: Future> Future for ToItsEnd<F> {
     }
 }
 
-impl<F> Drop for ToItsEnd<F> {
+impl<F> Drop for RunToCompletion<F> {
     fn drop(&mut self) {
         if let Some(rest) = self.handler.take()
             && Handle::try_current().is_ok()

@@ -135,10 +135,10 @@ pub async fn never_ends() -> Answer<u64> {
     }
 }
 
-/// A refusal by closure, and a hold.
-#[distributed_lock(key = "e", or_else = move |error| error.to_string().len().max(least), guard = hold)]
+/// A refusal by closure, and a `guard`.
+#[distributed_lock(key = "e", or_else = move |error| error.to_string().len().max(least), guard = held_lock)]
 pub async fn or_else(least: usize) -> usize {
-    let found = work(hold.key().as_str()).await;
+    let found = work(held_lock.key().as_str()).await;
     return found.unwrap_or(least);
 }
 

@@ -1,4 +1,4 @@
-//! All mistakes are told at once, each where it is.
+//! All mistakes are reported at once, each where it is.
 //! Mistakes: 6.
 #![allow(unused_variables)]
 

@@ -1,4 +1,4 @@
-//! A slip is told with the word that was meant.
+//! The error for a typo suggests the right word.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

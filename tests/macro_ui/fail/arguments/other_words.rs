@@ -1,4 +1,4 @@
-//! Words of other libraries are told with ours.
+//! The error for another library's argument suggests ours.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

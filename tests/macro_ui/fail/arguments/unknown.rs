@@ -1,4 +1,4 @@
-//! An unknown word is told with all that there are.
+//! The error for an unknown argument lists all arguments.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

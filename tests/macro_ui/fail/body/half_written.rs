@@ -1,4 +1,4 @@
-//! A body that doesn't parse is the compiler's to tell; without the attribute it says the same three things.
+//! The compiler reports a body that doesn't parse, with the same three errors as without the attribute.
 //! Mistakes: 3.
 #![allow(unused_variables)]
 

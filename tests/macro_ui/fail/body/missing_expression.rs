@@ -1,4 +1,4 @@
-//! A body that doesn't parse is the compiler's to tell.
+//! The compiler reports a body that doesn't parse.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

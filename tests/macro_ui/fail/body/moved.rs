@@ -1,4 +1,4 @@
-//! A value that moved is told by its name.
+//! A value that moved is reported by its name.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! What isn't declared as mutable is told at its declaration.
+//! What isn't declared as mutable is reported at its declaration.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

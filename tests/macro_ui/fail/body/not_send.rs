@@ -1,4 +1,4 @@
-//! Where `Send` is asked for, the body's own value is named.
+//! If `Send` is required, the body's own value is named.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! What the body gets wrong is told where it stands.
+//! What the body gets wrong is reported where it is written.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

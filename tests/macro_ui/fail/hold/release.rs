@@ -1,4 +1,4 @@
-//! A release is awaited, or handed over.
+//! A release is awaited, or runs in the background.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! A field that is not there is told at the key.
+//! A field that is not there is reported at the key.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

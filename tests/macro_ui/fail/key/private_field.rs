@@ -1,4 +1,4 @@
-//! A field that can't be seen is told at the key.
+//! A field that can't be seen is reported at the key.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! What is said of a refusal by a function that never returns never returns either.
+//! If a function never returns, its `or_else` must not return either.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! A path that isn't there is told where it stands.
+//! A path that isn't there is reported where it is written.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! Errors of the body are told in the body.
+//! Errors of the body are reported in the body.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

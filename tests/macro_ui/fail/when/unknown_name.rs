@@ -1,4 +1,4 @@
-//! A name that isn't there is told where it stands.
+//! A name that isn't there is reported where it is written.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -11,8 +11,8 @@ use tests::register::Register;
 use tests::{RedisServer, tidy, timing};
 
 use crate::arguments::Arguments;
-use crate::lookout::Lookout;
 use crate::nemesis::{Record, Worker, disturb, lane, partition};
+use crate::observer::Observer;
 use crate::stage;
 use crate::worker::Setup;
 
@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &Arguments) {
     let firewall = Firewall::of_own_network();
     let register = Register::start();
     let record = Arc::new(Record::create(&folder.join("faults.txt")));
-    let lookout = Lookout::start(&*stage, folder, Arc::clone(&record));
+    let observer = Observer::start(&*stage, folder, Arc::clone(&record));
     let setup = Setup {
         url: String::new(),
         register: register.url(),
@@ -114,9 +114,9 @@ pub(crate) fn run(arguments: &Arguments) {
     run.stopped = now();
     let mut outcome: Vec<String> = workers
         .iter_mut()
-        .filter_map(|worker| worker.end(timing::patience()))
+        .filter_map(|worker| worker.end(timing::timeout()))
         .collect();
-    lookout.end();
+    observer.end();
     for number in 0..arguments.workers {
         record.write(&Fault {
             from: deaf,

@@ -4,8 +4,8 @@
 mod arguments;
 mod clock;
 mod driver;
-mod lookout;
 mod nemesis;
+mod observer;
 mod stage;
 mod worker;
 

@@ -39,11 +39,11 @@ impl Record {
 /// A worker process and its network.
 pub(crate) struct Worker {
     number: usize,
-    life: u64,
+    generation: u64,
     setup: Setup,
     folder: PathBuf,
     /// One proxy for each server.
-    ways: Vec<Proxy>,
+    proxies: Vec<Proxy>,
     /// Whether locks are only on some of the servers, and can move to others.
     locks_move: bool,
     child: Child,
@@ -51,24 +51,24 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) fn start(number: usize, stage: &dyn Stage, mut setup: Setup, folder: &Path) -> Self {
-        let ways: Vec<_> = (stage.entrances().iter())
+        let proxies: Vec<_> = (stage.entrances().iter())
             .map(|entrance| Proxy::before(entrance))
             .collect();
-        setup.url = stage.url(&ways);
+        setup.url = stage.url(&proxies);
         setup.seed = setup
             .seed
             .wrapping_mul(31)
             .wrapping_add(u64::try_from(number).unwrap_or(0) * 1_000_003);
         let mut worker = Self {
             number,
-            life: 0,
+            generation: 0,
             child: launch(&mut setup, folder, number, 0),
             setup,
             folder: folder.to_owned(),
-            ways,
+            proxies,
             locks_move: stage.locks_move(),
         };
-        worker.life += 1;
+        worker.generation += 1;
         worker
     }
 
@@ -83,23 +83,23 @@ impl Worker {
     }
 
     fn restart(&mut self) {
-        self.child = launch(&mut self.setup, &self.folder, self.number, self.life);
-        self.life += 1;
+        self.child = launch(&mut self.setup, &self.folder, self.number, self.generation);
+        self.generation += 1;
     }
 
     /// Drops all handoff messages from now on.
     pub(crate) fn deafen(&self) {
-        self.ways.iter().for_each(Proxy::drop_messages);
+        self.proxies.iter().for_each(Proxy::drop_messages);
     }
 
     /// The proxies that a fault affects: all for a third of the faults, and otherwise a random one.
     fn hit(&self, choice: u64) -> Vec<&Proxy> {
         let some = |place: usize| choice.is_multiple_of(3) || (choice >> (8 + place)) & 1 == 1;
-        let hit: Vec<_> = (self.ways.iter().enumerate())
-            .filter_map(|(place, way)| some(place).then_some(way))
+        let hit: Vec<_> = (self.proxies.iter().enumerate())
+            .filter_map(|(place, proxy)| some(place).then_some(proxy))
             .collect();
         if hit.is_empty() {
-            self.ways.iter().collect()
+            self.proxies.iter().collect()
         } else {
             hit
         }
@@ -124,10 +124,10 @@ impl Worker {
     }
 }
 
-fn launch(setup: &mut Setup, folder: &Path, number: usize, life: u64) -> Child {
-    setup.process = format!("{number}.{life}");
+fn launch(setup: &mut Setup, folder: &Path, number: usize, generation: u64) -> Child {
+    setup.process = format!("{number}.{generation}");
     setup.journal = folder.join(format!("worker-{}.txt", setup.process));
-    setup.seed = setup.seed.wrapping_add(1_000 * life);
+    setup.seed = setup.seed.wrapping_add(1_000 * generation);
     let program = std::env::current_exe().expect("the program knows where it is");
     let mut command = Command::new(program);
     command
@@ -187,51 +187,51 @@ pub(crate) fn disturb(worker: &mut Worker, planned: &Planned) -> Option<(u64, u6
             stay();
             worker.child.resume();
         }
-        Kind::Cut => each(&|way| way.cut(Close::Reset)),
+        Kind::Cut => each(&|proxy| proxy.cut(Close::Reset)),
         Kind::Forgotten => {
-            each(&|way| way.forget(Some(Close::Reset)));
+            each(&|proxy| proxy.forget(Some(Close::Reset)));
             stay();
         }
         Kind::ForgottenSilently => {
-            each(&|way| way.forget(None));
+            each(&|proxy| proxy.forget(None));
             stay();
         }
         Kind::Refused => {
-            each(&|way| way.refuse());
+            each(&|proxy| proxy.refuse());
             stay();
         }
         Kind::BlackHole => {
-            each(&|way| way.black_hole());
+            each(&|proxy| proxy.black_hole());
             stay();
         }
         Kind::RequestsLost => {
-            each(&|way| way.flow(Flow::Swallow, Flow::Pass));
+            each(&|proxy| proxy.flow(Flow::Swallow, Flow::Pass));
             stay();
         }
         Kind::RepliesLost => {
-            each(&|way| way.flow(Flow::Pass, Flow::Swallow));
+            each(&|proxy| proxy.flow(Flow::Pass, Flow::Swallow));
             stay();
         }
         Kind::RequestsLate => {
-            each(&|way| way.flow(Flow::Hold, Flow::Pass));
+            each(&|proxy| proxy.flow(Flow::Hold, Flow::Pass));
             stay();
         }
         Kind::RepliesLate => {
-            each(&|way| way.flow(Flow::Pass, Flow::Hold));
+            each(&|proxy| proxy.flow(Flow::Pass, Flow::Hold));
             stay();
         }
         Kind::Latency => {
-            each(&|way| way.delay(slow(190)));
+            each(&|proxy| proxy.delay(slow(190)));
             stay();
         }
         Kind::LongRoundTrips => {
-            each(&|way| way.delay(slow(150) + Duration::from_millis(90)));
+            each(&|proxy| proxy.delay(slow(150) + Duration::from_millis(90)));
             stay();
         }
         Kind::SlowThenSilent => {
-            each(&|way| way.delay(slow(60) + Duration::from_millis(20)));
+            each(&|proxy| proxy.delay(slow(60) + Duration::from_millis(20)));
             timing::block(planned.length / 3);
-            each(&|way| way.flow(Flow::Swallow, Flow::Pass));
+            each(&|proxy| proxy.flow(Flow::Swallow, Flow::Pass));
             timing::block(planned.length * 2 / 3);
         }
         Kind::OneReplyLost | Kind::OneRequestLost => {
@@ -245,18 +245,18 @@ pub(crate) fn disturb(worker: &mut Worker, planned: &Planned) -> Option<(u64, u6
                     || (request.is_script() && begin.elapsed() > half)
             };
             // if locks are only on some of the servers, the request may use any proxy
-            let ways = if worker.locks_move {
-                worker.ways.iter().collect()
+            let proxies = if worker.locks_move {
+                worker.proxies.iter().collect()
             } else {
                 hit
             };
-            let count = if worker.locks_move { ways.len() } else { 1 };
-            let traps: Vec<_> = (ways.iter().take(count))
-                .map(|way| {
+            let count = if worker.locks_move { proxies.len() } else { 1 };
+            let traps: Vec<_> = (proxies.iter().take(count))
+                .map(|proxy| {
                     if planned.kind == Kind::OneReplyLost {
-                        way.swallow_reply(matches, Some(Close::Reset))
+                        proxy.swallow_reply(matches, Some(Close::Reset))
                     } else {
-                        way.swallow_request(matches, Some(Close::Reset))
+                        proxy.swallow_request(matches, Some(Close::Reset))
                     }
                 })
                 .collect();
@@ -266,17 +266,17 @@ pub(crate) fn disturb(worker: &mut Worker, planned: &Planned) -> Option<(u64, u6
                 timing::block(Duration::from_millis(1));
             }
             if !sprung() {
-                ways.iter().for_each(|way| way.heal());
+                proxies.iter().for_each(|proxy| proxy.heal());
                 return None;
             }
         }
         Kind::AnnouncementsLost => {
-            each(&|way| way.drop_messages());
+            each(&|proxy| proxy.drop_messages());
             stay();
         }
-        other => unreachable!("{other:?} is no fault of a worker and its ways"),
+        other => unreachable!("{other:?} is no fault of a worker and its proxies"),
     }
-    worker.ways.iter().for_each(Proxy::heal);
+    worker.proxies.iter().for_each(Proxy::heal);
     Some((from, now()))
 }
 
@@ -301,8 +301,8 @@ pub(crate) fn partition(
         Lost::Both
     };
     let from = now();
-    for way in worker.hit(planned.choice) {
-        firewall.drop(way.port(), lost);
+    for proxy in worker.hit(planned.choice) {
+        firewall.drop(proxy.port(), lost);
     }
     timing::block(planned.length);
     firewall.heal();

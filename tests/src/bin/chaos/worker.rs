@@ -12,7 +12,7 @@ use lockruntime::{HeldLock, LockError, LockManager, distributed_lock};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
-use tests::chaos::journal::{Journal, Share, What, Wish};
+use tests::chaos::journal::{CallOptions, Journal, Share, What};
 use tests::chaos::{key, nanos, now};
 use tests::register::Witness;
 use tests::timing;
@@ -25,7 +25,7 @@ pub(crate) struct Setup {
     pub(crate) url: String,
     pub(crate) register: String,
     pub(crate) journal: PathBuf,
-    /// `<worker>.<life>`
+    /// `<worker>.<generation>`
     pub(crate) process: String,
     pub(crate) seed: u64,
     pub(crate) tasks: u64,
@@ -80,7 +80,7 @@ async fn work(setup: Setup, stopped: watch::Receiver<bool>) {
         .clone()
         .install()
         .expect("it is the first of this process");
-    let house = Arc::new(House {
+    let shared = Arc::new(Shared {
         journal: Journal::open(&setup.journal),
         witness: Witness::connect(&setup.register).await,
         process: setup.process.clone(),
@@ -91,18 +91,18 @@ async fn work(setup: Setup, stopped: watch::Receiver<bool>) {
     watch_for_stalls(&setup.journal);
     let mut tasks = JoinSet::new();
     for task in 0..setup.tasks {
-        let (house, stopped) = (Arc::clone(&house), stopped.clone());
+        let (shared, stopped) = (Arc::clone(&shared), stopped.clone());
         let mut random = StdRng::seed_from_u64(setup.seed.wrapping_add(task));
         tasks.spawn(async move {
             while !*stopped.borrow() {
                 let think = random.random_range(0..60);
                 timing::pass(timing::millis(think)).await;
-                house.call(&mut random).await;
+                shared.call(&mut random).await;
             }
         });
     }
     tasks.join_all().await;
-    manager.shutdown(timing::patience()).await;
+    manager.shutdown(timing::timeout()).await;
 }
 
 /// Records when this process hardly ran, because pauses on a busy machine excuse some failures.
@@ -122,7 +122,7 @@ fn watch_for_stalls(journal: &Path) {
 }
 
 /// The shared state of all calls.
-struct House {
+struct Shared {
     journal: Journal,
     witness: Witness,
     process: String,
@@ -134,7 +134,7 @@ struct House {
 
 /// What a function does between its read and its write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Behaviour {
     Plain,
     Early,
     Panic,
@@ -146,12 +146,12 @@ const MEANT: &str = "this panic is part of the run";
 
 /// The error of a function that returns early, or of a call without a lock.
 #[derive(Debug)]
-enum Trouble {
+enum CallError {
     Early,
     Lock(LockError),
 }
 
-impl From<LockError> for Trouble {
+impl From<LockError> for CallError {
     fn from(error: LockError) -> Self {
         Self::Lock(error)
     }
@@ -159,17 +159,17 @@ impl From<LockError> for Trouble {
 
 /// One call with its data.
 struct Call {
-    house: Arc<House>,
+    shared: Arc<Shared>,
     name: String,
     key: u64,
     share: Share,
     lease: Duration,
     length: Duration,
-    way: Way,
+    behaviour: Behaviour,
 }
 
 #[distributed_lock(key = "chaos:<key>", lease = lease, mode = "queue")]
-async fn in_turn(key: u64, lease: Duration, call: Call) -> Result<(), Trouble> {
+async fn in_turn(key: u64, lease: Duration, call: Call) -> Result<(), CallError> {
     call.body(lockruntime::current()).await
 }
 
@@ -179,27 +179,27 @@ async fn in_turn_soon(
     lease: Duration,
     wait: Duration,
     call: Call,
-) -> Result<(), Trouble> {
+) -> Result<(), CallError> {
     call.body(lockruntime::current()).await
 }
 
 #[distributed_lock(key = "chaos:<key>", lease = lease, mode = "reject")]
-async fn or_not_at_all(key: u64, lease: Duration, call: Call) -> Result<(), Trouble> {
+async fn or_not_at_all(key: u64, lease: Duration, call: Call) -> Result<(), CallError> {
     call.body(lockruntime::current()).await
 }
 
 #[distributed_lock(key = "chaos:<key>", lease = lease, access = "read")]
-async fn as_reader(key: u64, lease: Duration, call: Call) -> Result<(), Trouble> {
+async fn as_reader(key: u64, lease: Duration, call: Call) -> Result<(), CallError> {
     call.body(lockruntime::current()).await
 }
 
 #[distributed_lock(key = "chaos:<key>", lease = lease, access = "write")]
-async fn as_writer(key: u64, lease: Duration, call: Call) -> Result<(), Trouble> {
+async fn as_writer(key: u64, lease: Duration, call: Call) -> Result<(), CallError> {
     call.body(lockruntime::current()).await
 }
 
 #[distributed_lock(key = "chaos:<key>", lease = lease, permits = PERMITS)]
-async fn by_permit(key: u64, lease: Duration, call: Call) -> Result<(), Trouble> {
+async fn by_permit(key: u64, lease: Duration, call: Call) -> Result<(), CallError> {
     call.body(lockruntime::current()).await
 }
 
@@ -213,7 +213,7 @@ fn aim(random: &mut StdRng, shares: bool) -> (u64, Share) {
     }
 }
 
-impl House {
+impl Shared {
     async fn call(self: &Arc<Self>, random: &mut StdRng) {
         let lease = random.random_range(600..=2_000);
         let length = match random.random_range(0..100) {
@@ -221,43 +221,43 @@ impl House {
             80..93 => lease * random.random_range(10..70) / 100,
             _ => lease * random.random_range(100..200) / 100,
         };
-        let way = match random.random_range(0..100) {
-            0..50 => Way::Plain,
-            50..57 => Way::Early,
-            57..63 => Way::Panic,
-            63..88 => Way::Cancel,
-            _ => Way::Blocking,
+        let behaviour = match random.random_range(0..100) {
+            0..50 => Behaviour::Plain,
+            50..57 => Behaviour::Early,
+            57..63 => Behaviour::Panic,
+            63..88 => Behaviour::Cancel,
+            _ => Behaviour::Blocking,
         };
-        let door = random.random_range(0..10);
-        let patience = timing::millis(random.random_range(0..500));
+        let api_choice = random.random_range(0..10);
+        let timeout = timing::millis(random.random_range(0..500));
         let name = format!("c{}", self.count.fetch_add(1, Ordering::Relaxed));
         let (aim, share) = aim(random, self.shares);
-        let soon = aim <= KEYS && (5..8).contains(&door);
+        let soon = aim <= KEYS && (5..8).contains(&api_choice);
         let wait = soon.then(|| timing::millis(1_500));
         let call = Call {
-            house: Arc::clone(self),
+            shared: Arc::clone(self),
             name: name.clone(),
             key: aim,
             share,
             lease: timing::millis(lease),
             length: timing::millis(length),
-            way,
+            behaviour,
         };
         self.journal.note(
             &name,
-            What::Want(Wish {
+            What::Want(CallOptions {
                 key: key(call.key),
-                queues: door < 8 || aim > KEYS,
+                queues: api_choice < 8 || aim > KEYS,
                 share,
                 lease: millis(call.lease),
                 tries_for: millis(wait.unwrap_or(call.lease)),
-                body: format!("{way:?}").to_lowercase(),
+                body: format!("{behaviour:?}").to_lowercase(),
             }),
         );
         let locked = self.locked;
         let mut running = tokio::spawn(async move {
             let (key, lease) = (call.key, call.lease);
-            match door {
+            match api_choice {
                 _ if !locked => call.body(None).await,
                 _ if share == Share::Readers => as_reader(key, lease, call).await,
                 _ if key == READ => as_writer(key, lease, call).await,
@@ -269,15 +269,15 @@ impl House {
                 _ => or_not_at_all(key, lease, call).await,
             }
         });
-        let in_time = if way == Way::Cancel {
-            tokio::time::timeout(patience, &mut running).await.ok()
+        let in_time = if behaviour == Behaviour::Cancel {
+            tokio::time::timeout(timeout, &mut running).await.ok()
         } else {
             None
         };
         let joined = match in_time {
             Some(joined) => joined,
             None => {
-                if way == Way::Cancel {
+                if behaviour == Behaviour::Cancel {
                     running.abort();
                 }
                 running.await
@@ -285,8 +285,8 @@ impl House {
         };
         let how = match joined {
             Ok(Ok(())) => "ok".to_owned(),
-            Ok(Err(Trouble::Early)) => "early".to_owned(),
-            Ok(Err(Trouble::Lock(error))) => name_of(&error),
+            Ok(Err(CallError::Early)) => "early".to_owned(),
+            Ok(Err(CallError::Lock(error))) => name_of(&error),
             Err(error) if error.is_cancelled() => "cancelled".to_owned(),
             Err(_) => "panicked".to_owned(),
         };
@@ -307,29 +307,34 @@ fn name_of(error: &LockError) -> String {
 }
 
 impl Call {
-    async fn body(self, hold: Option<HeldLock>) -> Result<(), Trouble> {
-        let (token, owner) = hold.as_ref().map_or_else(
+    async fn body(self, held_lock: Option<HeldLock>) -> Result<(), CallError> {
+        let (token, owner) = held_lock.as_ref().map_or_else(
             || (0, format!("{:032x}", rand::random::<u128>())),
-            |hold| (hold.fencing_token().get(), hold.owner_token().to_string()),
+            |held_lock| {
+                (
+                    held_lock.fencing_token().get(),
+                    held_lock.owner_token().to_string(),
+                )
+            },
         );
-        let (house, name) = (Arc::clone(&self.house), self.name.clone());
+        let (shared, name) = (Arc::clone(&self.shared), self.name.clone());
         Watched {
             body: Box::pin(self.inner(token)),
-            house,
+            shared,
             name,
-            deadline: hold
+            deadline: held_lock
                 .as_ref()
-                .map_or(u64::MAX, |hold| now() + nanos(hold.remaining())),
-            hold,
+                .map_or(u64::MAX, |held_lock| now() + nanos(held_lock.remaining())),
+            held_lock,
             begin: Some((token, owner)),
             ended: false,
         }
         .await
     }
 
-    async fn inner(self, token: u64) -> Result<(), Trouble> {
-        let (witness, key) = (self.house.witness.clone(), key(self.key));
-        let id = format!("{}/{}", self.house.process, self.name);
+    async fn inner(self, token: u64) -> Result<(), CallError> {
+        let (witness, key) = (self.shared.witness.clone(), key(self.key));
+        let id = format!("{}/{}", self.shared.process, self.name);
         // the store with fencing only works with exclusive locks
         let stores = self.share == Share::Alone;
         let value = if stores {
@@ -349,17 +354,17 @@ impl Call {
                 .await;
             }
         };
-        match self.way {
-            Way::Plain | Way::Cancel => stay.await,
-            Way::Early => {
+        match self.behaviour {
+            Behaviour::Plain | Behaviour::Cancel => stay.await,
+            Behaviour::Early => {
                 stay.await;
-                return Err(Trouble::Early);
+                return Err(CallError::Early);
             }
-            Way::Panic => {
+            Behaviour::Panic => {
                 stay.await;
                 panic!("{MEANT}");
             }
-            Way::Blocking => {
+            Behaviour::Blocking => {
                 let (runtime, length) = (tokio::runtime::Handle::current(), self.length);
                 let blocked = tokio::task::spawn_blocking(move || {
                     timing::block(length);
@@ -383,9 +388,9 @@ impl Call {
 /// A function whose polls are recorded.
 struct Watched<F> {
     body: Pin<Box<F>>,
-    house: Arc<House>,
+    shared: Arc<Shared>,
     name: String,
-    hold: Option<HeldLock>,
+    held_lock: Option<HeldLock>,
     /// The latest known deadline.
     deadline: u64,
     /// The event that the first poll has to record.
@@ -399,9 +404,9 @@ impl<F: Future> Future for Watched<F> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let from = now();
         let left = self
-            .hold
+            .held_lock
             .as_ref()
-            .map_or(u64::MAX / 2, |hold| nanos(hold.remaining()));
+            .map_or(u64::MAX / 2, |held_lock| nanos(held_lock.remaining()));
         // `remaining` is zero for a lost lock, whatever its deadline was
         let late = if left == 0 {
             from.saturating_sub(self.deadline).div_ceil(1_000)
@@ -412,20 +417,20 @@ impl<F: Future> Future for Watched<F> {
             self.deadline = from + left;
         }
         if let Some((token, owner)) = self.begin.take() {
-            self.house
+            self.shared
                 .journal
                 .note_at(from, &self.name, What::Begin { token, owner });
         }
-        self.house
+        self.shared
             .journal
             .note_at(from, &self.name, What::Poll { late });
         let polled = self.body.as_mut().poll(context);
         let to = now();
         if polled.is_ready() {
             self.ended = true;
-            self.house.journal.note_at(to, &self.name, What::End);
+            self.shared.journal.note_at(to, &self.name, What::End);
         } else if to - from > LONG_POLL {
-            self.house
+            self.shared
                 .journal
                 .note_at(to, &self.name, What::Long { from });
         }
@@ -436,7 +441,7 @@ impl<F: Future> Future for Watched<F> {
 impl<F> Drop for Watched<F> {
     fn drop(&mut self) {
         if !self.ended {
-            self.house.journal.note(&self.name, What::Cut);
+            self.shared.journal.note(&self.name, What::Cut);
         }
     }
 }

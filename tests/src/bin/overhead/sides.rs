@@ -12,10 +12,10 @@ pub(crate) fn off(url: &str) -> LockManager {
 }
 
 /// A manager with a hook that counts events.
-pub(crate) fn on(url: &str, told: &Arc<AtomicU64>) -> LockManager {
-    let told = Arc::clone(told);
+pub(crate) fn on(url: &str, events: &Arc<AtomicU64>) -> LockManager {
+    let events = Arc::clone(events);
     let builder = LockManager::builder().url(url).on_event(move |_| {
-        told.fetch_add(1, Ordering::Relaxed);
+        events.fetch_add(1, Ordering::Relaxed);
     });
     builder.build().expect("the kit's URL is valid")
 }

@@ -18,8 +18,8 @@ const CYCLES: u32 = 200;
 type Slice = (Duration, Duration);
 
 pub(crate) fn compare(url: &str, rounds: usize) -> Vec<String> {
-    let told = Arc::new(AtomicU64::new(0));
-    let sides = [off(url), off(url), on(url, &told)];
+    let events = Arc::new(AtomicU64::new(0));
+    let sides = [off(url), off(url), on(url, &events)];
     // a recorder can be installed once
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let switch = Switch::install(recorder);
@@ -72,8 +72,8 @@ pub(crate) fn compare(url: &str, rounds: usize) -> Vec<String> {
         ));
     }
     lines.push(format!(
-        "{rounds} rounds of {CYCLES} cycles each, {} events told",
-        told.load(Ordering::Relaxed)
+        "{rounds} rounds of {CYCLES} cycles each, {} events emitted",
+        events.load(Ordering::Relaxed)
     ));
     lines
 }

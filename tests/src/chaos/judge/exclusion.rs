@@ -25,11 +25,13 @@ pub fn overlaps(evidence: &Evidence) -> Vec<Overlap<'_>> {
         let mut running: Vec<(&Call, &Body)> = Vec::new();
         for second in bodies {
             running.retain(|(_, body)| body.last_sign > second.1.begin);
-            found.extend(in_its_way(evidence, &running, second).map(|first| Overlap {
-                first,
-                second,
-                within_a_poll: first.1.last_poll <= second.1.begin,
-            }));
+            found.extend(
+                conflicting(evidence, &running, second).map(|first| Overlap {
+                    first,
+                    second,
+                    within_a_poll: first.1.last_poll <= second.1.begin,
+                }),
+            );
             running.push(second);
         }
     }
@@ -38,17 +40,17 @@ pub fn overlaps(evidence: &Evidence) -> Vec<Overlap<'_>> {
 
 /// The running functions that must not run when another one begins: all that don't share the lock with it, and of the others as many as
 /// exceed the limit. Those whose locks the server may have lost come first, and then those with the oldest polls.
-fn in_its_way<'a>(
+fn conflicting<'a>(
     evidence: &Evidence,
     running: &[(&'a Call, &'a Body)],
     second: (&'a Call, &'a Body),
 ) -> impl Iterator<Item = (&'a Call, &'a Body)> {
-    let share = second.0.wish.share;
-    let (mut beside, apart): (Vec<_>, Vec<_>) =
-        (running.iter()).partition(|(call, _)| call.wish.share.shares_with(share));
-    beside.sort_by_key(|first| (!is_forgotten(evidence, *first, second), first.1.last_poll));
-    let over = (beside.len() + 1).saturating_sub(share.most());
-    let too_many = beside.into_iter().take(over);
+    let share = second.0.options.share;
+    let (mut concurrent, apart): (Vec<_>, Vec<_>) =
+        (running.iter()).partition(|(call, _)| call.options.share.shares_with(share));
+    concurrent.sort_by_key(|first| (!is_forgotten(evidence, *first, second), first.1.last_poll));
+    let over = (concurrent.len() + 1).saturating_sub(share.most());
+    let too_many = concurrent.into_iter().take(over);
     apart.into_iter().chain(too_many)
 }
 
@@ -78,7 +80,7 @@ pub(super) fn one_body_at_a_time(evidence: &Evidence) -> Verdict {
         } else {
             verdict.wrong.push(format!(
                 "{}: {} (token {}) began at {} while {} (token {}) ran, which went on for {} ms",
-                first.wish.key,
+                first.options.key,
                 second.id,
                 b.token,
                 b.begin,
@@ -111,7 +113,7 @@ pub(super) fn no_poll_after_the_deadline(evidence: &Evidence) -> Verdict {
             if *late > RAZOR && !stood_throughout(evidence, call.worker, due, *at) {
                 verdict.wrong.push(format!(
                     "{}: a poll of {} began at {at}, {late} us after the deadline",
-                    call.wish.key, call.id
+                    call.options.key, call.id
                 ));
             } else {
                 verdict.excused += 1;

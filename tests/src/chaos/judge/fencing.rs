@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{Verdict, bodies, forgotten, paused_before_it_began, stood_still};
-use crate::chaos::evidence::{Body, Call, Deed, Evidence};
+use crate::chaos::evidence::{Body, Call, Evidence, StoreAccess};
 
 /// R2: the store accepted no write from an old holder, lost no update, and refused no valid holder.
 pub(super) fn no_stale_write(evidence: &Evidence) -> Verdict {
@@ -16,12 +16,12 @@ pub(super) fn no_stale_write(evidence: &Evidence) -> Verdict {
         .collect();
     let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
     let mut value: BTreeMap<&str, u64> = BTreeMap::new();
-    for deed in &evidence.store {
-        let Deed {
+    for access in &evidence.store {
+        let StoreAccess {
             key, token, call, ..
-        } = deed;
+        } = access;
         let newest = newest.entry(key).or_default();
-        if !deed.accepted {
+        if !access.accepted {
             if refusal_is_due(evidence, calls.get(call.as_str()).copied()) {
                 verdict.excused += 1;
             } else {
@@ -37,15 +37,15 @@ pub(super) fn no_stale_write(evidence: &Evidence) -> Verdict {
             ));
         }
         *newest = (*newest).max(*token);
-        if deed.write {
+        if access.write {
             let value = value.entry(key).or_default();
-            if deed.value != *value + 1 {
+            if access.value != *value + 1 {
                 verdict.wrong.push(format!(
                     "{key}: {call} (token {token}) wrote {} upon {value}",
-                    deed.value
+                    access.value
                 ));
             }
-            *value = deed.value;
+            *value = access.value;
         }
     }
     verdict
@@ -59,7 +59,7 @@ fn refusal_is_due(evidence: &Evidence, call: Option<&Call>) -> bool {
     !body.ended
         || stood_still(evidence, call.worker, body.last_poll, body.last_sign)
         || evidence.calls.iter().any(|other| {
-            other.wish.key == call.wish.key
+            other.options.key == call.options.key
                 && other.body.as_ref().is_some_and(|newer| {
                     newer.token > body.token && forgotten(evidence, (call, body), newer)
                 })
@@ -77,7 +77,7 @@ pub(super) fn tokens_grow(evidence: &Evidence) -> Verdict {
             if let Some((before, newest)) = last
                 && body.token <= newest.token
             {
-                let shares = call.wish.share.shares_with(before.wish.share);
+                let shares = call.options.share.shares_with(before.options.share);
                 if shares && body.token < newest.token {
                     // granted earlier or at the same time, but started later
                 } else if body.token < newest.token

@@ -31,8 +31,8 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
     for fault in &evidence.faults {
         *counts.entry(fault.kind).or_default() += 1;
     }
-    let wanted = |kind: &Kind| run.only.is_empty() || run.only.contains(kind);
-    for kind in run.topology.kinds().filter(wanted) {
+    let selected = |kind: &Kind| run.only.is_empty() || run.only.contains(kind);
+    for kind in run.topology.kinds().filter(selected) {
         let rare = run.topology.rare().contains(&kind);
         let each = match (run.seconds >= LONG, rare) {
             (true, false) => 10,
@@ -65,7 +65,11 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
             ));
         }
     }
-    let refused = evidence.store.iter().filter(|deed| !deed.accepted).count();
+    let refused = evidence
+        .store
+        .iter()
+        .filter(|access| !access.accepted)
+        .count();
     if run.seconds >= LONG && refused == 0 {
         verdict
             .wrong
@@ -75,7 +79,7 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
 }
 
 /// One lease of a dead process, and the time to reconnect.
-const PATIENCE: u64 = 6 * SECOND;
+const RECOVERY_TIME: u64 = 6 * SECOND;
 
 /// The time until which a function must have begun after this moment. During an outage of the servers nobody gets a lock, so each outage in
 /// this time starts it again.
@@ -93,9 +97,9 @@ fn due(evidence: &Evidence, at: u64) -> u64 {
         .filter(|fault| outages.contains(&fault.kind) && fault.to > at)
         .collect();
     outages.sort_by_key(|fault| fault.from);
-    outages.iter().fold(at + PATIENCE, |due, outage| {
+    outages.iter().fold(at + RECOVERY_TIME, |due, outage| {
         if outage.from < due {
-            due.max(outage.to + PATIENCE)
+            due.max(outage.to + RECOVERY_TIME)
         } else {
             due
         }

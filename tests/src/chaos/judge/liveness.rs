@@ -9,7 +9,7 @@ fn settled(evidence: &Evidence) -> u64 {
     let lease = evidence
         .calls
         .iter()
-        .map(|call| call.wish.lease * MILLI)
+        .map(|call| call.options.lease * MILLI)
         .max()
         .unwrap_or(0);
     evidence.run.healed + lease + SECOND
@@ -42,7 +42,9 @@ fn turns(evidence: &Evidence) -> Vec<(u64, (&Call, &Body))> {
 pub fn handoffs(evidence: &Evidence) -> Vec<Handoff> {
     turns(evidence)
         .into_iter()
-        .filter(|(free, (call, body))| call.wish.queues && call.want < *free && *free < body.begin)
+        .filter(|(free, (call, body))| {
+            call.options.queues && call.want < *free && *free < body.begin
+        })
         .map(|(free, (_, body))| Handoff {
             idle: body.begin - free,
             during_a_fault: evidence
@@ -59,8 +61,8 @@ pub(super) fn nobody_is_left_waiting(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::new("R5 nobody is left waiting");
     let quiet = settled(evidence);
     // on a quorum, several callers may get some nodes each; then the next request succeeds
-    let asks = u64::from(evidence.run.topology.asks_for_a_free_lock());
-    let bound = evidence.run.heartbeat * asks + evidence.run.moment;
+    let attempts = u64::from(evidence.run.topology.attempts_for_a_free_lock());
+    let bound = evidence.run.heartbeat * attempts + evidence.run.moment;
     let end = evidence
         .calls
         .iter()
@@ -72,7 +74,7 @@ pub(super) fn nobody_is_left_waiting(evidence: &Evidence) -> Verdict {
     let last = ends.iter().map(|(key, free)| (*key, *free, end));
     let idle: Vec<_> = turns(evidence)
         .into_iter()
-        .map(|(free, (call, body))| (call.wish.key.as_str(), free, body.begin))
+        .map(|(free, (call, body))| (call.options.key.as_str(), free, body.begin))
         .chain(last)
         .filter(|(_, _, next)| *next > quiet)
         .collect();
@@ -80,7 +82,7 @@ pub(super) fn nobody_is_left_waiting(evidence: &Evidence) -> Verdict {
         .calls
         .iter()
         .filter(|call| call.body.is_none())
-        .filter_map(|call| Some((call.left.as_ref()?.0, call.wish.key.as_str())))
+        .filter_map(|call| Some((call.left.as_ref()?.0, call.options.key.as_str())))
         .collect();
     departures.sort_unstable();
     for call in &evidence.calls {
@@ -91,21 +93,21 @@ pub(super) fn nobody_is_left_waiting(evidence: &Evidence) -> Verdict {
         {
             verdict.wrong.push(format!(
                 "{}: {} failed at {at} without a fault that may cost it: {how}",
-                call.wish.key, call.id
+                call.options.key, call.id
             ));
         }
         if ended < quiet {
             continue;
         }
         verdict.checked += 1;
-        if !call.wish.queues {
+        if !call.options.queues {
             continue;
         }
         let waits_until = call.body.as_ref().map_or(ended, |body| body.begin);
         for (key, free, next) in &idle {
             let from = (*free).max(call.want).max(quiet);
             let to = (*next).min(waits_until);
-            if *key != call.wish.key
+            if *key != call.options.key
                 || to <= from
                 || longest_wait(&departures, key, from, to) <= bound
             {
@@ -150,8 +152,8 @@ const OWN_ENDS: [&str; 6] = [
 fn excused(evidence: &Evidence, call: &Call, (to, how): (u64, &str)) -> bool {
     let from = call.want.saturating_sub(SECOND);
     // a call gives up after the storage has failed for its `wait` or its lease; its last request may have been sent during the fault
-    let waited = to.saturating_sub(call.want) >= call.wish.tries_for * MILLI;
-    let request = call.wish.lease * MILLI / 3;
+    let waited = to.saturating_sub(call.want) >= call.options.tries_for * MILLI;
+    let request = call.options.lease * MILLI / 3;
     // a process that has never reached the storage doesn't try again
     let process = call.id.split('/').next();
     let mut others = (evidence.calls.iter()).filter(|call| call.id.split('/').next() == process);
@@ -162,7 +164,7 @@ fn excused(evidence: &Evidence, call: &Call, (to, how): (u64, &str)) -> bool {
         (how == "Lost"
             || fault
                 .kind
-                .costs_calls(call.wish.queues && !outlasts && reached))
+                .costs_calls(call.options.queues && !outlasts && reached))
             && fault.concerns(call.worker)
             && fault.touches(from, to)
     }) || stalled(evidence, call.worker, from, to)
@@ -239,15 +241,15 @@ pub(super) fn freed_after_a_death(evidence: &Evidence) -> Verdict {
                     evidence,
                     worker,
                     death.from,
-                    death.from + call.wish.lease * MILLI + SECOND,
+                    death.from + call.options.lease * MILLI + SECOND,
                 )
             };
             let waits = evidence
                 .calls
                 .iter()
                 .filter(|other| {
-                    other.wish.key == call.wish.key
-                        && other.wish.queues
+                    other.options.key == call.options.key
+                        && other.options.queues
                         && other.want < death.from
                         && (gone(evidence, other) > until(other.worker)
                             || other
@@ -256,10 +258,10 @@ pub(super) fn freed_after_a_death(evidence: &Evidence) -> Verdict {
                                 .is_some_and(|next| next.begin > death.from))
                 })
                 .min_by_key(|other| until(other.worker));
-            let shared = bodies.get(call.wish.key.as_str()).is_some_and(|bodies| {
-                bodies.iter().any(|(other, beside)| {
+            let shared = bodies.get(call.options.key.as_str()).is_some_and(|bodies| {
+                bodies.iter().any(|(other, concurrent)| {
                     other.id != call.id
-                        && beside.begin < death.from
+                        && concurrent.begin < death.from
                         && gone(evidence, other) > death.from
                 })
             });
@@ -269,7 +271,7 @@ pub(super) fn freed_after_a_death(evidence: &Evidence) -> Verdict {
             };
             verdict.checked += 1;
             let until = until(waits.worker);
-            let entered = bodies.get(call.wish.key.as_str()).is_some_and(|bodies| {
+            let entered = bodies.get(call.options.key.as_str()).is_some_and(|bodies| {
                 bodies
                     .iter()
                     .any(|(_, next)| next.begin > body.begin && next.begin <= until)
@@ -277,7 +279,7 @@ pub(super) fn freed_after_a_death(evidence: &Evidence) -> Verdict {
             if !entered {
                 verdict.wrong.push(format!(
                     "{}: {} was killed at {} and nobody had entered by {until}, though {} waited",
-                    call.wish.key, call.id, death.from, waits.id
+                    call.options.key, call.id, death.from, waits.id
                 ));
             }
         }

@@ -69,7 +69,9 @@ fn bodies(evidence: &Evidence) -> BTreeMap<&str, Vec<(&Call, &Body)>> {
     let mut keys: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for call in &evidence.calls {
         if let Some(body) = &call.body {
-            keys.entry(&call.wish.key).or_default().push((call, body));
+            keys.entry(&call.options.key)
+                .or_default()
+                .push((call, body));
         }
     }
     for bodies in keys.values_mut() {
@@ -82,7 +84,7 @@ fn bodies(evidence: &Evidence) -> BTreeMap<&str, Vec<(&Call, &Body)>> {
 fn forgotten(evidence: &Evidence, (old, old_body): (&Call, &Body), new: &Body) -> bool {
     let topology = evidence.run.topology;
     evidence.faults.iter().any(|fault| {
-        let known = fault.to + old.wish.lease * MILLI;
+        let known = fault.to + old.options.lease * MILLI;
         let mut others = evidence.faults.iter().filter(|other| *other != fault);
         topology.forgets(fault.kind)
             && (topology.forgets_alone() || others.any(|other| other.touches(old.want, new.begin)))

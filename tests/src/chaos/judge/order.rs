@@ -20,7 +20,7 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
         // functions that share a lock may start in another order than they got it
         if bodies
             .iter()
-            .any(|(call, _)| call.wish.share != Share::Alone)
+            .any(|(call, _)| call.options.share != Share::Alone)
         {
             bodies.sort_by_key(|(_, body)| body.token);
         }
@@ -64,7 +64,7 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
 /// R4b: a ticket lives for four heartbeats of its process. The lock isn't given to a ticket that has been dead for long.
 pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::new("R4b the dead are passed over");
-    let life = evidence.run.heartbeat * 4 + evidence.run.moment;
+    let expiry = evidence.run.heartbeat * 4 + evidence.run.moment;
     let deaths: HashMap<u32, u64> = evidence
         .deaths
         .iter()
@@ -73,7 +73,7 @@ pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
     for (at, key, process) in &evidence.grants {
         verdict.checked += 1;
         if let Some(death) = deaths.get(process)
-            && *at > death + life
+            && *at > death + expiry
         {
             // if a clock is set back, tickets live longer, and late requests are still executed; a server that was paused executes the last
             // heartbeat of the dead when it runs again; over a slow network, heartbeats are rarer, and tickets live longer
@@ -88,7 +88,7 @@ pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
             ];
             let clock = |fault: &&Fault| longer.contains(&fault.kind);
             let mut steps = evidence.faults.iter().filter(clock);
-            if steps.any(|step| step.touches(death.saturating_sub(life), *at)) {
+            if steps.any(|step| step.touches(death.saturating_sub(expiry), *at)) {
                 verdict.excused += 1;
                 continue;
             }

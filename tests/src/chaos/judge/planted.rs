@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::chaos::evidence::{Deed, Fault, Run, Stall};
-use crate::chaos::journal::{Share, Wish};
+use crate::chaos::evidence::{Fault, Run, Stall, StoreAccess};
+use crate::chaos::journal::{CallOptions, Share};
 use crate::chaos::topology::Topology;
 
 /// A function: its key, its length, and how long the lock was free before it, in milliseconds.
@@ -50,7 +50,7 @@ fn history(turns: &[Turn]) -> Evidence {
         let value = values.entry(*key).or_default();
         for write in [false, true] {
             *value += u64::from(write);
-            evidence.store.push(Deed {
+            evidence.store.push(StoreAccess {
                 key: name.clone(),
                 token,
                 call: id.clone(),
@@ -63,7 +63,7 @@ fn history(turns: &[Turn]) -> Evidence {
         evidence.calls.push(Call {
             id,
             worker: number % 4,
-            wish: Wish {
+            options: CallOptions {
                 key: name,
                 queues: true,
                 lease: 600,
@@ -250,10 +250,10 @@ proptest! {
         let mut evidence = history(&turns);
         let (first, second) = neighbours(&evidence, pick);
         let free = body(&mut evidence, first).last_sign;
-        let key = evidence.calls[first].wish.key.clone();
+        let key = evidence.calls[first].options.key.clone();
         let delay = free + by * MILLI - body(&mut evidence, second).begin;
         // delay all events of this key
-        for call in evidence.calls.iter_mut().filter(|call| call.wish.key == key) {
+        for call in evidence.calls.iter_mut().filter(|call| call.options.key == key) {
             let body = call.body.as_mut().unwrap();
             if body.begin >= free {
                 body.begin += delay;
@@ -280,11 +280,11 @@ proptest! {
         let mut evidence = history(&turns);
         let (first, second) = neighbours(&evidence, pick);
         let (stale, newer) = (body(&mut evidence, first).token, evidence.calls[second].id.clone());
-        let mut deed = evidence.store.iter().rfind(|deed| deed.token == stale).unwrap().clone();
+        let mut access = evidence.store.iter().rfind(|access| access.token == stale).unwrap().clone();
         // after the newer holder's write, as the next addition
-        let place = evidence.store.iter().rposition(|deed| deed.call == newer).unwrap();
-        deed.value += 2;
-        evidence.store.insert(place + 1, deed);
+        let place = evidence.store.iter().rposition(|access| access.call == newer).unwrap();
+        access.value += 2;
+        evidence.store.insert(place + 1, access);
         prop_assert_eq!(found(&evidence), ["R2"]);
     }
 
@@ -293,11 +293,11 @@ proptest! {
         let mut evidence = history(&turns);
         let (_, second) = neighbours(&evidence, pick);
         let call = evidence.calls[second].id.clone();
-        let deed = evidence.store.iter_mut().rfind(|deed| deed.call == call).unwrap();
+        let access = evidence.store.iter_mut().rfind(|access| access.call == call).unwrap();
         if lost {
-            deed.value -= 1;
+            access.value -= 1;
         } else {
-            deed.accepted = false;
+            access.accepted = false;
         }
         prop_assert!(found(&evidence).contains(&"R2"));
     }
@@ -324,11 +324,11 @@ proptest! {
         // long before the end of the faults, so that R5 doesn't apply
         evidence.run.healed = 1_000 * SECOND;
         let (first, second) = neighbours(&evidence, pick);
-        let key = evidence.calls[first].wish.key.clone();
+        let key = evidence.calls[first].options.key.clone();
         let (begin, death) = (body(&mut evidence, first).begin, body(&mut evidence, first).last_sign);
         // remove the other calls of this key, so that one waits
         let (dead, waits) = (evidence.calls[first].id.clone(), evidence.calls[second].id.clone());
-        evidence.calls.retain(|call| call.wish.key != key || call.id == dead || call.id == waits);
+        evidence.calls.retain(|call| call.options.key != key || call.id == dead || call.id == waits);
         let free = death + 600 * MILLI + SECOND;
         for call in evidence.calls.iter_mut() {
             let body = call.body.as_mut().unwrap();
@@ -348,9 +348,9 @@ proptest! {
         evidence.faults.push(fault(Kind::WorkerKilled, Some(0), death, death + 1));
         prop_assert!(found(&evidence).contains(&"R6"));
         // unless somebody else shares the lock
-        let mut beside = evidence.calls.iter().find(|call| call.id == dead).unwrap().clone();
-        (beside.id, beside.worker, beside.left) = ("2.0/beside".to_owned(), 2, Some((free, "ok".to_owned())));
-        evidence.calls.push(beside);
+        let mut concurrent = evidence.calls.iter().find(|call| call.id == dead).unwrap().clone();
+        (concurrent.id, concurrent.worker, concurrent.left) = ("2.0/concurrent".to_owned(), 2, Some((free, "ok".to_owned())));
+        evidence.calls.push(concurrent);
         prop_assert!(!found(&evidence).contains(&"R6"));
         evidence.calls.pop();
         for call in evidence.calls.iter_mut().filter(|call| call.id == waits) {
@@ -391,7 +391,7 @@ fn a_call_that_fails_for_too_little_is_found() {
     ] {
         let mut evidence = history(&[(1, 5, 5), (2, 5, 5)]);
         let call = evidence.calls.last_mut().unwrap();
-        (call.wish.queues, call.wish.tries_for) = (queues, tries_for);
+        (call.options.queues, call.options.tries_for) = (queues, tries_for);
         let (at, ended) = call.left.as_mut().unwrap();
         *ended = how.to_owned();
         let fault = fault(kind, None, *at - MILLI, *at);
@@ -457,12 +457,12 @@ fn a_run_in_which_nothing_happened_proves_nothing() {
 }
 
 /// Functions of one key that run at the same time: how they share, start and end in tenths of a second.
-fn beside(bodies: &[(Share, u64, u64)]) -> Evidence {
+fn concurrent(bodies: &[(Share, u64, u64)]) -> Evidence {
     let mut evidence = history(&vec![(1, 5, 5); bodies.len()]);
     evidence.store.clear();
     for (call, (share, from, to)) in evidence.calls.iter_mut().zip(bodies) {
         let at = |tenths: u64| 10 * SECOND + tenths * 100 * MILLI;
-        call.wish.share = *share;
+        call.options.share = *share;
         call.want = at(*from) - MILLI;
         call.left = Some((at(*to) + 1, "ok".to_owned()));
         let body = call.body.as_mut().unwrap();
@@ -481,14 +481,14 @@ fn readers_share_and_writers_do_not() {
         (writes, 7, 8),
         (reads, 9, 10),
     ];
-    assert_eq!(found(&beside(&right)), Vec::<&str>::new());
+    assert_eq!(found(&concurrent(&right)), Vec::<&str>::new());
     // a writer that starts while a reader runs, and a reader that starts while a writer runs
     for wrong in [
         [(reads, 0, 5), (reads, 1, 4), (writes, 4, 6)],
         [(writes, 0, 5), (reads, 3, 6), (reads, 7, 8)],
         [(reads, 0, 5), (writes, 6, 9), (writes, 8, 10)],
     ] {
-        assert_eq!(found(&beside(&wrong)), ["R1"], "{wrong:?}");
+        assert_eq!(found(&concurrent(&wrong)), ["R1"], "{wrong:?}");
     }
 }
 
@@ -496,25 +496,25 @@ fn readers_share_and_writers_do_not() {
 fn one_permit_too_many_is_found() {
     let two = Share::Permits(2);
     let right = [(two, 0, 5), (two, 1, 3), (two, 4, 8), (two, 6, 9)];
-    assert_eq!(found(&beside(&right)), Vec::<&str>::new());
+    assert_eq!(found(&concurrent(&right)), Vec::<&str>::new());
     let wrong = [(two, 0, 5), (two, 1, 5), (two, 4, 8)];
-    assert_eq!(found(&beside(&wrong)), ["R1"]);
+    assert_eq!(found(&concurrent(&wrong)), ["R1"]);
     // the data was lost while both ran; a lease later they must have noticed
-    let mut excused = beside(&wrong);
+    let mut excused = concurrent(&wrong);
     let at = 10 * SECOND + 300 * MILLI;
     excused
         .faults
         .push(fault(Kind::DataFlushed, None, at, at + 1));
     assert_eq!(found(&excused), Vec::<&str>::new());
     let mixed = [(two, 0, 5), (Share::Alone, 3, 6), (two, 7, 8)];
-    assert_eq!(found(&beside(&mixed)), ["R1"]);
+    assert_eq!(found(&concurrent(&mixed)), ["R1"]);
 }
 
 /// Two functions that get the lock together may start in any order, but not with the same token, and not before their turn.
 #[test]
 fn those_who_share_have_tokens_in_the_order_of_their_turns() {
     let reads = Share::Readers;
-    let mut evidence = beside(&[(reads, 0, 5), (reads, 1, 6), (reads, 2, 7)]);
+    let mut evidence = concurrent(&[(reads, 0, 5), (reads, 1, 6), (reads, 2, 7)]);
     let token = |evidence: &mut Evidence, of: usize| body(evidence, of).token;
     let (first, second) = (token(&mut evidence, 0), token(&mut evidence, 1));
     let mut swapped = evidence.clone();
@@ -522,7 +522,7 @@ fn those_who_share_have_tokens_in_the_order_of_their_turns() {
     assert_eq!(
         found(&swapped),
         ["R4"],
-        "the first in line was given it second"
+        "the first waiter was given it second"
     );
     swapped.arrivals.swap(0, 1);
     assert_eq!(found(&swapped), Vec::<&str>::new());

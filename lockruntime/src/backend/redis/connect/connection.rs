@@ -200,8 +200,8 @@ impl Connection {
     }
 
     /// Wraps another connection to the same server, which one runtime uses alone.
-    pub(super) fn open_beside(&self, transport: Transport, liveness: Arc<Liveness>) -> Self {
-        let beside = Self::new(
+    pub(super) fn open_sibling(&self, transport: Transport, liveness: Arc<Liveness>) -> Self {
+        let sibling = Self::new(
             Arc::clone(&self.address),
             transport,
             None,
@@ -211,8 +211,8 @@ impl Connection {
             Vec::new(),
         );
         let offset = self.offset.load(Ordering::Relaxed);
-        beside.offset.store(offset, Ordering::Relaxed);
-        beside
+        sibling.offset.store(offset, Ordering::Relaxed);
+        sibling
     }
 
     /// Whether the connection is closed or suspect.

@@ -66,7 +66,7 @@ struct RuntimeEntry<D> {
 /// A runtime's connection, or the attempt to open it.
 struct OwnConnection<D> {
     /// The watchdog's connection that this one was compared with. Weak, so that a replaced one closes.
-    beside: Weak<Connection>,
+    main: Weak<Connection>,
     since: Moment,
     open: Option<(Arc<Connection>, D)>,
     end: EndOnDrop,
@@ -130,7 +130,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
             entry.last_call = now;
             // invariant 2
             if let Some(own) = &entry.own
-                && is_same(&own.beside, &main)
+                && is_same(&own.main, &main)
                 && (own.open.is_some() || now.since(own.since) < CONNECT_TIMEOUT)
             {
                 let (connection, made) = own.open.as_ref()?;
@@ -151,7 +151,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
             }
             let end = Arc::new(Notify::new());
             entry.own = Some(OwnConnection {
-                beside: Arc::downgrade(&main),
+                main: Arc::downgrade(&main),
                 since: now,
                 open: None,
                 end: EndOnDrop(Arc::clone(&end)),
@@ -317,7 +317,7 @@ async fn connect(
     };
     // only now, so that a replaced connection isn't kept open meanwhile
     let main = main.upgrade().ok_or(Failed::Later)?;
-    let connection = main.open_beside(transport, Arc::clone(&liveness));
+    let connection = main.open_sibling(transport, Arc::clone(&liveness));
     let mut info = redis::cmd("INFO");
     info.arg("server");
     // invariant 1

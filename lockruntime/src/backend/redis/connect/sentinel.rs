@@ -12,7 +12,7 @@
 //! Each failover increases the master's epoch, and the highest epoch wins:
 //!
 //! 1. A master with a lower epoch than the known one is never connected to, whatever it says about itself.
-//! 2. Only if most sentinels agree on a lower epoch in [`AGREED`] checks in a row, they were deployed anew and count from 0.
+//! 2. Only if most sentinels agree on a lower epoch in [`AGREED`] checks in a row, they were redeployed and count from 0.
 
 use std::collections::HashSet;
 use std::pin::pin;
@@ -229,7 +229,7 @@ impl Sentinels {
                         best = Some((rank, connected));
                     }
                 }
-                Some((_, Err(error))) => failure = more_telling(failure, error),
+                Some((_, Err(error))) => failure = more_specific(failure, error),
                 None => break,
             }
         }
@@ -444,7 +444,7 @@ impl Sentinels {
 }
 
 /// The failure that helps more to find the cause.
-fn more_telling(known: Failure, new: Failure) -> Failure {
+fn more_specific(known: Failure, new: Failure) -> Failure {
     match (&known, &new) {
         (Failure::Rights(_), _) => known,
         (_, Failure::Rights(_)) => new,

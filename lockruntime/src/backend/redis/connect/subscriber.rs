@@ -43,7 +43,7 @@ pub(super) fn pushes(
 }
 
 /// The subscription of a connection.
-pub(super) struct Subscription {
+pub(super) struct ChannelSubscription {
     /// Whether messages arrive at the moment.
     pub(super) active: Arc<AtomicBool>,
     /// The missing right, as written in an ACL rule.
@@ -52,7 +52,7 @@ pub(super) struct Subscription {
     pub(super) task: BoxFuture<'static, ()>,
 }
 
-impl Subscription {
+impl ChannelSubscription {
     /// The URL disables subscriptions.
     pub(super) fn disabled() -> Self {
         Self {
@@ -67,9 +67,9 @@ impl Subscription {
 pub(super) async fn subscribe_on(
     connection: &MultiplexedConnection,
     channel: &str,
-) -> Result<Subscription, RedisError> {
+) -> Result<ChannelSubscription, RedisError> {
     let refused = refused(channel, connection.clone().subscribe(channel).await)?;
-    Ok(Subscription {
+    Ok(ChannelSubscription {
         active: Arc::new(AtomicBool::new(refused.is_none())),
         refused,
         task: future::pending().boxed(),
@@ -95,12 +95,12 @@ fn refused(
 /// Subscribes on a second connection (RESP2). If that fails, the next attempt begins after 1 s, then less often, up to once a minute.
 ///
 /// A connection that may not subscribe stays open too: when it ends, the server may be gone.
-pub(super) async fn subscribe_beside(
+pub(super) async fn subscribe_separately(
     endpoint: &Endpoint,
     channel: &str,
     notifier: &Notifier,
     liveness: &Arc<Liveness>,
-) -> Subscription {
+) -> ChannelSubscription {
     let first = clock::within(SILENCE, open_second(endpoint, channel)).await;
     let first = first.and_then(Result::ok);
     let refused = first.as_ref().map_or_else(
@@ -128,7 +128,7 @@ pub(super) async fn subscribe_beside(
         // whatever ended this connection may have ended the other one too
         liveness.suspect();
     };
-    Subscription {
+    ChannelSubscription {
         active,
         refused,
         task: task.boxed(),

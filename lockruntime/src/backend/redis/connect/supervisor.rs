@@ -36,7 +36,7 @@ use super::failure::Failure;
 use super::health_check;
 #[cfg(feature = "sentinel")]
 use super::sentinel::Sentinels;
-use super::subscriber::{self, Subscription};
+use super::subscriber::{self, ChannelSubscription};
 use crate::backend::redis::{info, reply, rights, server_error};
 use crate::backend::{BackendError, Notifier};
 use crate::clock::{self, Moment, millis_up};
@@ -59,7 +59,7 @@ pub(in crate::backend::redis) struct Supervisor {
     probe: Option<Probe>,
     /// Notified when a connection is lost, because another server may be the master now.
     refresh: Option<Arc<Notify>>,
-    state: watch::Sender<State>,
+    state: watch::Sender<ConnectionState>,
     /// When the server became unreachable, by the boot-time clock in nanoseconds. 0 while it is reachable.
     down_since: AtomicU64,
     /// The server is one node of a quorum.
@@ -67,7 +67,7 @@ pub(in crate::backend::redis) struct Supervisor {
     /// Whether the last reported round trip was slow.
     slow: AtomicBool,
     /// A caller waits for a connection, so the next attempt begins early.
-    wanted: Notify,
+    demand: Notify,
 }
 
 /// Makes a key from the prefix of all keys.
@@ -114,7 +114,7 @@ impl Source {
 }
 
 #[derive(Clone)]
-enum State {
+enum ConnectionState {
     /// Not connected. `failure` is that of the latest attempt.
     Down {
         attempts: u64,
@@ -143,14 +143,14 @@ struct Current {
 impl Supervisor {
     pub(in crate::backend::redis) fn new(source: Source) -> Self {
         Self {
-            state: watch::Sender::new(State::Down {
+            state: watch::Sender::new(ConnectionState::Down {
                 attempts: 0,
                 failure: source.no_answer(),
             }),
             down_since: AtomicU64::new(0),
             is_node: false,
             slow: AtomicBool::new(false),
-            wanted: Notify::new(),
+            demand: Notify::new(),
             confirms_replicas: false,
             probe: None,
             refresh: None,
@@ -195,8 +195,8 @@ impl Supervisor {
     /// The current connection, if there is one.
     pub(in crate::backend::redis) fn current(&self) -> Option<Arc<Connection>> {
         match &*self.state.borrow() {
-            State::Up(connection) => Some(Arc::clone(connection)),
-            State::Down { .. } => None,
+            ConnectionState::Up(connection) => Some(Arc::clone(connection)),
+            ConnectionState::Down { .. } => None,
         }
     }
 
@@ -217,21 +217,21 @@ impl Supervisor {
     ) -> Result<Arc<Connection>, Failure> {
         let mut state = self.state.subscribe();
         let before = match &*state.borrow_and_update() {
-            State::Up(connection) => return Ok(Arc::clone(connection)),
-            State::Down { attempts, .. } => *attempts,
+            ConnectionState::Up(connection) => return Ok(Arc::clone(connection)),
+            ConnectionState::Down { attempts, .. } => *attempts,
         };
-        self.wanted.notify_one();
+        self.demand.notify_one();
         let outcome = clock::within(
             limit,
             state.wait_for(|state| match state {
-                State::Up(_) => true,
-                State::Down { attempts, .. } => *attempts > before,
+                ConnectionState::Up(_) => true,
+                ConnectionState::Down { attempts, .. } => *attempts > before,
             }),
         );
         match outcome.await {
             Some(Ok(state)) => match &*state {
-                State::Up(connection) => Ok(Arc::clone(connection)),
-                State::Down { failure, .. } => Err(failure.clone()),
+                ConnectionState::Up(connection) => Ok(Arc::clone(connection)),
+                ConnectionState::Down { failure, .. } => Err(failure.clone()),
             },
             Some(Err(_)) | None => Err(self.source.no_answer()),
         }
@@ -284,7 +284,8 @@ impl Supervisor {
             if let Some(old) = current.as_ref().filter(|old| old.address != new.address) {
                 old.liveness.retire();
             }
-            self.state.send_replace(State::Up(Arc::clone(&connection)));
+            self.state
+                .send_replace(ConnectionState::Up(Arc::clone(&connection)));
             self.emit_reached();
             pause = FIRST_PAUSE;
             if let Some(old) = &current {
@@ -292,7 +293,7 @@ impl Supervisor {
                 notifier.reconnected();
             }
             let new = current.insert(new);
-            let beside = async {
+            let background = async {
                 let sent = clock::now();
                 if let Some(health) = health_check::query(&connection).await {
                     // measured again, because a busy machine makes a connection look slow
@@ -306,7 +307,7 @@ impl Supervisor {
                 drop(connection);
                 subscription.await;
             };
-            let broken = until_broken(&new.liveness, beside);
+            let broken = until_broken(&new.liveness, background);
             self.while_following(Some(new), broken).await;
             self.drop_closed(new);
             if let Some(refresh) = &self.refresh {
@@ -319,7 +320,7 @@ impl Supervisor {
     fn failed(&self, failure: Failure, current: Option<&Current>) {
         self.emit_lost(&failure);
         self.state.send_modify(|state| {
-            if let State::Down {
+            if let ConnectionState::Down {
                 attempts,
                 failure: last,
             } = state
@@ -338,7 +339,7 @@ impl Supervisor {
         let pausing = async {
             clock::sleep(FIRST_PAUSE).await;
             // a caller that waits for a connection ends the pause, but not the first part of it
-            let _ = clock::within(*pause - FIRST_PAUSE, self.wanted.notified()).await;
+            let _ = clock::within(*pause - FIRST_PAUSE, self.demand.notified()).await;
         };
         let connected = match future::select(pin!(earlier), pin!(pausing)).await {
             Either::Left((connected, _)) => Some(connected),
@@ -424,7 +425,7 @@ impl Supervisor {
     /// The server left the cluster. Ends an outage too, which would otherwise be reported forever.
     #[cfg(feature = "cluster")]
     pub(super) fn stopped(&self) {
-        if let State::Up(connection) = &*self.state.borrow() {
+        if let ConnectionState::Up(connection) = &*self.state.borrow() {
             connection.retire();
         }
         if self.is_down() {
@@ -434,9 +435,9 @@ impl Supervisor {
 
     fn drop_closed(&self, current: &Current) {
         self.state.send_if_modified(|state| {
-            let drops = current.liveness.is_closed() && matches!(state, State::Up(_));
+            let drops = current.liveness.is_closed() && matches!(state, ConnectionState::Up(_));
             if drops {
-                *state = State::Down {
+                *state = ConnectionState::Down {
                     attempts: 0,
                     failure: self.source.no_answer(),
                 };
@@ -495,11 +496,12 @@ impl Supervisor {
         );
         let subscribing = async {
             match (endpoint.subscribes, endpoint.pushes) {
-                (false, _) => Ok(Subscription::disabled()),
+                (false, _) => Ok(ChannelSubscription::disabled()),
                 (true, true) => subscriber::subscribe_on(&inner, channel).await,
-                (true, false) => {
-                    Ok(subscriber::subscribe_beside(endpoint, channel, notifier, &liveness).await)
-                }
+                (true, false) => Ok(subscriber::subscribe_separately(
+                    endpoint, channel, notifier, &liveness,
+                )
+                .await),
             }
         };
         let ((rights, is_master, wait, run), subscription) =
@@ -610,10 +612,10 @@ async fn first_connected(
     future::pending().await
 }
 
-/// Runs `beside` until the connection is closed or suspect.
-async fn until_broken(liveness: &Liveness, beside: impl Future<Output = ()>) {
-    let beside = pin!(beside);
-    if let Either::Right(((), broken)) = future::select(pin!(liveness.broken()), beside).await {
+/// Runs `background` until the connection is closed or suspect.
+async fn until_broken(liveness: &Liveness, background: impl Future<Output = ()>) {
+    let background = pin!(background);
+    if let Either::Right(((), broken)) = future::select(pin!(liveness.broken()), background).await {
         broken.await;
     }
 }

@@ -28,13 +28,13 @@ pub(super) type Confirmed = (Vec<Value>, u64);
 pub(super) struct WaitConnection {
     connection: MultiplexedConnection,
     /// The callers that the next `WAIT` confirms.
-    batch: Mutex<Vec<Caller>>,
+    batch: Mutex<Vec<WaitRequest>>,
     /// Held by the caller that sends a batch.
     turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
-struct Caller {
+struct WaitRequest {
     commands: Vec<Cmd>,
     limit: Duration,
     until: Moment,
@@ -61,7 +61,7 @@ impl WaitConnection {
         let until = clock::now() + limit * 2;
         loop {
             let (answer, mut answered) = oneshot::channel();
-            lock(&self.batch).push(Caller {
+            lock(&self.batch).push(WaitRequest {
                 commands: commands.to_vec(),
                 limit,
                 until,
@@ -81,9 +81,9 @@ impl WaitConnection {
         }
     }
 
-    async fn send(&self, callers: Vec<Caller>, replicas: usize) {
+    async fn send(&self, callers: Vec<WaitRequest>, replicas: usize) {
         let now = clock::now();
-        let left = |caller: &Caller| caller.limit.min(caller.until.since(now));
+        let left = |caller: &WaitRequest| caller.limit.min(caller.until.since(now));
         let Some(limit) = callers.iter().map(left).max() else {
             return;
         };

@@ -22,7 +22,7 @@ impl Cluster {
         let others: Vec<_> = (0..self.0.servers().len())
             .filter(|place| *place != master)
             .collect();
-        timing::block_until("another is the master", timing::patience(), || {
+        timing::block_until("another is the master", timing::timeout(), || {
             self.0.takes_writes(key, &others)
         });
     }
@@ -42,8 +42,11 @@ impl Stage for Cluster {
         true
     }
 
-    fn url(&self, ways: &[Proxy]) -> String {
-        format!("{}?app={APP}&env={ENVIRONMENT}", self.0.place_through(ways))
+    fn url(&self, proxies: &[Proxy]) -> String {
+        format!(
+            "{}?app={APP}&env={ENVIRONMENT}",
+            self.0.place_through(proxies)
+        )
     }
 
     fn watched(&self) -> (&RedisServer, Clock) {
@@ -76,7 +79,7 @@ impl Stage for Cluster {
                     .server(replica)
                     .raw()
                     .run::<()>(&["CLUSTER", "FAILOVER"]);
-                timing::block_until("they have swapped", timing::patience(), || {
+                timing::block_until("they have swapped", timing::timeout(), || {
                     self.0.master_of(&key) == replica
                 });
                 self.0.settle();

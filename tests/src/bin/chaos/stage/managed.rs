@@ -42,15 +42,15 @@ impl Managed {
 
     /// Waits until the replica has all data of the master.
     fn settle(&self) {
-        timing::block_until("the replica is in step", timing::patience(), || {
+        timing::block_until("the replica is in step", timing::timeout(), || {
             let (master, replica) = self.roles();
-            let says = |server: &RedisServer, word: &str| {
+            let reports = |server: &RedisServer, word: &str| {
                 server
                     .raw()
                     .run::<String>(&["INFO", "replication"])
                     .contains(word)
             };
-            says(master, "state=online") && says(replica, "master_link_status:up")
+            reports(master, "state=online") && reports(replica, "master_link_status:up")
         });
     }
 }
@@ -68,9 +68,9 @@ impl Stage for Managed {
         Box::new(std::iter::once(self.roles().0))
     }
 
-    fn url(&self, ways: &[Proxy]) -> String {
-        let way = ways.first().expect("there is a way to the name");
-        self.roles().0.url_at(&way.address())
+    fn url(&self, proxies: &[Proxy]) -> String {
+        let proxy = proxies.first().expect("there is a proxy for the name");
+        self.roles().0.url_at(&proxy.address())
     }
 
     fn watched(&self) -> (&RedisServer, Clock) {
@@ -83,7 +83,7 @@ impl Stage for Managed {
         if planned.kind == Kind::NameMoved {
             // the master waits for its replica before they swap, so no write is lost
             master.raw().run::<()>(&["FAILOVER"]);
-            timing::block_until("they have swapped", timing::patience(), || {
+            timing::block_until("they have swapped", timing::timeout(), || {
                 is_master(&replica.raw())
             });
             self.name.lead_to(&replica.address());

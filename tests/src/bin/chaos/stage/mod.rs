@@ -41,7 +41,7 @@ pub(crate) trait Stage: Send {
     }
 
     /// The URL of lock managers that connect through these proxies.
-    fn url(&self, ways: &[Proxy]) -> String;
+    fn url(&self, proxies: &[Proxy]) -> String;
 
     /// The server whose commands are recorded, and its clock.
     fn watched(&self) -> (&RedisServer, Clock);

@@ -95,7 +95,7 @@ pub(super) fn annoy(raw: &Raw, planned: &Planned) {
     }
 }
 
-/// Kills all connections without a subscription, except for the lookout's and this one.
+/// Kills all connections without a subscription, except for the observer's and this one.
 fn kill_clients(raw: &Raw) {
     let own: u64 = raw.run(&["CLIENT", "ID"]);
     let list: String = raw.run(&["CLIENT", "LIST", "TYPE", "normal"]);

@@ -36,8 +36,8 @@ impl Stage for Quorum {
         Box::new(self.0.iter().map(|node| &node.server))
     }
 
-    fn url(&self, ways: &[Proxy]) -> String {
-        let hosts: Vec<_> = ways.iter().map(Proxy::address).collect();
+    fn url(&self, proxies: &[Proxy]) -> String {
+        let hosts: Vec<_> = proxies.iter().map(Proxy::address).collect();
         masters::redlock("", &hosts)
     }
 

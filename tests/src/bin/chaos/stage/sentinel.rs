@@ -22,10 +22,10 @@ impl Sentinel {
     /// Starts a manual failover. If several sentinels start one at the same time, they all give up, so the request is repeated.
     fn swap(&self, master: usize) {
         let sentinel = self.0.sentinels.first().expect("there are three").raw();
-        let (mut asked, every) = (None, timing::patience());
-        timing::block_until("another is the master", timing::patience() * 6, || {
-            if asked.is_none_or(|asked: Instant| asked.elapsed() > every) {
-                asked = Some(Instant::now());
+        let (mut requested, every) = (None, timing::timeout());
+        timing::block_until("another is the master", timing::timeout() * 6, || {
+            if requested.is_none_or(|requested: Instant| requested.elapsed() > every) {
+                requested = Some(Instant::now());
                 // fails if a failover is already running
                 drop(sentinel.attempt::<()>(&["SENTINEL", "FAILOVER", MASTER]));
             }
@@ -36,7 +36,7 @@ impl Sentinel {
 
     fn wait_for_another(&self, master: usize) {
         // this takes long if sentinels can't agree on a leader, or were paused
-        timing::block_until("another is the master", timing::patience() * 6, || {
+        timing::block_until("another is the master", timing::timeout() * 6, || {
             // a pause, because each check connects to all sentinels
             timing::block(timing::millis(20));
             self.0.names_another(master)
@@ -62,8 +62,11 @@ impl Stage for Sentinel {
         true
     }
 
-    fn url(&self, ways: &[Proxy]) -> String {
-        format!("{}?app={APP}&env={ENVIRONMENT}", self.0.place_through(ways))
+    fn url(&self, proxies: &[Proxy]) -> String {
+        format!(
+            "{}?app={APP}&env={ENVIRONMENT}",
+            self.0.place_through(proxies)
+        )
     }
 
     fn watched(&self) -> (&RedisServer, Clock) {

@@ -20,9 +20,11 @@ impl Stage for Standalone {
         Box::new(std::iter::once(&self.0.server))
     }
 
-    fn url(&self, ways: &[Proxy]) -> String {
-        let mut urls = ways.iter().map(|way| self.0.server.url_at(&way.address()));
-        urls.next().expect("there is a way to the server")
+    fn url(&self, proxies: &[Proxy]) -> String {
+        let mut urls = proxies
+            .iter()
+            .map(|proxy| self.0.server.url_at(&proxy.address()));
+        urls.next().expect("there is a proxy for the server")
     }
 
     fn watched(&self) -> (&RedisServer, Clock) {

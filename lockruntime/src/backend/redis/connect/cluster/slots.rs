@@ -51,9 +51,9 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// Reads the answer to `CLUSTER SLOTS` of the server at `asked`.
-    pub(super) fn read(answer: &Value, asked: &str) -> Option<Self> {
-        let own_host = asked.rsplit_once(':')?.0;
+    /// Reads the answer to `CLUSTER SLOTS` of the server at `source`.
+    pub(super) fn read(answer: &Value, source: &str) -> Option<Self> {
+        let own_host = source.rsplit_once(':')?.0;
         let mut slots = Self::default();
         for range in reply::sequence(answer)? {
             let [first, last, nodes @ ..] = reply::sequence(range)? else {
@@ -98,7 +98,7 @@ impl Slots {
         Some(promoted.map_or(most, |(_, map)| map).clone())
     }
 
-    /// Invariant 2: whether this replica has slots now whose master, as most servers know it, doesn't answer. Most servers hear of
+    /// Invariant 2: whether this replica has slots now whose master, as most servers know it, doesn't answer. Most servers learn of
     /// it within a second.
     fn has_taken_over(&self, server: &str, most: &Self, maps: &[(Arc<str>, Self)]) -> bool {
         self.ranges.iter().any(|(first, _, master)| {

@@ -26,7 +26,7 @@ const SLOW: u64 = 40_000_000;
 const ELECTION: Duration = Duration::from_secs(5);
 
 /// Records when the server replies slowly, because a busy machine excuses some failures.
-fn feel_the_pulse(address: &str, mut file: &File, stopped: &AtomicBool) {
+fn record_stalls(address: &str, mut file: &File, stopped: &AtomicBool) {
     let mut last = now();
     while !stopped.load(Ordering::Relaxed) {
         let Ok(mut stream) = TcpStream::connect(address) else {
@@ -54,8 +54,8 @@ fn feel_the_pulse(address: &str, mut file: &File, stopped: &AtomicBool) {
 /// Records every failover, planned or not.
 fn watch_failovers(sentinels: &[String], record: &Record, stopped: &AtomicBool) {
     let epoch = |address: &String| {
-        let said = Raw::try_connect(address)?.attempt(&["SENTINEL", "MASTERS"]);
-        let masters: Vec<HashMap<String, String>> = said.ok()?;
+        let reply = Raw::try_connect(address)?.attempt(&["SENTINEL", "MASTERS"]);
+        let masters: Vec<HashMap<String, String>> = reply.ok()?;
         masters.first()?.get("config-epoch")?.parse().ok()
     };
     let mut known: Option<u64> = None;
@@ -75,12 +75,12 @@ fn watch_failovers(sentinels: &[String], record: &Record, stopped: &AtomicBool) 
 }
 
 /// Observes the servers until stopped. It reconnects after each restart.
-pub(crate) struct Lookout {
+pub(crate) struct Observer {
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Lookout {
+impl Observer {
     /// Starts to record the commands of one server, and the response times of all.
     pub(crate) fn start(stage: &dyn Stage, folder: &Path, record: Arc<Record>) -> Self {
         let (watched, clock) = stage.watched();
@@ -89,12 +89,12 @@ impl Lookout {
         let (mut file, mut grants) = (create("arrivals.txt"), create("grants.txt"));
         let stop = Arc::new(AtomicBool::new(false));
         let stalls = Arc::new(create("stalls.txt"));
-        let pulse = |server: &RedisServer| {
+        let watch_stalls = |server: &RedisServer| {
             let (address, stopped) = (server.address(), Arc::clone(&stop));
             let file = Arc::clone(&stalls);
-            std::thread::spawn(move || feel_the_pulse(&address, &file, &stopped))
+            std::thread::spawn(move || record_stalls(&address, &file, &stopped))
         };
-        let mut threads: Vec<_> = stage.servers().map(pulse).collect();
+        let mut threads: Vec<_> = stage.servers().map(watch_stalls).collect();
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             let mut known = HashSet::new();
@@ -144,7 +144,7 @@ impl Lookout {
     pub(crate) fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
-            thread.join().expect("the lookout doesn't panic");
+            thread.join().expect("the observer doesn't panic");
         }
     }
 }

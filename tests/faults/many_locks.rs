@@ -4,7 +4,7 @@ use lockruntime::LossReason;
 use tests::{RedisServer, tidy, timing, wire};
 use tokio::task::JoinSet;
 
-const HOLDS: usize = 250;
+const LOCKS: usize = 250;
 
 /// One key is deleted, one has another owner, and one no longer contains a lock. Their holders notice, and the others keep their locks.
 #[tokio::test]
@@ -13,7 +13,7 @@ async fn one_that_is_lost_takes_no_other_with_it() {
     let (locks, raw) = (server.manager(), server.raw());
     let key = |number| format!("boleto:many:{number}");
     let mut taking = JoinSet::new();
-    for number in 0..HOLDS {
+    for number in 0..LOCKS {
         let (locks, key) = (locks.clone(), key(number));
         taking.spawn(async move { locks.lock(&key).acquire().await.unwrap() });
     }
@@ -49,8 +49,8 @@ async fn one_that_is_lost_takes_no_other_with_it() {
     let renewed = seen
         .iter()
         .filter(|seen| seen.by_script && seen.name() == "pexpire");
-    assert!(renewed.count() > HOLDS, "each is renewed");
-    assert!(calls < HOLDS / 2, "{calls} calls");
+    assert!(renewed.count() > LOCKS, "each is renewed");
+    assert!(calls < LOCKS / 2, "{calls} calls");
     drop(guards);
     raw.run::<()>(&["DEL", &taken, &replaced]);
     tidy::end(&server, "boleto:many", timing::lease(), 3).await;
