@@ -107,16 +107,16 @@ impl ChainEntry {
         Ok((permit, self.key.for_nested()))
     }
 
-    fn try_turn(&self, sharing: Sharing) -> Option<Turn> {
+    fn try_turn(&self, sharing: Sharing) -> Option<TurnGuard> {
         let turn = Arc::clone(&self.turn);
         if sharing == Sharing::Read {
-            turn.try_read_owned().ok().map(Turn::Reads)
+            turn.try_read_owned().ok().map(TurnGuard::Reads)
         } else {
-            turn.try_write_owned().ok().map(Turn::Alone)
+            turn.try_write_owned().ok().map(TurnGuard::Alone)
         }
     }
 
-    async fn wait_for_turn(&self, spec: &CallSpec) -> Result<Turn, LockError> {
+    async fn wait_for_turn(&self, spec: &CallSpec) -> Result<TurnGuard, LockError> {
         let (key, mode) = (spec.key.clone(), spec.mode);
         let since = clock::now();
         if mode != Mode::Queue {
@@ -134,9 +134,9 @@ impl ChainEntry {
         let turn = Arc::clone(&self.turn);
         let turn = Box::pin(async {
             if spec.sharing == Sharing::Read {
-                Turn::Reads(turn.read_owned().await)
+                TurnGuard::Reads(turn.read_owned().await)
             } else {
-                Turn::Alone(turn.write_owned().await)
+                TurnGuard::Alone(turn.write_owned().await)
             }
         });
         let Some(wait) = spec.wait else {
@@ -203,11 +203,11 @@ fn covers(key: &KeyHold, now: Moment) -> bool {
 pub(crate) struct NestedPermit {
     pub(crate) id: u64,
     turns: Arc<Turns>,
-    _turn: Turn,
+    _turn: TurnGuard,
 }
 
 #[expect(dead_code, reason = "the guards are there to be dropped")]
-enum Turn {
+enum TurnGuard {
     Reads(OwnedRwLockReadGuard<()>),
     Alone(OwnedRwLockWriteGuard<()>),
 }
@@ -256,7 +256,7 @@ impl AllTurns {
 }
 
 impl Turns {
-    fn hold(self: &Arc<Self>, of: &Arc<RwLock<()>>, turn: Turn) -> NestedPermit {
+    fn hold(self: &Arc<Self>, of: &Arc<RwLock<()>>, turn: TurnGuard) -> NestedPermit {
         let mut all = lock(&self.0);
         let id = all.next();
         all.held.push((id, Arc::as_ptr(of).addr()));

@@ -766,7 +766,7 @@ fn a_function_runs_on_after_a_loss_only_if_that_is_wanted() {
         assert_eq!(bench.stops(10_002).is_some(), stops);
         if !stops {
             // `max_hold` still stops it, and wakes its task
-            let woken = Arc::new(Woken(AtomicUsize::new(0)));
+            let woken = Arc::new(WakeCount(AtomicUsize::new(0)));
             bench.of.wake_at_end(&Arc::clone(&woken).into(), at(10_003));
             assert_eq!(bench.timer, Some(at(12_002)));
             bench.tick(12_002);
@@ -776,9 +776,9 @@ fn a_function_runs_on_after_a_loss_only_if_that_is_wanted() {
     }
 }
 
-struct Woken(AtomicUsize);
+struct WakeCount(AtomicUsize);
 
-impl std::task::Wake for Woken {
+impl std::task::Wake for WakeCount {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Atomic::Relaxed);
     }

@@ -54,7 +54,7 @@ use crate::options::{Mode, Timing};
 use crate::telemetry::{Event as Report, Observer};
 use crate::token::{FencingToken, ProcessId};
 use shared::{Next, Shared};
-use table::{Changed, Entered, TableState};
+use table::{Admission, Changed, TableState};
 use thread::{Message, Thread, next_here};
 use window::Place;
 
@@ -208,7 +208,7 @@ impl Watchdog {
     pub(crate) fn acquire(&self, spec: Box<CallSpec>) -> Acquire {
         Acquire {
             watchdog: self.clone(),
-            stage: Stage::New(spec),
+            stage: AcquireStage::New(spec),
             since: clock::now(),
         }
     }
@@ -452,11 +452,11 @@ impl<T: Reply> Drop for Sent<T> {
 /// Waits for a lock.
 pub(crate) struct Acquire {
     watchdog: Watchdog,
-    stage: Stage,
+    stage: AcquireStage,
     since: Moment,
 }
 
-enum Stage {
+enum AcquireStage {
     New(Box<CallSpec>),
     Waits {
         of: Arc<Acquisition>,
@@ -468,7 +468,7 @@ enum Stage {
 
 impl Acquire {
     /// Sends the first request over this runtime's own connection, if it has one, or else through the thread.
-    fn begin(&self, spec: CallSpec) -> Result<Stage, LockError> {
+    fn begin(&self, spec: CallSpec) -> Result<AcquireStage, LockError> {
         let shared = &self.watchdog.shared;
         let route = shared.route(&spec);
         let now = clock::now();
@@ -485,9 +485,9 @@ impl Acquire {
         let (entered, changed) = shared.table.enter(&of, timer);
         self.watchdog.follow(changed);
         match entered {
-            Entered::Goes => {}
-            Entered::Waits => return Ok(Stage::Waits { of, sent: None }),
-            Entered::Refused(state) => {
+            Admission::Goes => {}
+            Admission::Waits => return Ok(AcquireStage::Waits { of, sent: None }),
+            Admission::Refused(state) => {
                 let (key, mode) = (of.spec.key.clone(), of.spec.mode);
                 let error = match state {
                     TableState::Ended => LockError::from_backend(key, mode, watchdog_ended()),
@@ -512,7 +512,7 @@ impl Acquire {
             (Some(request), _) => self.watchdog.send(&of, request, now),
             (None, _) => {}
         }
-        Ok(Stage::Waits { of, sent })
+        Ok(AcquireStage::Waits { of, sent })
     }
 }
 
@@ -521,8 +521,9 @@ impl Future for Acquire {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         loop {
-            if let Stage::New(_) = self.stage
-                && let Stage::New(spec) = std::mem::replace(&mut self.stage, Stage::Over)
+            if let AcquireStage::New(_) = self.stage
+                && let AcquireStage::New(spec) =
+                    std::mem::replace(&mut self.stage, AcquireStage::Over)
             {
                 if self.watchdog.is_inherited() {
                     let error =
@@ -532,7 +533,7 @@ impl Future for Acquire {
                 self.stage = self.begin(*spec)?;
             }
             let this = &mut *self;
-            let Stage::Waits { of, sent } = &mut this.stage else {
+            let AcquireStage::Waits { of, sent } = &mut this.stage else {
                 return Poll::Pending;
             };
             if this.watchdog.is_inherited() {
@@ -560,7 +561,7 @@ impl Future for Acquire {
             match ready!(turn) {
                 Turn::Held(token) => {
                     let of = Arc::clone(of);
-                    this.stage = Stage::Over;
+                    this.stage = AcquireStage::Over;
                     of.emit(&Report::Acquired {
                         lock: of.subject(),
                         token,
@@ -570,7 +571,7 @@ impl Future for Acquire {
                 }
                 Turn::Refused(error) => {
                     of.emit(&Report::refused(of.subject(), &error));
-                    this.stage = Stage::Over;
+                    this.stage = AcquireStage::Over;
                     return Poll::Ready(Err(error));
                 }
                 Turn::Missed => {
@@ -584,14 +585,14 @@ impl Future for Acquire {
                             rank: None,
                         };
                         of.emit(&Report::refused(of.subject(), &error));
-                        this.stage = Stage::Over;
+                        this.stage = AcquireStage::Over;
                         return Poll::Ready(Err(error));
                     }
                     if spec.mode != Mode::Queue {
                         // a single attempt gets its time anew
                         this.since = now;
                     }
-                    this.stage = Stage::New(Box::new(spec));
+                    this.stage = AcquireStage::New(Box::new(spec));
                 }
             }
         }
@@ -600,7 +601,7 @@ impl Future for Acquire {
 
 impl Drop for Acquire {
     fn drop(&mut self) {
-        if let Stage::Waits { of, .. } = &self.stage {
+        if let AcquireStage::Waits { of, .. } = &self.stage {
             self.watchdog.leave(of);
         }
     }

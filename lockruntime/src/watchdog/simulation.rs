@@ -17,7 +17,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::table::{Entered, Table};
+use super::table::{Admission, Table};
 use crate::acquisition::{Acquisition, CallSpec, Effects, Event, Request, Turn};
 use crate::backend::memory::Store;
 use crate::backend::{
@@ -39,7 +39,7 @@ const KEY: &str = "lib_lock:app:prod:k";
 
 /// What happens to the reply.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Replies {
+enum ReplyDelivery {
     Come,
     AreLost,
     /// Ignored: this is a second copy of a request, and only the reply to the first one counts.
@@ -58,14 +58,14 @@ enum Happening {
         request: Request,
         sender: Sender,
         sent: Moment,
-        replies: Replies,
+        replies: ReplyDelivery,
     },
     Step(Arc<Acquisition>, Event),
     Handoff(Handoff, Option<Moment>),
     Heartbeat {
         process: usize,
         sent: Moment,
-        replies: Replies,
+        replies: ReplyDelivery,
     },
     HeartbeatReply(usize, Option<HeartbeatReply>, Moment),
 }
@@ -235,15 +235,15 @@ impl World {
             return self.no_reply(of, request, sender, sent);
         }
         let replies = if self.chance(8) {
-            Replies::AreLost
+            ReplyDelivery::AreLost
         } else {
-            Replies::Come
+            ReplyDelivery::Come
         };
         let delay = self.delay();
         self.later(delay, execute(replies));
         if self.chance(5) {
             let delay = self.rng.random_range(0..300);
-            self.later(delay, execute(Replies::ToNobody));
+            self.later(delay, execute(ReplyDelivery::ToNobody));
         }
     }
 
@@ -296,7 +296,7 @@ impl World {
         request: Request,
         sender: Sender,
         sent: Moment,
-        replies: Replies,
+        replies: ReplyDelivery,
     ) {
         let now = self.now;
         let process = of.ticket.process();
@@ -375,14 +375,14 @@ impl World {
         let in_time = now + ms(back) <= sent + limit || sender == Sender::Caller;
         let of = Arc::clone(of);
         match (event, replies) {
-            (_, Replies::ToNobody) => {}
-            (Some(event), Replies::Come) if in_time => {
+            (_, ReplyDelivery::ToNobody) => {}
+            (Some(event), ReplyDelivery::Come) if in_time => {
                 if let Some(Released::HandedOffHere(handoff)) = next {
                     self.later(back, Happening::Handoff(handoff, Some(sent)));
                 }
                 self.later(back, Happening::Step(of, event));
             }
-            (Some(event @ Event::RenewReply { .. }), Replies::Come) => {
+            (Some(event @ Event::RenewReply { .. }), ReplyDelivery::Come) => {
                 self.no_reply(&of, request, sender, sent);
                 self.later(back, Happening::Step(of, event));
             }
@@ -455,7 +455,7 @@ impl World {
                 };
                 let reply = self.store.heartbeat(&heartbeat, now);
                 self.deliver_messages();
-                let reply = (replies == Replies::Come).then_some(reply);
+                let reply = (replies == ReplyDelivery::Come).then_some(reply);
                 let delay = self.delay();
                 self.later(delay, Happening::HeartbeatReply(process, reply, sent));
             }
@@ -480,9 +480,9 @@ impl World {
             }
             for _ in due.heartbeats {
                 let replies = if self.chance(12) {
-                    Replies::AreLost
+                    ReplyDelivery::AreLost
                 } else {
-                    Replies::Come
+                    ReplyDelivery::Come
                 };
                 let (delay, sent) = (self.delay(), self.now);
                 self.later(
@@ -609,7 +609,7 @@ impl World {
         (slot.acquisition, slot.cancels_at) = (Some(Arc::clone(&of)), cancels_at);
         let (entered, changed) = self.processes[process].table.enter(&of, timer);
         debug_assert!(changed.others.is_empty());
-        if entered == Entered::Waits {
+        if entered == Admission::Waits {
             return;
         }
         let last = direct.then(|| server(now + of.valid(&timing())));

@@ -25,13 +25,13 @@ const LEAST_TIMERS: usize = 4_096;
 
 #[derive(Default)]
 pub(super) struct Table {
-    inner: Mutex<Inner>,
+    inner: Mutex<TableInner>,
     /// Whether any runtime counts as blocked.
     any_blocked: AtomicBool,
 }
 
 #[derive(Default)]
-struct Inner {
+struct TableInner {
     state: TableState,
     acquisitions: ByToken<Arc<Acquisition>>,
     /// Timers. Replaced ones are ignored when they are due.
@@ -68,7 +68,7 @@ struct Gate {
 
 /// What a new call may do.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Entered {
+pub(super) enum Admission {
     Goes,
     /// The call is started later.
     Waits,
@@ -92,7 +92,7 @@ pub(super) struct Due {
     pub(super) heartbeats: Vec<(Arc<str>, bool, Duration)>,
 }
 
-impl Inner {
+impl TableInner {
     /// Whether the thread has to be woken for something that is due at `due`.
     fn is_sooner(&mut self, due: Moment) -> bool {
         let sooner = due < self.looks_at;
@@ -168,11 +168,11 @@ impl Table {
         &self,
         acquisition: &Arc<Acquisition>,
         timer: Option<Moment>,
-    ) -> (Entered, Changed) {
+    ) -> (Admission, Changed) {
         let mut changed = Changed::default();
         let mut inner = lock(&self.inner);
         if inner.state != TableState::Open {
-            return (Entered::Refused(inner.state), changed);
+            return (Admission::Refused(inner.state), changed);
         }
         let ticket = acquisition.ticket;
         inner.acquisitions.insert(ticket, Arc::clone(acquisition));
@@ -184,9 +184,9 @@ impl Table {
             && gate.held_up_by > 0
         {
             gate.waiting.push(Arc::clone(acquisition));
-            return (Entered::Waits, changed);
+            return (Admission::Waits, changed);
         }
-        (Entered::Goes, changed)
+        (Admission::Goes, changed)
     }
 
     /// Applies the effects of a step.
@@ -393,7 +393,7 @@ mod tests {
 
     #[test]
     fn timers_of_ended_calls_are_removed() {
-        let mut inner = Inner::default();
+        let mut inner = TableInner::default();
         for _ in 0..LEAST_TIMERS * 10 {
             inner.set_timer(Moment::END, OwnerToken::new(ProcessId::random()));
         }
@@ -428,7 +428,7 @@ mod tests {
             effects.holds_up = Some(holds_up);
             drop(table.apply(&left, &effects, (Moment::ZERO, &timing)));
             let (entered, _) = table.enter(&call(), None);
-            assert_eq!(entered, Entered::Goes, "{holds_up}");
+            assert_eq!(entered, Admission::Goes, "{holds_up}");
         }
     }
 }

@@ -73,7 +73,7 @@ pub(super) enum Message {
 }
 
 /// A finished request.
-enum Done {
+enum Completion {
     /// The event of a reply, the ticket of this process that got the lock, and when the request was sent.
     Event(Arc<Acquisition>, Event, Option<Handoff>, Moment),
     BackendFinished,
@@ -103,7 +103,7 @@ pub(super) struct Thread {
     outbox: mpsc::WeakUnboundedSender<Message>,
     /// Whether there are handles left.
     open: bool,
-    requests: FuturesUnordered<BoxFuture<Done>>,
+    requests: FuturesUnordered<BoxFuture<Completion>>,
     /// The renewals of this loop iteration, which are sent together at its end.
     renewals: Vec<(Arc<Acquisition>, Moment, RenewRequest)>,
     shutdown: Option<Shutdown>,
@@ -114,7 +114,7 @@ pub(super) struct Thread {
 /// Why the thread woke up.
 enum Woken {
     Messages,
-    Done(Done),
+    Done(Completion),
     Time,
 }
 
@@ -231,10 +231,10 @@ impl Thread {
                 let limit = self.shared.timing(&of).request(of.spec.lease);
                 self.requests.push(Box::pin(async move {
                     match clock::within(limit, reply).await {
-                        Some((event, next)) => Done::Event(of, event, next, sent),
+                        Some((event, next)) => Completion::Event(of, event, next, sent),
                         None => {
                             route.timed_out();
-                            Done::Nothing
+                            Completion::Nothing
                         }
                     }
                 }));
@@ -263,24 +263,24 @@ impl Thread {
                 let called = call(&*self.backend);
                 self.requests.push(Box::pin(async move {
                     called.await;
-                    Done::Nothing
+                    Completion::Nothing
                 }));
             }
             Message::Shutdown { budget, done } => self.begin_shutdown(budget, done),
         }
     }
 
-    fn done(&mut self, done: Done) {
+    fn done(&mut self, done: Completion) {
         match done {
-            Done::Event(of, event, next, sent) => {
+            Completion::Event(of, event, next, sent) => {
                 // first, because another caller waits for it
                 if let Some(next) = next {
                     self.handoff(next, Some(sent));
                 }
                 self.step(&of, event);
             }
-            Done::BackendFinished => self.backend_end = BackendEnd::Finished,
-            Done::Nothing => {}
+            Completion::BackendFinished => self.backend_end = BackendEnd::Finished,
+            Completion::Nothing => {}
         }
     }
 
@@ -315,7 +315,7 @@ impl Thread {
         let (backend, shared) = (Arc::clone(&self.backend), Arc::clone(&self.shared));
         let of = Arc::clone(of);
         let (part, lease) = (backend.part(&of.spec.record), of.spec.lease);
-        let done: BoxFuture<Done> = match request {
+        let done: BoxFuture<Completion> = match request {
             Request::Renew { token, lease } => {
                 let timing = shared.timing(&of);
                 let renew = RenewRequest {
@@ -355,7 +355,7 @@ impl Thread {
                     sent: begun,
                     known,
                 };
-                Done::Event(of, event, None, sent)
+                Completion::Event(of, event, None, sent)
             }),
             Request::Release { keep } => Box::pin(async move {
                 let timing = shared.timing(&of);
@@ -364,7 +364,7 @@ impl Thread {
                 let limits = (timing.request(lease), lease);
                 let (begun, reply) = window.send(sent, limits, call).await;
                 let next = reply.as_ref().ok().copied().and_then(next_here);
-                Done::Event(of, Event::ReleaseReply(reply), next, begun)
+                Completion::Event(of, Event::ReleaseReply(reply), next, begun)
             }),
             Request::Withdraw => Box::pin(async move {
                 let timing = shared.timing(&of);
@@ -374,7 +374,7 @@ impl Thread {
                 let (begun, reply) = window.send(sent, limits, call).await;
                 let released = reply.as_ref().ok().map(|withdrawn| withdrawn.released);
                 let next = released.and_then(next_here);
-                Done::Event(of, Event::WithdrawReply(reply), next, begun)
+                Completion::Event(of, Event::WithdrawReply(reply), next, begun)
             }),
         };
         self.requests.push(done);
@@ -459,7 +459,7 @@ impl Thread {
                 let missing = BackendError::new(BackendErrorKind::Timeout, message);
                 report(index, Err(missing));
             }
-            Done::Nothing
+            Completion::Nothing
         }));
     }
 
@@ -540,7 +540,7 @@ impl Thread {
             self.requests.push(Box::pin(async move {
                 // if this takes longer, leases end what is left
                 let _ended = clock::within(FINISH, finish).await;
-                Done::BackendFinished
+                Completion::BackendFinished
             }));
         }
     }

@@ -8,7 +8,7 @@ use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::Connection;
 use super::reply::{self, HeartbeatPart};
-use super::{Call, Shared, keys, no_answer, record};
+use super::{RedisShared, ScriptCall, keys, no_answer, record};
 use crate::backend::{
     BackendError, HeartbeatReply, HeartbeatRequest, RenewRequest, Renewed, Replies,
 };
@@ -47,7 +47,7 @@ fn goes_with(one: &RenewRequest, other: &RenewRequest) -> bool {
         && one.timeout == other.timeout
 }
 
-impl Shared {
+impl RedisShared {
     pub(super) async fn heartbeats(
         &self,
         batch: &[HeartbeatRequest],
@@ -82,7 +82,7 @@ impl Shared {
             return;
         };
         let mut route = self.short_route(&first.record, first.timeout);
-        let call = Call {
+        let call = ScriptCall {
             script: &self.scripts.heartbeat.alone,
             keys: keys::ALONE * requests.len(),
             write: |_: &Connection, command: &mut Cmd| {
@@ -123,7 +123,7 @@ impl Shared {
         request: &HeartbeatRequest,
     ) -> Result<HeartbeatReply, BackendError> {
         let mut route = self.short_route(&request.record, request.timeout);
-        let call = Call {
+        let call = ScriptCall {
             script: &self.scripts.heartbeat.shared,
             keys: keys::SHARED,
             write: |_: &Connection, command: &mut Cmd| {
@@ -170,7 +170,7 @@ impl Shared {
         }
     }
 
-    /// Reports like [`renew`](Shared::renew). Returns false if the server replies with an error, which may concern only one of the locks.
+    /// Reports like [`renew`](RedisShared::renew). Returns false if the server replies with an error, which may concern only one of the locks.
     async fn renew_at_once(
         &self,
         first: &RenewRequest,

@@ -7,7 +7,7 @@ use redis::{Cmd, RedisError, Value};
 
 use super::connect::{Connection, Endpoint, RuntimeConnections, Supervisor, is_same};
 use super::recent::Returned;
-use super::{Shared, arguments, keys, reply, server_error};
+use super::{RedisShared, arguments, keys, reply, server_error};
 use crate::backend::{
     AcquireReply, AcquireRequest, BackendError, CallerRoute, CallerRoutes, FindRoute, Pending,
     ReleaseRequest, Released,
@@ -15,19 +15,19 @@ use crate::backend::{
 use crate::clock::{self, millis_up};
 
 struct RedisRoutes {
-    shared: Arc<Shared>,
+    shared: Arc<RedisShared>,
     connections: Arc<RuntimeConnections<Arc<RedisRoute>>>,
 }
 
 struct RedisRoute {
-    shared: Arc<Shared>,
+    shared: Arc<RedisShared>,
     connection: Arc<Connection>,
     /// The watchdog's connection when this one was made.
     beside: Weak<Connection>,
 }
 
 /// The one server that has all keys.
-struct Server(Arc<Shared>);
+struct Server(Arc<RedisShared>);
 
 impl AsRef<Endpoint> for Server {
     fn as_ref(&self) -> &Endpoint {
@@ -36,7 +36,7 @@ impl AsRef<Endpoint> for Server {
     }
 }
 
-impl Shared {
+impl RedisShared {
     fn endpoint(&self) -> Option<&Endpoint> {
         self.topology.single()?.endpoint()
     }

@@ -64,10 +64,10 @@ const SHOWN: usize = 1_000;
 /// messages arrive on it (RESP3). With RESP2, a second connection receives these messages. On a single Redis, each tokio runtime that locks
 /// often opens one more, see [`LockManagerBuilder::direct`](crate::LockManagerBuilder::direct).
 pub struct RedisBackend {
-    shared: Arc<Shared>,
+    shared: Arc<RedisShared>,
 }
 
-struct Shared {
+struct RedisShared {
     topology: Topology,
     scripts: Scripts,
     replicas: Option<Replicas>,
@@ -82,7 +82,7 @@ impl RedisBackend {
     /// The same with the number of replicas that must confirm a grant.
     fn confirmed_on(topology: Topology, replicas: Option<Replicas>) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(RedisShared {
                 topology: topology.confirms_replicas(replicas.is_some()),
                 scripts: Scripts::new(),
                 replicas,
@@ -99,14 +99,14 @@ struct NoReply {
 }
 
 /// A script with its keys and arguments.
-struct Call<'a, W> {
+struct ScriptCall<'a, W> {
     script: &'a Script,
     /// How many keys `write` adds, before the arguments.
     keys: usize,
     write: W,
 }
 
-impl Shared {
+impl RedisShared {
     /// The route of a request that somebody waits for. It may take `limit`, and before that the time to connect.
     fn route<'a>(&'a self, record: &'a str, limit: Duration) -> Route<'a> {
         Route::new(&self.topology, record, CONNECT_LIMIT, limit)
@@ -121,7 +121,7 @@ impl Shared {
     async fn call(
         &self,
         route: &mut Route<'_>,
-        call: Call<'_, impl Fn(&Connection, &mut Cmd)>,
+        call: ScriptCall<'_, impl Fn(&Connection, &mut Cmd)>,
     ) -> Result<(Arc<Connection>, Value), NoReply> {
         // on a former master, before another server replaced it
         let mut may_have_run = false;
@@ -168,7 +168,7 @@ impl Shared {
         // both calls use one route, so the time to connect counts once
         let mut route = self.route(record, limit);
         let arguments = &arguments;
-        let call = |script, keys| Call {
+        let call = |script, keys| ScriptCall {
             script,
             keys: keys + usize::from(scripts.result),
             write: move |connection: &Connection, command: &mut Cmd| {
@@ -363,7 +363,7 @@ impl Shared {
     /// How long a stored result is still kept.
     async fn result(&self, record: &str, forget: bool) -> Result<Option<Duration>, BackendError> {
         let mut route = self.route(record, SNAPSHOT_TIMEOUT);
-        let call = Call {
+        let call = ScriptCall {
             script: &self.scripts.result,
             keys: 1,
             write: |_: &Connection, command: &mut Cmd| {
@@ -378,7 +378,7 @@ impl Shared {
 
     async fn snapshot(&self, record: &str) -> Result<Snapshot, BackendError> {
         let mut route = self.route(record, SNAPSHOT_TIMEOUT);
-        let call = Call {
+        let call = ScriptCall {
             script: &self.scripts.snapshot,
             keys: keys::SHARED,
             write: |_: &Connection, command: &mut Cmd| {

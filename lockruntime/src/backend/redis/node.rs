@@ -9,7 +9,9 @@ use super::arguments::Text;
 use super::connect::Connection;
 use super::record;
 use super::script::{Script, Scripts};
-use super::{CORRECTIONS, Call, RedisBackend, Shared, arguments, clock_jumps, keys, reply};
+use super::{
+    CORRECTIONS, RedisBackend, RedisShared, ScriptCall, arguments, clock_jumps, keys, reply,
+};
 use crate::backend::{
     AcquireRequest, Backend, BackendError, BackendErrorKind, Listed, Listing, ServerInfo,
 };
@@ -104,7 +106,7 @@ impl Node {
         self.backend.shared.topology.name()
     }
 
-    fn shared(&self) -> &Shared {
+    fn shared(&self) -> &RedisShared {
         &self.backend.shared
     }
 
@@ -125,7 +127,7 @@ impl Node {
     ) -> Result<T, BackendError> {
         for _ in 0..=CORRECTIONS {
             let mut route = self.shared().short_route(record, valid);
-            let call = Call {
+            let call = ScriptCall {
                 script,
                 keys,
                 write: |connection: &Connection, command: &mut Cmd| {
@@ -230,7 +232,7 @@ impl Node {
         timeout: Duration,
     ) -> Result<bool, BackendError> {
         let mut route = self.shared().short_route(record, timeout);
-        let call = Call {
+        let call = ScriptCall {
             script: &self.scripts.release,
             keys: keys::ALONE,
             write: |_: &Connection, command: &mut Cmd| {

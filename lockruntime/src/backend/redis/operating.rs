@@ -1,10 +1,10 @@
 //! What an operator can do: list all locks, and check each server.
 
 use super::connect::Connection;
-use super::{CONNECT_LIMIT, Shared, scan, server_info};
+use super::{CONNECT_LIMIT, RedisShared, scan, server_info};
 use crate::backend::{BackendError, Inventory, Listed, Listing, ServerInfo};
 
-impl Shared {
+impl RedisShared {
     /// Lists the locks of all servers. If some don't answer, the result has gaps; if none answers, it is an error.
     pub(super) async fn list(&self, listing: &Listing) -> Result<Inventory, BackendError> {
         let mut inventory = Inventory::default();

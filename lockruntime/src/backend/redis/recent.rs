@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use tokio::sync::Notify;
 
-use super::Shared;
+use super::RedisShared;
 use crate::backend::{Notification, Notifier, ReleaseRequest, WithdrawRequest};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
@@ -101,7 +101,7 @@ pub(super) fn before_reconnecting(notifier: Notifier, again: Arc<Notify>) -> Not
     })
 }
 
-impl Shared {
+impl RedisShared {
     /// Repeats what the server before may not have passed on.
     pub(super) async fn repeat_recent(&self) {
         let each = self
