@@ -7,7 +7,7 @@ pub use crate::backend::redis::fuzzing::{record, reply, wake_up};
 /// Never a part of our own words, whatever happens to its letters' case.
 const SECRET: &str = "zqxsecretw";
 
-/// A URL is read or refused, and what is said of it never has its password, which is planted here.
+/// A URL is read or refused, and no message contains its password, which is planted here.
 pub fn url(text: &str) {
     let Some((scheme, rest)) = text.split_once("://") else {
         return url_with(text);
@@ -19,7 +19,7 @@ pub fn url(text: &str) {
 
 fn url_with(text: &str) {
     if let Err(error) = Location::parse(text).and_then(|location| location.backend().map(drop)) {
-        let said = error.to_string().to_lowercase();
-        assert!(!said.contains(SECRET), "{error}");
+        let message = error.to_string().to_lowercase();
+        assert!(!message.contains(SECRET), "{error}");
     }
 }

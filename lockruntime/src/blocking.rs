@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn async_code_is_refused_and_told_what_to_do() {
+    async fn async_code_is_refused_with_a_hint() {
         let locks = LockManager::memory();
         let lock = locks.lock("boleto:42");
         let guard = lock.clone().acquire().await.unwrap();

@@ -2,7 +2,7 @@
 //!
 //! `fork` copies a process with its memory, and a restored snapshot of a virtual machine copies a whole machine. A random generator of the
 //! process is copied too, and both copies then draw the same numbers. So every owner token takes its random half from the operating
-//! system: `fork` doesn't copy the kernel's generator, and the kernel seeds it anew when a virtual machine is restored.
+//! system: `fork` doesn't copy the kernel's generator, and the kernel reseeds it when a virtual machine is restored.
 
 /// A random number straight from the operating system.
 ///

@@ -191,11 +191,11 @@ pub(crate) fn holder(watchdog: &Watchdog, record: &str) -> Option<Arc<ChainEntry
 /// Whether a nested call uses this lock. That includes a lost lock whose function is about to be dropped: the nested call then returns the
 /// loss, and must not wait for a lock of its own.
 fn covers(key: &KeyHold, now: Moment) -> bool {
-    let of = &key.acquisition;
-    match of.ended(now) {
+    let acquisition = &key.acquisition;
+    match acquisition.ended(now) {
         None => true,
         Some(LossReason::Released) => false,
-        Some(reason) => !of.spec.runs_on(reason),
+        Some(reason) => !acquisition.spec.runs_on(reason),
     }
 }
 
@@ -239,27 +239,27 @@ impl AllTurns {
         self.last
     }
 
-    /// Whether a call that runs under these permits would wait for itself if it waited for the turn `wanted`.
-    fn is_circle(&self, under: &[u64], wanted: usize, seen: &mut Vec<usize>) -> bool {
-        if seen.contains(&wanted) {
+    /// Whether a call that runs under these permits would wait for itself if it waited for the turn `awaited`.
+    fn is_deadlock(&self, under: &[u64], awaited: usize, seen: &mut Vec<usize>) -> bool {
+        if seen.contains(&awaited) {
             return false;
         }
-        seen.push(wanted);
-        let holders = self.held.iter().filter(|(_, turn)| *turn == wanted);
+        seen.push(awaited);
+        let holders = self.held.iter().filter(|(_, turn)| *turn == awaited);
         holders.into_iter().any(|(holder, _)| {
             let inside = |(_, permits, _): &&(u64, Vec<u64>, usize)| permits.contains(holder);
             under.contains(holder)
                 || (self.waiting.iter().filter(inside))
-                    .any(|(_, _, wanted)| self.is_circle(under, *wanted, seen))
+                    .any(|(_, _, awaited)| self.is_deadlock(under, *awaited, seen))
         })
     }
 }
 
 impl Turns {
-    fn hold(self: &Arc<Self>, of: &Arc<RwLock<()>>, turn: TurnGuard) -> NestedPermit {
+    fn hold(self: &Arc<Self>, mutex: &Arc<RwLock<()>>, turn: TurnGuard) -> NestedPermit {
         let mut all = lock(&self.0);
         let id = all.next();
-        all.held.push((id, Arc::as_ptr(of).addr()));
+        all.held.push((id, Arc::as_ptr(mutex).addr()));
         NestedPermit {
             id,
             turns: Arc::clone(self),
@@ -268,20 +268,20 @@ impl Turns {
     }
 
     /// Registers that this call chain waits for a turn; `None` if it would wait for itself.
-    fn wait(self: &Arc<Self>, of: &Arc<RwLock<()>>) -> Option<WaitingCall> {
+    fn wait(self: &Arc<Self>, mutex: &Arc<RwLock<()>>) -> Option<WaitingCall> {
         let mut under = Vec::new();
         let mut entry = innermost();
-        while let Some(of) = entry {
-            under.extend(of.permit);
-            entry = of.outer.clone();
+        while let Some(current) = entry {
+            under.extend(current.permit);
+            entry = current.outer.clone();
         }
-        let wanted = Arc::as_ptr(of).addr();
+        let awaited = Arc::as_ptr(mutex).addr();
         let mut all = lock(&self.0);
-        if all.is_circle(&under, wanted, &mut Vec::new()) {
+        if all.is_deadlock(&under, awaited, &mut Vec::new()) {
             return None;
         }
         let id = all.next();
-        all.waiting.push((id, under, wanted));
+        all.waiting.push((id, under, awaited));
         Some(WaitingCall {
             id,
             turns: Arc::clone(self),
@@ -312,7 +312,7 @@ mod tests {
             waiting: vec![(4, vec![1], 20), (5, vec![2], 30)],
             ..AllTurns::default()
         };
-        let circle = |under: &[u64], wanted| all.is_circle(under, wanted, &mut Vec::new());
+        let circle = |under: &[u64], awaited| all.is_deadlock(under, awaited, &mut Vec::new());
         assert!(circle(&[3], 10));
         assert!(circle(&[3], 30), "its own");
         assert!(!circle(&[3], 40), "free");

@@ -1,7 +1,7 @@
 //! Owner tokens, which say who holds a lock, and fencing tokens, which order its holders.
 //!
 //! The storage assigns fencing tokens from its clock, in microseconds. In Redis, that is `next_number` in `scripts/prelude.lua`, and
-//! `scripts/take.lua` does the same for free locks. In memory it is `Store::number`. On a quorum the caller chooses the token.
+//! `scripts/acquire_fast.lua` does the same for free locks. In memory it is `Store::number`. On a quorum the caller chooses the token.
 
 use std::collections::HashMap;
 use std::fmt;

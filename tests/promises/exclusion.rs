@@ -10,7 +10,7 @@ use super::long_lived;
 
 /// Two managers, both modes, tight loops: no bodies overlap.
 ///
-/// Taken out, in `take.lua`: `redis.call('EXISTS', KEYS[1], KEYS[2]) == 0`, the check whether somebody has the lock or waits for it.
+/// Taken out, in `acquire_fast.lua`: `redis.call('EXISTS', KEYS[1], KEYS[2]) == 0`, the check whether somebody has the lock or waits for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_body_at_a_time() {
     let server = RedisServer::start();

@@ -38,7 +38,7 @@ async fn first_in_first_out() {
 /// The holder's key is gone (its lease is over, an operator removed it) while one waits: a caller that tries in a tight loop is
 /// refused until the waiter has had its turn.
 ///
-/// Taken out, in `acquire_free.lua`: `not first or first == me`, who may take a lock that is free while a queue exists.
+/// Taken out, in `acquire_unheld.lua`: `not first or first == own_name`, who may take a lock that is free while a queue exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_barges_in() {
     let server = RedisServer::start();

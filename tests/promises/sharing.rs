@@ -38,7 +38,7 @@ async fn no_more_bodies_than_permits() {
 /// Readers hold the lock, one after the other, without an end: a writer that waits enters all the same, since the readers that come
 /// after it wait behind it.
 ///
-/// Taken out, in `shared/acquire.lua`: `(not first or first == me)`, whether it is this caller's turn.
+/// Taken out, in `shared/acquire.lua`: `(not first or first == own_name)`, whether it is this caller's turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_writer_is_not_passed() {
     let server = RedisServer::start();

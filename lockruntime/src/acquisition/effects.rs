@@ -8,12 +8,12 @@ use super::Acquisition;
 use crate::backend::{AcquireReply, BackendError, Handoff, Released, Renewed, Withdrawn};
 use crate::clock::Moment;
 use crate::error::LossReason;
-use crate::telemetry::Event as Report;
+use crate::telemetry::Event;
 use crate::token::FencingToken;
 
 /// Something that happened to an acquisition.
 #[derive(Debug)]
-pub(crate) enum Event {
+pub(crate) enum Input {
     /// The call begins, and needs its first request. If `last` is set, the caller sends it over its own connection, and the server may
     /// execute it until then.
     Started {
@@ -42,7 +42,7 @@ pub(crate) enum Event {
         result: Arc<[u8]>,
     },
     /// The ticket is no longer in the queue. It has the lock and the message was lost, or it has lost its place.
-    Passed,
+    NotQueued,
     /// The timer of the acquisition is due.
     Timer {
         due: Moment,
@@ -111,7 +111,7 @@ pub(crate) enum QueueChange {
 
 /// Something to report to the observer.
 #[derive(Debug)]
-pub(super) enum Note {
+pub(super) enum PendingEvent {
     Waiting {
         rank: u64,
         joined: bool,
@@ -141,13 +141,13 @@ pub(super) enum Note {
 #[derive(Debug, Default)]
 #[must_use = "the acquisition relies on its effects"]
 pub(crate) struct Effects {
-    pub(super) note: Option<Note>,
+    pub(super) event: Option<PendingEvent>,
     /// Change the ticket's place in the queues.
     pub(crate) queue: Option<QueueChange>,
-    /// Send [`Event::Timer`] at this time. Later timers of this acquisition don't count any more.
+    /// Send [`Input::Timer`] at this time. Later timers of this acquisition don't count any more.
     pub(crate) timer: Option<Moment>,
     /// Whether calls for the same key have to wait until this one has released its lock. `None`: as before.
-    pub(crate) holds_up: Option<bool>,
+    pub(crate) blocks_key: Option<bool>,
     /// The caller wasn't polled in time: its runtime may be blocked.
     pub(crate) missed: bool,
     /// A result that the storage has, for all calls of this process that wait for it.
@@ -163,48 +163,50 @@ pub(crate) struct Effects {
 
 impl Effects {
     /// Emits the events of the step.
-    pub(crate) fn report(&self, of: &Acquisition) {
-        let Some(note) = &self.note else {
+    pub(crate) fn report(&self, acquisition: &Acquisition) {
+        let Some(event) = &self.event else {
             return;
         };
-        let lock = of.subject();
-        let report = match *note {
-            Note::Waiting { rank, joined } => {
-                of.emit(&Report::Waiting { lock, rank, joined });
-                if !joined || !of.observer.warns_of_queue(rank) {
+        let lock = acquisition.subject();
+        let event = match *event {
+            PendingEvent::Waiting { rank, joined } => {
+                acquisition.emit(&Event::Waiting { lock, rank, joined });
+                if !joined || !acquisition.observer.warns_of_queue(rank) {
                     return;
                 }
-                Report::LongQueue { lock, rank }
+                Event::LongQueue { lock, rank }
             }
-            Note::Renewed => Report::Renewed { lock },
-            Note::RenewalFailed { ref error, left } => Report::RenewalFailed { lock, error, left },
-            Note::Ended {
+            PendingEvent::Renewed => Event::Renewed { lock },
+            PendingEvent::RenewalFailed { ref error, left } => {
+                Event::RenewalFailed { lock, error, left }
+            }
+            PendingEvent::Ended {
                 reason: LossReason::CapReached,
                 held,
                 ..
-            } => Report::CapReached { lock, held },
-            Note::Ended {
+            } => Event::CapReached { lock, held },
+            PendingEvent::Ended {
                 reason,
                 token,
                 held,
-            } => Report::Lost {
+            } => Event::Lost {
                 lock,
                 token: Some(token),
                 reason,
                 held,
-                runs_on: of.spec.runs_on(reason),
+                runs_on: acquisition.spec.runs_on(reason),
             },
-            Note::Withdrawn => Report::Withdrawn { lock },
-            Note::Released { held, dropped } => Report::Released {
+            PendingEvent::Withdrawn => Event::Withdrawn { lock },
+            PendingEvent::Released { held, dropped } => Event::Released {
                 lock,
                 held,
                 dropped,
             },
-            Note::ReleaseFailed(ref error) => Report::ReleaseFailed { lock, error },
-            Note::NotOurs => Report::NotOurs { lock },
-            Note::StuckWait(waited) => Report::StuckWait { lock, waited },
-            Note::StuckHold(held) => Report::StuckHold { lock, held },
+            PendingEvent::ReleaseFailed(ref error) => Event::ReleaseFailed { lock, error },
+            PendingEvent::NotOurs => Event::NotOurs { lock },
+            PendingEvent::StuckWait(waited) => Event::StuckWait { lock, waited },
+            PendingEvent::StuckHold(held) => Event::StuckHold { lock, held },
         };
-        of.emit(&report);
+        acquisition.emit(&event);
     }
 }

@@ -8,7 +8,7 @@ use crate::clock::Moment;
 
 /// The result for a caller that waits for its release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum ReleaseOutcome {
     /// The lock is free, or the next ticket has it.
     Released,
     /// The ticket no longer held the lock.
@@ -17,13 +17,13 @@ pub(crate) enum Ending {
     Unconfirmed,
 }
 
-/// What has to be released.
+/// The request that removes this acquisition from the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Debt {
+pub(super) enum Cleanup {
     /// The ticket holds the lock.
-    Lock,
+    Release,
     /// The ticket may be in the queue, or may have got the lock.
-    Ticket,
+    Withdraw,
 }
 
 /// Requests without a reply that the server may still execute (invariant 2).
@@ -59,13 +59,13 @@ impl InDoubt {
 
 #[derive(Debug)]
 pub(super) struct Leaving {
-    pub(super) debt: Debt,
+    pub(super) cleanup: Cleanup,
     /// When a request without a reply was sent, and until when we wait for it.
     flight: Option<(Moment, Moment)>,
     /// When to send the next request.
     due: Moment,
     /// At this time the lease has ended, so there is nothing left to release.
-    moot: Moment,
+    expires: Moment,
     /// The lock stays locked until then, because it was held for less than `min_hold`. The server gets this time once, and then ends the
     /// lock by itself. A release at that moment hands the lock to the next ticket without delay.
     keep_until: Option<Moment>,
@@ -82,16 +82,16 @@ pub(super) struct Leaving {
     /// How long the lock was held, and whether the caller didn't wait for the release.
     pub(super) held: Duration,
     pub(super) dropped: bool,
-    pub(super) ending: Option<Ending>,
+    pub(super) outcome: Option<ReleaseOutcome>,
 }
 
 impl Leaving {
-    pub(super) fn new(debt: Debt, now: Moment, moot: Moment) -> Self {
+    pub(super) fn new(cleanup: Cleanup, now: Moment, expires: Moment) -> Self {
         Self {
-            debt,
+            cleanup,
             flight: None,
             due: now,
-            moot,
+            expires,
             keep_until: None,
             kept: false,
             awaited_until: None,
@@ -101,14 +101,14 @@ impl Leaving {
             unused: false,
             held: Duration::ZERO,
             dropped: true,
-            ending: None,
+            outcome: None,
         }
     }
 
     /// Keeps the lock until then, because of `min_hold`.
     pub(super) fn keep_until(&mut self, until: Moment, request: Duration) {
         self.keep_until = Some(until);
-        self.moot = self.moot.max(until + request);
+        self.expires = self.expires.max(until + request);
     }
 
     /// When the next step is due if nothing else happens. `blocked`: an acquire request has no reply yet.
@@ -116,13 +116,13 @@ impl Leaving {
         let next = match self.flight {
             Some((_, until)) => until,
             None if blocked => Moment::END,
-            None => self.due.min(self.moot),
+            None => self.due.min(self.expires),
         };
         next.min(self.awaited_until.unwrap_or(Moment::END))
     }
 
-    pub(super) fn is_moot(&self, now: Moment) -> bool {
-        now >= self.moot && self.flight.is_none()
+    pub(super) fn has_expired(&self, now: Moment) -> bool {
+        now >= self.expires && self.flight.is_none()
     }
 
     /// Whether the caller's wait has just ended.
@@ -140,9 +140,9 @@ impl Leaving {
         let left = self.keep_until.map_or(Duration::ZERO, |end| end.since(now));
         // the server counts in milliseconds
         let keep = (!self.kept && left >= Duration::from_millis(1)).then_some(left);
-        Some(match self.debt {
-            Debt::Lock => Request::Release { keep },
-            Debt::Ticket => Request::Withdraw,
+        Some(match self.cleanup {
+            Cleanup::Release => Request::Release { keep },
+            Cleanup::Withdraw => Request::Withdraw,
         })
     }
 
@@ -172,14 +172,14 @@ impl Leaving {
     }
 
     /// A request succeeded. Only requests in doubt are left, until `until`.
-    pub(super) fn settle(&mut self, until: Moment, moot: Moment) {
+    pub(super) fn settle(&mut self, until: Moment, expires: Moment) {
         self.flight = None;
-        self.debt = Debt::Ticket;
+        self.cleanup = Cleanup::Withdraw;
         self.keep_until = None;
         self.reported = true;
         self.tries = 0;
         self.due = until;
-        self.moot = moot;
+        self.expires = expires;
     }
 
     pub(super) fn keeps(&self) -> bool {

@@ -12,7 +12,7 @@
 //!           +--- refused, timed out, cancelled (also from Acquiring) ---------------------------+
 //! ```
 //!
-//! Everything that happens is an [`Event`]. [`Acquisition::step`] changes the state while it holds a mutex, without I/O, clock or wakers.
+//! Everything that happens is an [`Input`]. [`Acquisition::step`] changes the state while it holds a mutex, without I/O, clock or wakers.
 //! It returns [`Effects`], which the calling thread performs after it has unlocked the mutex. The code for that is in `crate::watchdog`,
 //! which also takes the steps for timers and replies.
 //!
@@ -41,7 +41,7 @@
 //!
 //! | dropped | `Drop` of | effect |
 //! |---|---|---|
-//! | while it waits for the lock | `watchdog::Acquire` | [`Event::Left`]: the ticket is withdrawn in the background (`Step::leave`) |
+//! | while it waits for the lock | `watchdog::Acquire` | [`Input::Left`]: the ticket is withdrawn in the background (`Step::leave`) |
 //! | before the reply to its own request | `watchdog::Sent` | the watchdog's thread waits for the reply |
 //! | while the function runs | `manager::run::Run` | the function's locals are dropped, then the guard |
 //! | a guard, or its release | `guard::LockGuard` | the release continues in the background |
@@ -67,10 +67,10 @@ use crate::error::{BackendError, LockError, LossReason};
 use crate::identity::Origin;
 use crate::mutex::lock;
 use crate::options::{Mode, Timing};
-use crate::telemetry::{Event as Report, Observer, Subject};
+use crate::telemetry::{Event, Observer, Subject};
 use crate::token::{FencingToken, OwnerToken, ProcessId};
-pub(crate) use effects::{Effects, Event, QueueChange, Request};
-pub(crate) use leaving::Ending;
+pub(crate) use effects::{Effects, Input, QueueChange, Request};
+pub(crate) use leaving::ReleaseOutcome;
 pub(crate) use spec::CallSpec;
 pub(crate) use state::watchdog_ended;
 use state::{State, Step};
@@ -102,7 +102,7 @@ pub(crate) struct Acquisition {
 
 /// The result for a caller that waits for its lock.
 #[derive(Debug)]
-pub(crate) enum Turn {
+pub(crate) enum AcquirePoll {
     /// The caller holds the lock from now on.
     Held(FencingToken),
     Refused(LockError),
@@ -149,28 +149,28 @@ impl Acquisition {
     }
 
     /// Takes a step. The caller must perform the effects.
-    pub(crate) fn step(&self, event: Event, now: Moment, timing: &Timing) -> Effects {
+    pub(crate) fn step(&self, input: Input, now: Moment, timing: &Timing) -> Effects {
         let mut state = lock(&self.state);
         let mut step = Step::new(self, &mut state, now, timing);
-        step.take(event);
+        step.take(input);
         step.end()
     }
 
     /// Checks whether the lock was acquired, and begins to hold it. `reply` is the reply to the request that this caller sent itself, if it
     /// has just arrived. It is applied first, without waking the task, because that is being polled.
-    pub(crate) fn poll_turn(
+    pub(crate) fn poll_acquire(
         &self,
-        reply: Option<Event>,
+        reply: Option<Input>,
         now: Moment,
         timing: &Timing,
         waker: &Waker,
-    ) -> (Poll<Turn>, Effects) {
+    ) -> (Poll<AcquirePoll>, Effects) {
         let mut state = lock(&self.state);
         let mut step = Step::new(self, &mut state, now, timing);
         if let Some(reply) = reply {
             step.take(reply);
         }
-        let turn = step.poll_turn(waker);
+        let turn = step.poll_acquire(waker);
         (turn, step.end())
     }
 
@@ -225,12 +225,12 @@ impl Acquisition {
         }
     }
 
-    /// Waits until `look` returns `Some`. Calls it again after each change of the state.
-    pub(crate) async fn changed<T>(&self, mut look: impl FnMut(Moment) -> Option<T>) -> T {
+    /// Waits until `check` returns `Some`. Calls it again after each change of the state.
+    pub(crate) async fn changed<T>(&self, mut check: impl FnMut(Moment) -> Option<T>) -> T {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
-            if let Some(found) = look(clock::now()) {
+            if let Some(found) = check(clock::now()) {
                 return found;
             }
             changed.await;
@@ -251,11 +251,11 @@ impl Acquisition {
     }
 
     /// The result of the release. `None` while the caller still has to wait for it.
-    pub(crate) fn ending(&self) -> Option<Ending> {
+    pub(crate) fn outcome(&self) -> Option<ReleaseOutcome> {
         if self.is_inherited() {
-            return Some(Ending::NotHeld);
+            return Some(ReleaseOutcome::NotHeld);
         }
-        lock(&self.state).ending()
+        lock(&self.state).outcome()
     }
 
     /// The storage's error for the release, if there was one.
@@ -273,8 +273,8 @@ impl Acquisition {
         }
     }
 
-    pub(crate) fn emit(&self, report: &Report<'_>) {
-        self.observer.emit(report);
+    pub(crate) fn emit(&self, event: &Event<'_>) {
+        self.observer.emit(event);
     }
 
     /// Wakes all tasks in [`changed`](Self::changed). Don't call this while the state is locked.

@@ -133,7 +133,7 @@ impl Renewals {
             }
             return true;
         }
-        let Some((_, requested)) = self.unanswered.take_if(|(of, _)| *of == sent) else {
+        let Some((_, requested)) = self.unanswered.take_if(|(at, _)| *at == sent) else {
             return false;
         };
         self.lease.renewed(sent, requested);

@@ -74,7 +74,7 @@ impl CallSpec {
     }
 
     /// The error of a call that would share the lock in another way than its holders do.
-    pub(crate) fn shared_otherwise(&self, present: Sharing) -> LockError {
+    pub(crate) fn sharing_differs(&self, present: Sharing) -> LockError {
         LockError::PermitsDiffer {
             key: self.key.clone(),
             mode: self.mode,
@@ -131,7 +131,7 @@ impl CallSpec {
             // it would wait for the end of its own call chain
             Err(self.self_deadlock(outer))
         } else {
-            Err(self.shared_otherwise(outer))
+            Err(self.sharing_differs(outer))
         }
     }
 }

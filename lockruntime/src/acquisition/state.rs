@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use super::effects::Note;
-use super::leaving::{Debt, InDoubt, Leaving};
+use super::effects::PendingEvent;
+use super::leaving::{Cleanup, InDoubt, Leaving};
 use super::renewals::Renewals;
-use super::{Acquisition, CallSpec, Effects, Ending, Event, QueueChange, Request, Turn};
+use super::{
+    AcquirePoll, Acquisition, CallSpec, Effects, Input, QueueChange, ReleaseOutcome, Request,
+};
 use crate::backend::{
     AcquireReply, Acquired, BackendError, BackendErrorKind, Handoff, Released, Renewed, Withdrawn,
 };
@@ -49,12 +51,12 @@ enum Phase {
     },
     /// The caller has left, and its ticket or lock is being released.
     Leaving(Leaving),
-    Done(Ending),
+    Done(ReleaseOutcome),
 }
 
 /// An acquire request without a reply.
 #[derive(Clone, Copy, Debug)]
-struct Flight {
+struct InFlight {
     sent: Moment,
     /// When the request times out. The watchdog reports its own timeouts, so this is only for requests of callers.
     until: Moment,
@@ -64,7 +66,7 @@ struct Flight {
 
 /// Requests that failed in a row.
 #[derive(Debug)]
-struct Trouble {
+struct Failures {
     since: Moment,
     error: BackendError,
     tries: u8,
@@ -74,7 +76,7 @@ struct Trouble {
 pub(super) struct State {
     phase: Phase,
     /// The request without a reply. There is at most one.
-    acquiring: Option<Flight>,
+    acquiring: Option<InFlight>,
     in_doubt: InDoubt,
     /// The server may have stored this ticket.
     stored: bool,
@@ -82,7 +84,7 @@ pub(super) struct State {
     acquire_again: bool,
     /// The storage has replied to this call.
     answered: bool,
-    trouble: Option<Box<Trouble>>,
+    failures: Option<Box<Failures>>,
     rank: Option<u64>,
     /// The ticket's number in the table of queues.
     listed: Option<u64>,
@@ -102,13 +104,13 @@ pub(super) struct State {
     confirmed: Moment,
     release_error: Option<Box<BackendError>>,
     /// Calls for the same key wait until this one has released its lock.
-    holds_up: bool,
+    blocks_key: bool,
     shutting_down: bool,
     reported_stuck: (bool, bool),
 }
 
 impl State {
-    /// The state before [`Event::Started`].
+    /// The state before [`Input::Started`].
     pub(super) fn new() -> Self {
         Self {
             phase: Phase::Acquiring { next: Moment::END },
@@ -117,7 +119,7 @@ impl State {
             stored: false,
             acquire_again: false,
             answered: false,
-            trouble: None,
+            failures: None,
             rank: None,
             listed: None,
             requeued: false,
@@ -129,7 +131,7 @@ impl State {
             works_since: Moment::ZERO,
             confirmed: Moment::ZERO,
             release_error: None,
-            holds_up: false,
+            blocks_key: false,
             shutting_down: false,
             reported_stuck: (false, false),
         }
@@ -170,7 +172,7 @@ impl State {
         }
     }
 
-    /// When `max_hold` ends the hold.
+    /// When `max_hold` is over.
     fn cap(&self, spec: &CallSpec) -> Moment {
         match spec.max_hold {
             Some(most) if self.works_since > Moment::ZERO => self.works_since + most,
@@ -187,10 +189,10 @@ impl State {
         self.confirmed >= since
     }
 
-    pub(super) fn ending(&self) -> Option<Ending> {
+    pub(super) fn outcome(&self) -> Option<ReleaseOutcome> {
         match &self.phase {
-            Phase::Leaving(leaving) => leaving.ending,
-            Phase::Done(ending) => Some(*ending),
+            Phase::Leaving(leaving) => leaving.outcome,
+            Phase::Done(outcome) => Some(*outcome),
             Phase::Acquiring { .. }
             | Phase::Queued { .. }
             | Phase::Granted { .. }
@@ -206,7 +208,7 @@ impl State {
 
 /// One step: its input, the state, and the effects.
 pub(super) struct Step<'a> {
-    of: &'a Acquisition,
+    acquisition: &'a Acquisition,
     state: &'a mut State,
     now: Moment,
     timing: &'a Timing,
@@ -217,13 +219,13 @@ pub(super) struct Step<'a> {
 
 impl<'a> Step<'a> {
     pub(super) fn new(
-        of: &'a Acquisition,
+        acquisition: &'a Acquisition,
         state: &'a mut State,
         now: Moment,
         timing: &'a Timing,
     ) -> Self {
         Self {
-            of,
+            acquisition,
             state,
             now,
             timing,
@@ -232,55 +234,58 @@ impl<'a> Step<'a> {
         }
     }
 
-    pub(super) fn take(&mut self, event: Event) {
+    pub(super) fn take(&mut self, input: Input) {
         let now = self.now;
-        match event {
-            Event::Started { last } => self.start(last),
-            Event::AcquireReply {
+        match input {
+            Input::Started { last } => self.start(last),
+            Input::AcquireReply {
                 reply,
                 step,
                 sent,
                 known,
             } => self.acquire_reply(reply, step, sent, known),
-            Event::NoReply { sent } => self.no_reply(sent),
-            Event::Handoff {
+            Input::NoReply { sent } => self.no_reply(sent),
+            Input::Handoff {
                 handoff,
                 from,
                 lease,
             } => self.handoff(handoff, from, lease),
-            Event::Done { result } => self.already_done(result),
-            Event::Passed => {
+            Input::Done { result } => self.already_done(result),
+            Input::NotQueued => {
                 if let Phase::Queued { .. } = self.state.phase {
                     self.state.phase = Phase::Acquiring { next: now };
                 }
             }
-            Event::Timer { due } => {
+            Input::Timer { due } => {
                 // this timer was replaced by an earlier one
                 if due != self.state.timer {
                     return;
                 }
                 self.state.timer = Moment::END;
             }
-            Event::WorkStarts => {
+            Input::WorkStarts => {
                 self.state.works_since = now;
-                if self.of.is_held(now) {
-                    let deadline = self.of.deadline().min(self.state.cap(&self.of.spec));
-                    self.of.set_deadline(deadline);
+                if self.acquisition.is_held(now) {
+                    let deadline = self
+                        .acquisition
+                        .deadline()
+                        .min(self.state.cap(&self.acquisition.spec));
+                    self.acquisition.set_deadline(deadline);
                 }
             }
-            Event::Extended(length) => {
+            Input::Extended(length) => {
                 if let Phase::Held { renewals, .. } = &mut self.state.phase {
                     renewals.extend(length);
                 }
             }
-            Event::RenewReply { reply, sent } => self.renew_reply(reply, sent),
-            Event::Left { awaited, direct } => {
+            Input::RenewReply { reply, sent } => self.renew_reply(reply, sent),
+            Input::Left { awaited, direct } => {
                 self.leave(awaited);
-                return self.go_on(direct);
+                return self.advance(direct);
             }
-            Event::ReleaseReply(reply) => self.release_reply(reply),
-            Event::WithdrawReply(reply) => self.withdraw_reply(reply),
-            Event::Reconnected => match &mut self.state.phase {
+            Input::ReleaseReply(reply) => self.release_reply(reply),
+            Input::WithdrawReply(reply) => self.withdraw_reply(reply),
+            Input::Reconnected => match &mut self.state.phase {
                 Phase::Acquiring { next } if *next < Moment::END => *next = now,
                 Phase::Held { renewals, .. } => renewals.verify(now),
                 Phase::Leaving(leaving) => leaving.hurry(now),
@@ -291,12 +296,12 @@ impl<'a> Step<'a> {
                 | Phase::Lost { .. }
                 | Phase::Done(_) => {}
             },
-            Event::ShuttingDown => self.shut_down(),
-            Event::FunctionsStop => self.stop_function(LossReason::ShutDown),
-            Event::StuckCheck { warn_after } => return self.check_stuck(warn_after),
-            Event::WatchdogEnded => return self.watchdog_ended(),
+            Input::ShuttingDown => self.shut_down(),
+            Input::FunctionsStop => self.stop_function(LossReason::ShutDown),
+            Input::StuckCheck { warn_after } => return self.check_stuck(warn_after),
+            Input::WatchdogEnded => return self.watchdog_ended(),
         }
-        self.go_on(false);
+        self.advance(false);
     }
 
     pub(super) fn end(mut self) -> Effects {
@@ -331,27 +336,27 @@ impl<'a> Step<'a> {
 
     // --- the caller
 
-    pub(super) fn poll_turn(&mut self, waker: &Waker) -> Poll<Turn> {
+    pub(super) fn poll_acquire(&mut self, waker: &Waker) -> Poll<AcquirePoll> {
         // don't wake the task that is being polled
         self.effects.wake = None;
         if let Phase::Granted { lease, .. } = self.state.phase {
             if self.now < lease.start_by() {
-                return Poll::Ready(Turn::Held(self.hold(lease)));
+                return Poll::Ready(AcquirePoll::Held(self.hold(lease)));
             }
             // too little time is left for a renewal
             if self.now < self.wait_ends() {
                 // another acquire request sets the full lease
                 self.state.phase = Phase::Acquiring { next: self.now };
-                self.go_on(false);
+                self.advance(false);
             } else {
                 self.miss();
             }
         }
         if let Some(error) = self.state.refusal.take() {
-            return Poll::Ready(Turn::Refused(*error));
+            return Poll::Ready(AcquirePoll::Refused(*error));
         }
         if self.state.missed {
-            return Poll::Ready(Turn::Missed);
+            return Poll::Ready(AcquirePoll::Missed);
         }
         self.state.register(waker);
         Poll::Pending
@@ -361,24 +366,24 @@ impl<'a> Step<'a> {
     fn miss(&mut self) {
         self.state.missed = true;
         self.effects.missed = true;
-        self.give_back(Debt::Lock);
+        self.clean_up(Cleanup::Release);
         if let Phase::Leaving(leaving) = &mut self.state.phase {
             (leaving.unused, leaving.reported) = (true, true);
             // the caller tries again, and must not find its own lock
-            self.hold_up(true);
+            self.block_key(true);
         }
-        self.go_on(false);
+        self.advance(false);
     }
 
     fn hold(&mut self, lease: Lease) -> FencingToken {
-        let spec = &self.of.spec;
+        let spec = &self.acquisition.spec;
         self.state.held_since = self.now;
-        self.of.set_deadline(lease.deadline());
+        self.acquisition.set_deadline(lease.deadline());
         self.state.phase = Phase::Held {
             renewals: Renewals::new(lease, spec.lease, spec.watchdog),
             stop: None,
         };
-        self.go_on(false);
+        self.advance(false);
         lease.token
     }
 
@@ -391,13 +396,13 @@ impl<'a> Step<'a> {
         };
         *next = self.now;
         if let Some(last) = last {
-            let until = super::times_out(self.now, self.of.valid(self.timing));
+            let until = super::times_out(self.now, self.acquisition.valid(self.timing));
             self.send_acquire(until, last);
         }
     }
 
     fn send_acquire(&mut self, until: Moment, last: u64) {
-        self.state.acquiring = Some(Flight {
+        self.state.acquiring = Some(InFlight {
             sent: self.now,
             until,
             last,
@@ -408,7 +413,7 @@ impl<'a> Step<'a> {
 
     fn no_reply(&mut self, sent: Moment) {
         if let Some(flight) = self.state.acquiring.take_if(|flight| flight.sent == sent) {
-            return self.lost_flight(flight);
+            return self.mark_in_doubt(flight);
         }
         if let Phase::Leaving(leaving) = &mut self.state.phase {
             leaving.no_reply(Some(sent), self.now);
@@ -416,18 +421,23 @@ impl<'a> Step<'a> {
     }
 
     /// A request got no reply in time. It is in doubt (invariant 2), and the watchdog sends the next one.
-    fn lost_flight(&mut self, flight: Flight) {
+    fn mark_in_doubt(&mut self, flight: InFlight) {
         self.state.stored = true;
         self.state.in_doubt.add(flight.last, flight.until);
     }
 
     fn acquire_reply(&mut self, reply: AcquireReply, step: Moment, sent: Moment, known: bool) {
-        if self.state.acquiring.take_if(|of| of.sent == step).is_none() {
+        if self
+            .state
+            .acquiring
+            .take_if(|flight| flight.sent == step)
+            .is_none()
+        {
             return;
         }
         let AcquireReply { outcome, last } = reply;
         if outcome.is_err() {
-            let until = sent + self.of.valid(self.timing);
+            let until = sent + self.acquisition.valid(self.timing);
             self.state.in_doubt.add(last, until);
         }
         self.state.stored |=
@@ -439,7 +449,7 @@ impl<'a> Step<'a> {
             Ok(Acquired::Queued { number, rank, left }) if waits => {
                 self.queued(number, rank, left, sent)
             }
-            Ok(Acquired::Queued { number, .. }) => self.queued_anew(number),
+            Ok(Acquired::Queued { number, .. }) => self.queued_again(number),
             Err(_) => {}
             Ok(Acquired::Busy { left, waiting }) => {
                 self.state.stored = !self.state.in_doubt.is_empty();
@@ -453,10 +463,10 @@ impl<'a> Step<'a> {
                 self.effects.result = Some(Arc::clone(&result));
                 self.already_done(result);
             }
-            Ok(Acquired::SharedOtherwise { present }) => {
+            Ok(Acquired::SharingDiffers { present }) => {
                 self.state.stored = !self.state.in_doubt.is_empty();
                 if waits {
-                    self.refuse(self.of.spec.shared_otherwise(present));
+                    self.refuse(self.acquisition.spec.sharing_differs(present));
                 }
             }
         }
@@ -466,7 +476,7 @@ impl<'a> Step<'a> {
     fn already_done(&mut self, result: Arc<[u8]>) {
         self.state.stored = !self.state.in_doubt.is_empty();
         if let Phase::Acquiring { .. } | Phase::Queued { .. } = self.state.phase {
-            self.refuse(self.of.spec.already_done(result));
+            self.refuse(self.acquisition.spec.already_done(result));
         }
     }
 
@@ -509,19 +519,19 @@ impl<'a> Step<'a> {
 
     fn queued(&mut self, number: u64, rank: u64, left: Duration, sent: Moment) {
         self.state.answered = true;
-        self.state.trouble = None;
+        self.state.failures = None;
         self.joined = Some((sent, rank, left));
         self.state.phase = Phase::Queued { number };
         let before = self.state.rank.replace(rank);
         if before != Some(rank) {
             let joined = before.is_none();
-            self.effects.note = Some(Note::Waiting { rank, joined });
+            self.effects.event = Some(PendingEvent::Waiting { rank, joined });
         }
     }
 
     /// The ticket is in the queue again although it has the lock: the server lost its data, and executed a copy of the acquire request.
     /// Arrival numbers and tokens use the same counter, so a reply from before the lock was acquired has a smaller number.
-    fn queued_anew(&mut self, number: u64) {
+    fn queued_again(&mut self, number: u64) {
         let token = match &self.state.phase {
             Phase::Granted { lease, .. } => lease.token.get(),
             Phase::Held { renewals, .. } => renewals.lease.token.get(),
@@ -532,9 +542,9 @@ impl<'a> Step<'a> {
         };
         self.state.requeued |= number > token;
         if let Phase::Leaving(leaving) = &mut self.state.phase
-            && self.of.spec.result_kept_until().is_none()
+            && self.acquisition.spec.result_kept_until().is_none()
         {
-            leaving.debt = Debt::Ticket;
+            leaving.cleanup = Cleanup::Withdraw;
         }
     }
 
@@ -558,15 +568,15 @@ impl<'a> Step<'a> {
     }
 
     fn acquire_failed(&mut self, error: BackendError, sent: Moment, known: bool) {
-        let spec = &self.of.spec;
-        let before = self.state.trouble.take();
-        let (since, tries) = before.map_or((sent, 0), |trouble| (trouble.since, trouble.tries));
+        let spec = &self.acquisition.spec;
+        let before = self.state.failures.take();
+        let (since, tries) = before.map_or((sent, 0), |failures| (failures.since, failures.tries));
         let kind = error.kind();
         let unbounded = self.wait().is_none();
         // if the storage has never replied, the address is probably wrong
-        let hopeless = kind == BackendErrorKind::Unreachable && !known && unbounded;
+        let misconfigured = kind == BackendErrorKind::Unreachable && !known && unbounded;
         let too_long = unbounded && self.now.since(since) >= spec.lease;
-        if !kind.is_transient() || hopeless || too_long {
+        if !kind.is_transient() || misconfigured || too_long {
             let error = LockError::from_backend(spec.key.clone(), spec.mode, error);
             return self.refuse(error);
         }
@@ -577,12 +587,12 @@ impl<'a> Step<'a> {
         } else {
             (SHORTEST_PAUSE * 2_u32.pow(u32::from(tries.min(8)))).min(interval)
         };
-        let pause = pause.mul_f64(1.0 - self.of.ticket.share() / 4.0);
+        let pause = pause.mul_f64(1.0 - self.acquisition.ticket.share() / 4.0);
         // a waiting ticket keeps its place, and a heartbeat shows whether it needs another request
         if let Phase::Acquiring { next } = &mut self.state.phase {
             *next = self.now + pause.max(SHORTEST_PAUSE);
         }
-        self.state.trouble = Some(Box::new(Trouble {
+        self.state.failures = Some(Box::new(Failures {
             since,
             error,
             tries: tries.saturating_add(1),
@@ -591,8 +601,8 @@ impl<'a> Step<'a> {
 
     /// How long the call waits; `None` means without a limit.
     fn wait(&self) -> Option<Duration> {
-        match self.of.spec.mode {
-            Mode::Queue => self.of.spec.wait,
+        match self.acquisition.spec.mode {
+            Mode::Queue => self.acquisition.spec.wait,
             Mode::Reject | Mode::Skip => Some(Duration::ZERO),
         }
     }
@@ -607,21 +617,23 @@ impl<'a> Step<'a> {
         } else {
             self.timing.reply()
         };
-        self.of.since + wait.max(least)
+        self.acquisition.since + wait.max(least)
     }
 
     fn timed_out(&mut self) -> LockError {
-        let spec = &self.of.spec;
+        let spec = &self.acquisition.spec;
         let (key, mode) = (spec.key.clone(), spec.mode);
         let request = self.timing.request(spec.lease);
-        let trouble = self.state.trouble.take();
+        let failures = self.state.failures.take();
         // a call that waited in the queue until the end has timed out, even if the storage failed at the last moment
         let lasts =
-            |trouble: &Trouble| !self.state.answered || self.now.since(trouble.since) >= request;
-        match trouble {
-            Some(trouble) if lasts(&trouble) => LockError::from_backend(key, mode, trouble.error),
+            |failures: &Failures| !self.state.answered || self.now.since(failures.since) >= request;
+        match failures {
+            Some(failures) if lasts(&failures) => {
+                LockError::from_backend(key, mode, failures.error)
+            }
             _ if !self.state.answered => {
-                let storage = &self.of.observer.storage;
+                let storage = &self.acquisition.observer.storage;
                 let message = format!("the storage at {storage} gave no reply in time");
                 let error = BackendError::new(BackendErrorKind::Timeout, message);
                 LockError::from_backend(key, mode, error)
@@ -629,21 +641,21 @@ impl<'a> Step<'a> {
             _ => LockError::WaitTimedOut {
                 key,
                 mode,
-                waited: self.now.since(self.of.since),
+                waited: self.now.since(self.acquisition.since),
                 rank: self.state.rank,
             },
         }
     }
 
     fn busy(&self, left: Option<Duration>, waiting: Option<u64>) -> LockError {
-        let spec = &self.of.spec;
+        let spec = &self.acquisition.spec;
         let (key, mode) = (spec.key.clone(), spec.mode);
         // a queue call with `wait` 0 was a single attempt
         if mode == Mode::Queue && spec.request_mode() == Mode::Reject {
             return LockError::WaitTimedOut {
                 key,
                 mode,
-                waited: self.now.since(self.of.since),
+                waited: self.now.since(self.acquisition.since),
                 rank: None,
             };
         }
@@ -658,9 +670,9 @@ impl<'a> Step<'a> {
     fn refuse(&mut self, error: LockError) {
         self.state.refusal = Some(Box::new(error));
         self.wake();
-        self.give_back(Debt::Ticket);
+        self.clean_up(Cleanup::Withdraw);
         if let Phase::Leaving(_) = self.state.phase {
-            self.hold_up(true);
+            self.block_key(true);
         }
     }
 
@@ -677,15 +689,15 @@ impl<'a> Step<'a> {
                     self.state.confirmed = self.state.confirmed.max(sent);
                     self.raise_deadline();
                     self.effects.changed = true;
-                    self.effects.note = Some(Note::Renewed);
+                    self.effects.event = Some(PendingEvent::Renewed);
                 }
             }
             Ok(Renewed::Lost) => self.lose(LossReason::Taken),
             Err(error) if error.kind() == BackendErrorKind::Foreign => self.lose(LossReason::Taken),
             Err(error) => {
                 if renewals.failed(sent, self.now) && !stopped {
-                    let left = self.of.deadline().since(self.now);
-                    self.effects.note = Some(Note::RenewalFailed { error, left });
+                    let left = self.acquisition.deadline().since(self.now);
+                    self.effects.event = Some(PendingEvent::RenewalFailed { error, left });
                 }
             }
         }
@@ -698,8 +710,11 @@ impl<'a> Step<'a> {
             stop: None,
         } = &self.state.phase
         {
-            let deadline = renewals.lease.deadline().min(self.state.cap(&self.of.spec));
-            self.of.set_deadline(deadline);
+            let deadline = renewals
+                .lease
+                .deadline()
+                .min(self.state.cap(&self.acquisition.spec));
+            self.acquisition.set_deadline(deadline);
         }
     }
 
@@ -717,7 +732,7 @@ impl<'a> Step<'a> {
 
     /// The function has to stop, although its lock isn't lost. For a guard, `lost` completes.
     fn stop_function(&mut self, reason: LossReason) {
-        let spec = &self.of.spec;
+        let spec = &self.acquisition.spec;
         match &mut self.state.phase {
             // the function may block while it is dropped, so keep its lock until then
             Phase::Held { renewals, stop } if spec.stoppable => {
@@ -746,9 +761,9 @@ impl<'a> Step<'a> {
     }
 
     fn hold_ended(&mut self, reason: LossReason, token: FencingToken) {
-        self.of.set_deadline(Moment::ZERO);
+        self.acquisition.set_deadline(Moment::ZERO);
         let held = self.now.since(self.state.held_since);
-        self.effects.note = Some(Note::Ended {
+        self.effects.event = Some(PendingEvent::Ended {
             reason,
             token,
             held,
@@ -762,13 +777,13 @@ impl<'a> Step<'a> {
     /// The caller leaves. From now on, its ticket or lock is being released.
     fn leave(&mut self, awaited: bool) {
         let now = self.now;
-        let (spec, reply) = (&self.of.spec, self.timing.reply());
+        let (spec, reply) = (&self.acquisition.spec, self.timing.reply());
         let awaited_until = awaited.then(|| now + reply);
-        self.of.set_deadline(Moment::ZERO);
+        self.acquisition.set_deadline(Moment::ZERO);
         self.state.caller = None;
-        let (debt, may_keep) = match &mut self.state.phase {
-            Phase::Acquiring { .. } | Phase::Queued { .. } => (Debt::Ticket, false),
-            Phase::Granted { .. } => (Debt::Lock, false),
+        let (cleanup, may_keep) = match &mut self.state.phase {
+            Phase::Acquiring { .. } | Phase::Queued { .. } => (Cleanup::Withdraw, false),
+            Phase::Granted { .. } => (Cleanup::Release, false),
             Phase::Held { stop, renewals } => {
                 let stop = *stop;
                 if stop.is_none() && now >= renewals.lease.deadline() {
@@ -776,22 +791,22 @@ impl<'a> Step<'a> {
                     self.lose(reason);
                     return self.leave(awaited);
                 }
-                (Debt::Lock, stop != Some(LossReason::ShutDown))
+                (Cleanup::Release, stop != Some(LossReason::ShutDown))
             }
-            // the hold reached its limit, but the ticket still has the lock
+            // `max_hold` is over, but the ticket still has the lock
             Phase::Lost {
                 reason: LossReason::CapReached,
                 ..
-            } => (Debt::Lock, true),
+            } => (Cleanup::Release, true),
             // a result is stored even if the lease is over, unless somebody else has the lock by now
-            Phase::Lost { .. } if spec.result_kept_until().is_some() => (Debt::Lock, false),
-            Phase::Lost { .. } => (Debt::Ticket, false),
+            Phase::Lost { .. } if spec.result_kept_until().is_some() => (Cleanup::Release, false),
+            Phase::Lost { .. } => (Cleanup::Withdraw, false),
             Phase::Leaving(leaving) => {
                 if awaited {
                     // the release began in the background, and now a caller waits for it
                     leaving.awaited_until = leaving.awaited_until.or(awaited_until);
-                } else if leaving.ending.is_none() {
-                    self.hold_up(true);
+                } else if leaving.outcome.is_none() {
+                    self.block_key(true);
                 }
                 return;
             }
@@ -800,7 +815,7 @@ impl<'a> Step<'a> {
         let lost = matches!(self.state.phase, Phase::Lost { .. });
         let held = now.since(self.state.held_since);
         let keep_until = self.state.works_since + spec.min_hold;
-        self.give_back(debt);
+        self.clean_up(cleanup);
         if let Phase::Leaving(leaving) = &mut self.state.phase {
             leaving.awaited_until = awaited_until;
             leaving.held = held;
@@ -810,134 +825,134 @@ impl<'a> Step<'a> {
                 leaving.keep_until(keep_until, self.timing.request(spec.lease));
             }
             if !awaited {
-                self.hold_up(true);
+                self.block_key(true);
             }
         }
     }
 
-    fn give_back(&mut self, debt: Debt) {
-        let kept_until = self.of.spec.result_kept_until();
-        let debt = if self.state.requeued && kept_until.is_none() {
-            Debt::Ticket
+    fn clean_up(&mut self, cleanup: Cleanup) {
+        let kept_until = self.acquisition.spec.result_kept_until();
+        let cleanup = if self.state.requeued && kept_until.is_none() {
+            Cleanup::Withdraw
         } else {
-            debt
+            cleanup
         };
-        if debt == Debt::Ticket && !self.state.stored && self.state.acquiring.is_none() {
-            return self.finish(Ending::NotHeld);
+        if cleanup == Cleanup::Withdraw && !self.state.stored && self.state.acquiring.is_none() {
+            return self.finish(ReleaseOutcome::NotHeld);
         }
-        let lease = self.of.spec.lease;
-        let moot = self.now + lease.max(self.timing.presence()) + self.timing.request(lease);
-        let moot = moot.max(kept_until.unwrap_or_default());
-        self.state.phase = Phase::Leaving(Leaving::new(debt, self.now, moot));
+        let lease = self.acquisition.spec.lease;
+        let expires = self.now + lease.max(self.timing.presence()) + self.timing.request(lease);
+        let expires = expires.max(kept_until.unwrap_or_default());
+        self.state.phase = Phase::Leaving(Leaving::new(cleanup, self.now, expires));
     }
 
-    fn hold_up(&mut self, holds_up: bool) {
-        if self.state.holds_up != holds_up {
-            self.state.holds_up = holds_up;
+    fn block_key(&mut self, blocks_key: bool) {
+        if self.state.blocks_key != blocks_key {
+            self.state.blocks_key = blocks_key;
             // two changes in one step cancel each other
-            self.effects.holds_up = self.effects.holds_up.is_none().then_some(holds_up);
+            self.effects.blocks_key = self.effects.blocks_key.is_none().then_some(blocks_key);
         }
     }
 
-    fn finish(&mut self, ending: Ending) {
-        self.state.phase = Phase::Done(ending);
+    fn finish(&mut self, outcome: ReleaseOutcome) {
+        self.state.phase = Phase::Done(outcome);
         self.effects.done = true;
         self.effects.changed = true;
-        self.hold_up(false);
+        self.block_key(false);
     }
 
     fn release_reply(&mut self, reply: Result<Released, BackendError>) {
-        let lease = self.of.spec.lease;
+        let lease = self.acquisition.spec.lease;
         let Phase::Leaving(leaving) = &mut self.state.phase else {
             return;
         };
         match reply {
             Ok(Released::Kept) => {
                 leaving.is_kept();
-                leaving.ending = Some(Ending::Released);
+                leaving.outcome = Some(ReleaseOutcome::Released);
                 self.effects.changed = true;
-                self.hold_up(false);
+                self.block_key(false);
                 if self.state.shutting_down {
-                    self.settled(Ending::Released);
+                    self.settled(ReleaseOutcome::Released);
                 }
             }
             Ok(released) => {
                 let was_ours = released != Released::NotHeld || leaving.repeated;
                 if was_ours && !leaving.unused {
                     let (held, dropped) = (leaving.held, leaving.dropped);
-                    self.effects.note = Some(Note::Released { held, dropped });
+                    self.effects.event = Some(PendingEvent::Released { held, dropped });
                 } else if !was_ours && !leaving.reported {
-                    self.effects.note = Some(Note::NotOurs);
+                    self.effects.event = Some(PendingEvent::NotOurs);
                 }
                 self.settled(if was_ours {
-                    Ending::Released
+                    ReleaseOutcome::Released
                 } else {
-                    Ending::NotHeld
+                    ReleaseOutcome::NotHeld
                 });
             }
             Err(error) => {
                 leaving.failed(self.now, lease);
                 let last = !error.kind().is_transient();
                 if last {
-                    leaving.ending = leaving.ending.or(Some(Ending::Unconfirmed));
+                    leaving.outcome = leaving.outcome.or(Some(ReleaseOutcome::Unconfirmed));
                     self.effects.changed = true;
                     self.state.release_error = Some(Box::new(error.again()));
                 }
                 if !std::mem::replace(&mut leaving.reported, true) {
-                    self.effects.note = Some(Note::ReleaseFailed(error));
+                    self.effects.event = Some(PendingEvent::ReleaseFailed(error));
                 }
-                self.hold_up(false);
+                self.block_key(false);
             }
         }
     }
 
     fn withdraw_reply(&mut self, reply: Result<Withdrawn, BackendError>) {
-        let lease = self.of.spec.lease;
+        let lease = self.acquisition.spec.lease;
         let Phase::Leaving(leaving) = &mut self.state.phase else {
             return;
         };
         match reply {
             Ok(Withdrawn { released, now }) => {
                 if !leaving.reported {
-                    self.effects.note = Some(Note::Withdrawn);
+                    self.effects.event = Some(PendingEvent::Withdrawn);
                 }
                 let was_ours = released != Released::NotHeld || leaving.repeated;
                 self.state.in_doubt.withdrawn(now, self.now);
                 self.settled(if was_ours {
-                    Ending::Released
+                    ReleaseOutcome::Released
                 } else {
-                    Ending::NotHeld
+                    ReleaseOutcome::NotHeld
                 });
             }
             Err(_) => {
                 leaving.failed(self.now, lease);
-                self.hold_up(false);
+                self.block_key(false);
             }
         }
     }
 
     /// The release is confirmed. Only requests in doubt are left.
-    fn settled(&mut self, ending: Ending) {
+    fn settled(&mut self, outcome: ReleaseOutcome) {
         let Phase::Leaving(leaving) = &mut self.state.phase else {
             return;
         };
-        let ending = *leaving.ending.get_or_insert(ending);
+        let outcome = *leaving.outcome.get_or_insert(outcome);
         // the release has stored a result, and the ticket is in the queue again
-        let queued = self.state.requeued && leaving.debt == Debt::Lock;
+        let queued = self.state.requeued && leaving.cleanup == Cleanup::Release;
         if self.state.in_doubt.is_empty() && !queued {
-            return self.finish(ending);
+            return self.finish(outcome);
         }
-        let lease = self.of.spec.lease;
-        let moot = self.now + lease + self.timing.request(lease);
-        leaving.settle(self.state.in_doubt.until.max(self.now), moot);
+        let lease = self.acquisition.spec.lease;
+        let expires = self.now + lease + self.timing.request(lease);
+        leaving.settle(self.state.in_doubt.until.max(self.now), expires);
         self.effects.changed = true;
-        self.hold_up(false);
+        self.block_key(false);
     }
 
     // --- the manager
 
     fn shutting_down(&self) -> LockError {
-        let spec = &self.of.spec;
+        let spec = &self.acquisition.spec;
         LockError::ShuttingDown {
             key: spec.key.clone(),
             mode: spec.mode,
@@ -951,7 +966,7 @@ impl<'a> Step<'a> {
                 self.refuse(self.shutting_down());
             }
             // the server ends this lock by itself
-            Phase::Leaving(leaving) if leaving.keeps() => self.settled(Ending::Released),
+            Phase::Leaving(leaving) if leaving.keeps() => self.settled(ReleaseOutcome::Released),
             Phase::Held { .. } | Phase::Lost { .. } | Phase::Leaving(_) | Phase::Done(_) => {}
         }
     }
@@ -960,15 +975,15 @@ impl<'a> Step<'a> {
         let (waits, holds) = &mut self.state.reported_stuck;
         match self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } => {
-                let waited = self.now.since(self.of.since);
+                let waited = self.now.since(self.acquisition.since);
                 if waited >= warn_after && !std::mem::replace(waits, true) {
-                    self.effects.note = Some(Note::StuckWait(waited));
+                    self.effects.event = Some(PendingEvent::StuckWait(waited));
                 }
             }
             Phase::Held { .. } | Phase::Lost { .. } => {
                 let held = self.now.since(self.state.held_since);
                 if held >= warn_after && !std::mem::replace(holds, true) {
-                    self.effects.note = Some(Note::StuckHold(held));
+                    self.effects.event = Some(PendingEvent::StuckHold(held));
                 }
             }
             Phase::Granted { .. } | Phase::Leaving(_) | Phase::Done(_) => {}
@@ -979,16 +994,16 @@ impl<'a> Step<'a> {
     fn watchdog_ended(&mut self) {
         match &mut self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } | Phase::Granted { .. } => {
-                let spec = &self.of.spec;
+                let spec = &self.acquisition.spec;
                 let error = LockError::from_backend(spec.key.clone(), spec.mode, watchdog_ended());
                 self.state.refusal = Some(Box::new(error));
                 self.wake();
-                self.finish(Ending::Unconfirmed);
+                self.finish(ReleaseOutcome::Unconfirmed);
             }
             Phase::Held { .. } => self.lose(LossReason::WatchdogEnded),
             Phase::Leaving(leaving) => {
-                let ending = leaving.ending.unwrap_or(Ending::Unconfirmed);
-                self.finish(ending);
+                let outcome = leaving.outcome.unwrap_or(ReleaseOutcome::Unconfirmed);
+                self.finish(outcome);
             }
             Phase::Lost { .. } | Phase::Done(_) => {}
         }
@@ -1003,20 +1018,20 @@ impl<'a> Step<'a> {
     }
 
     /// Does everything that is due now. `direct`: the caller can send a release over its own connection.
-    fn go_on(&mut self, direct: bool) {
+    fn advance(&mut self, direct: bool) {
         let now = self.now;
-        let late = |flight: &mut Flight| now >= flight.until;
+        let late = |flight: &mut InFlight| now >= flight.until;
         if let Some(flight) = self.state.acquiring.take_if(late) {
-            self.lost_flight(flight);
+            self.mark_in_doubt(flight);
         }
         let idle = self.state.acquiring.is_none();
-        let spec = &self.of.spec;
+        let spec = &self.acquisition.spec;
         let (cap, waited) = (self.state.cap(spec), now >= self.wait_ends());
         match &mut self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } if waited => {
                 let error = self.timed_out();
                 self.refuse(error);
-                self.go_on(false);
+                self.advance(false);
             }
             Phase::Acquiring { next } => {
                 if idle && (now >= *next || self.state.acquire_again) {
@@ -1052,20 +1067,20 @@ impl<'a> Step<'a> {
             Phase::Leaving(leaving) => {
                 leaving.no_reply(None, now);
                 if leaving.wait_is_over(now) {
-                    leaving.ending = leaving.ending.or(Some(Ending::Unconfirmed));
+                    leaving.outcome = leaving.outcome.or(Some(ReleaseOutcome::Unconfirmed));
                     self.effects.changed = true;
                 }
                 // invariant 2
                 if !idle {
                     return;
                 }
-                if leaving.debt == Debt::Ticket && !self.state.stored {
-                    let ending = leaving.ending.unwrap_or(Ending::NotHeld);
-                    return self.finish(ending);
+                if leaving.cleanup == Cleanup::Withdraw && !self.state.stored {
+                    let outcome = leaving.outcome.unwrap_or(ReleaseOutcome::NotHeld);
+                    return self.finish(outcome);
                 }
-                if leaving.is_moot(now) {
-                    let ending = leaving.ending.unwrap_or(Ending::Unconfirmed);
-                    return self.finish(ending);
+                if leaving.has_expired(now) {
+                    let outcome = leaving.outcome.unwrap_or(ReleaseOutcome::Unconfirmed);
+                    return self.finish(outcome);
                 }
                 let until = if direct {
                     now + self.timing.request(spec.lease)
@@ -1099,14 +1114,14 @@ impl<'a> Step<'a> {
             Phase::Granted { claim, .. } => *claim,
             Phase::Held { renewals, stop } => {
                 let cap = if stop.is_none() {
-                    self.state.cap(&self.of.spec)
+                    self.state.cap(&self.acquisition.spec)
                 } else {
                     Moment::END
                 };
                 renewals.due(self.now).min(cap)
             }
-            Phase::Lost { reason, .. } if self.of.spec.runs_on(*reason) => {
-                self.state.cap(&self.of.spec)
+            Phase::Lost { reason, .. } if self.acquisition.spec.runs_on(*reason) => {
+                self.state.cap(&self.acquisition.spec)
             }
             Phase::Lost { .. } | Phase::Done(_) => Moment::END,
             Phase::Leaving(leaving) => leaving.due(self.state.acquiring.is_some()),

@@ -40,7 +40,7 @@ pub(crate) fn spec(mode: Mode, wait: Option<u64>) -> CallSpec {
 
 /// One acquisition without a storage. The test sends the replies.
 struct Bench {
-    of: Arc<Acquisition>,
+    acquisition: Arc<Acquisition>,
     timer: Option<Moment>,
     queue: Option<QueueChange>,
     done: bool,
@@ -49,21 +49,21 @@ struct Bench {
 impl Bench {
     /// The first request was sent at 0.
     fn new(spec: CallSpec) -> Self {
-        let (bench, first) = Self::begin(spec, Event::Started { last: None });
+        let (bench, first) = Self::begin(spec, Input::Started { last: None });
         assert_eq!(first, Some(Request::Acquire));
         bench
     }
 
     /// Takes the first step at 0.
-    fn begin(spec: CallSpec, event: Event) -> (Self, Option<Request>) {
-        let of = Acquisition::new(spec, ProcessId::random(), at(0), None, Arc::default());
+    fn begin(spec: CallSpec, input: Input) -> (Self, Option<Request>) {
+        let acquisition = Acquisition::new(spec, ProcessId::random(), at(0), None, Arc::default());
         let mut bench = Self {
-            of: Arc::new(of),
+            acquisition: Arc::new(acquisition),
             timer: None,
             queue: None,
             done: false,
         };
-        let request = bench.step(event, 0);
+        let request = bench.step(input, 0);
         (bench, request)
     }
 
@@ -75,8 +75,8 @@ impl Bench {
     fn held(spec: CallSpec) -> Self {
         let mut bench = Self::new(spec);
         assert_eq!(bench.reply(held(9), 0, 1), None);
-        assert!(matches!(bench.poll(2), Poll::Ready(Turn::Held(_))));
-        assert_eq!(bench.step(Event::WorkStarts, 2), None);
+        assert!(matches!(bench.poll(2), Poll::Ready(AcquirePoll::Held(_))));
+        assert_eq!(bench.step(Input::WorkStarts, 2), None);
         bench
     }
 
@@ -90,8 +90,8 @@ impl Bench {
         effects.request
     }
 
-    fn step(&mut self, event: Event, now: u64) -> Option<Request> {
-        let effects = self.of.step(event, at(now), &Timing::default());
+    fn step(&mut self, input: Input, now: u64) -> Option<Request> {
+        let effects = self.acquisition.step(input, at(now), &Timing::default());
         self.perform(effects)
     }
 
@@ -99,17 +99,19 @@ impl Bench {
     fn tick(&mut self, now: u64) -> Option<Request> {
         let mut request = None;
         while let Some(due) = self.timer.take_if(|due| *due <= at(now)) {
-            request = request.or(self.step(Event::Timer { due }, now));
+            request = request.or(self.step(Input::Timer { due }, now));
         }
         request
     }
 
-    fn poll_with(&mut self, waker: &Waker, now: u64) -> (Poll<Turn>, Option<Request>) {
-        let (turn, effects) = self.of.poll_turn(None, at(now), &Timing::default(), waker);
+    fn poll_with(&mut self, waker: &Waker, now: u64) -> (Poll<AcquirePoll>, Option<Request>) {
+        let (turn, effects) =
+            self.acquisition
+                .poll_acquire(None, at(now), &Timing::default(), waker);
         (turn, self.perform(effects))
     }
 
-    fn poll(&mut self, now: u64) -> Poll<Turn> {
+    fn poll(&mut self, now: u64) -> Poll<AcquirePoll> {
         let (turn, request) = self.poll_with(Waker::noop(), now);
         assert_eq!(request, None);
         turn
@@ -117,7 +119,7 @@ impl Bench {
 
     fn refusal(&mut self, now: u64) -> LockError {
         let turn = self.poll(now);
-        let Poll::Ready(Turn::Refused(error)) = turn else {
+        let Poll::Ready(AcquirePoll::Refused(error)) = turn else {
             panic!("{turn:?}")
         };
         error
@@ -144,49 +146,49 @@ impl Bench {
         sent: u64,
         now: u64,
     ) -> Option<Request> {
-        let event = Event::AcquireReply {
+        let input = Input::AcquireReply {
             reply: AcquireReply::new(outcome, last),
             step: at(sent),
             sent: at(sent),
             known: true,
         };
-        self.step(event, now)
+        self.step(input, now)
     }
 
     fn renewed(&mut self, reply: Renewed, sent: u64, now: u64) -> Option<Request> {
-        let event = Event::RenewReply {
+        let input = Input::RenewReply {
             reply: Ok(reply),
             sent: at(sent),
         };
-        self.step(event, now)
+        self.step(input, now)
     }
 
     fn handoff(&mut self, number: u64, token: u64, from: u64, now: u64) -> Option<Request> {
-        let handoff = Handoff::new(self.of.ticket, number, FencingToken::new(token));
-        let event = Event::Handoff {
+        let handoff = Handoff::new(self.acquisition.ticket, number, FencingToken::new(token));
+        let input = Input::Handoff {
             handoff,
             from: at(from),
             lease: ms(2_000),
         };
-        self.step(event, now)
+        self.step(input, now)
     }
 
     fn leave(&mut self, now: u64) -> Option<Request> {
         let (awaited, direct) = (true, false);
-        self.step(Event::Left { awaited, direct }, now)
+        self.step(Input::Left { awaited, direct }, now)
     }
 
     fn released(&mut self, released: Released, now: u64) -> Option<Request> {
-        self.step(Event::ReleaseReply(Ok(released)), now)
+        self.step(Input::ReleaseReply(Ok(released)), now)
     }
 
     fn withdrawn(&mut self, server: u64, now: u64) -> Option<Request> {
         let withdrawn = Withdrawn::new(Released::NotHeld, server);
-        self.step(Event::WithdrawReply(Ok(withdrawn)), now)
+        self.step(Input::WithdrawReply(Ok(withdrawn)), now)
     }
 
     fn stops(&self, now: u64) -> Option<LossReason> {
-        self.of.stops(at(now))
+        self.acquisition.stops(at(now))
     }
 }
 
@@ -232,22 +234,22 @@ fn an_uncontended_call_is_two_requests() {
     assert!(!bench.done);
     assert_eq!(bench.released(Released::Free, 6), None);
     assert!(bench.done);
-    assert_eq!(bench.of.ending(), Some(Ending::Released));
+    assert_eq!(bench.acquisition.outcome(), Some(ReleaseOutcome::Released));
 }
 
 #[test]
 fn the_lock_lasts_until_its_deadline_and_renewals_move_it() {
     let mut bench = Bench::held(spec(Mode::Queue, None));
-    assert!(bench.of.is_held(at(29_697)) && !bench.of.is_held(at(29_698)));
+    assert!(bench.acquisition.is_held(at(29_697)) && !bench.acquisition.is_held(at(29_698)));
     assert_eq!(bench.tick(10_000), RENEW);
     assert_eq!(bench.renewed(Renewed::Renewed, 10_000, 10_001), None);
-    assert!(bench.of.is_held(at(39_697)) && !bench.of.is_held(at(39_698)));
+    assert!(bench.acquisition.is_held(at(39_697)) && !bench.acquisition.is_held(at(39_698)));
     assert_eq!(
         bench.reply(held(9), 0, 10_002),
         None,
         "an old reply changes nothing"
     );
-    assert!(bench.of.is_held(at(39_697)));
+    assert!(bench.acquisition.is_held(at(39_697)));
 }
 
 #[test]
@@ -257,13 +259,13 @@ fn a_late_renewal_does_not_revive_a_lost_lock() {
     assert_eq!(bench.tick(29_700), None);
     assert_eq!(bench.stops(29_700), Some(LossReason::LeaseOver));
     bench.renewed(Renewed::Renewed, 10_000, 29_701);
-    assert!(!bench.of.is_held(at(29_701)));
+    assert!(!bench.acquisition.is_held(at(29_701)));
     assert_eq!(bench.leave(29_800), Some(Request::Withdraw));
 }
 
 /// Invariant 4.
 #[test]
-fn a_lock_that_nobody_takes_is_given_back_and_its_ticket_is_finished() {
+fn a_lock_that_nobody_takes_is_released_and_its_ticket_is_finished() {
     let mut bench = Bench::queue();
     bench.reply(queued(5), 0, 1);
     assert_eq!(bench.handoff(5, 6, 0, 10), None);
@@ -273,7 +275,10 @@ fn a_lock_that_nobody_takes_is_given_back_and_its_ticket_is_finished() {
         "the lease ends before the claim timeout"
     );
     assert_eq!(bench.tick(1_978), RELEASE);
-    assert!(matches!(bench.poll(1_979), Poll::Ready(Turn::Missed)));
+    assert!(matches!(
+        bench.poll(1_979),
+        Poll::Ready(AcquirePoll::Missed)
+    ));
     assert_eq!(bench.handoff(5, 6, 0, 1_980), None, "an old message");
     assert_eq!(bench.released(Released::HandedOff, 1_981), None);
     assert!(bench.done);
@@ -288,8 +293,11 @@ fn a_caller_that_is_polled_late_gets_a_whole_lease_first() {
     assert!(turn.is_pending());
     assert_eq!(request, Some(Request::Acquire));
     assert_eq!(bench.reply(held(6), 1_900, 1_901), None);
-    assert!(matches!(bench.poll(1_902), Poll::Ready(Turn::Held(_))));
-    assert!(bench.of.is_held(at(30_000)));
+    assert!(matches!(
+        bench.poll(1_902),
+        Poll::Ready(AcquirePoll::Held(_))
+    ));
+    assert!(bench.acquisition.is_held(at(30_000)));
 }
 
 /// Invariant 3.
@@ -310,11 +318,11 @@ fn only_a_handoff_with_the_tickets_number_counts() {
     assert_eq!(bench.handoff(5, 0, 0, 12), None);
     assert_eq!(bench.reply(queued(5), 10, 13), Some(Request::Acquire));
     assert_eq!(bench.handoff(5, 7, 0, 14), None);
-    assert!(matches!(bench.poll(15), Poll::Ready(Turn::Held(_))));
+    assert!(matches!(bench.poll(15), Poll::Ready(AcquirePoll::Held(_))));
 }
 
 #[test]
-fn a_ticket_that_left_the_queue_asks_and_may_get_another_place() {
+fn a_ticket_that_left_the_queue_sends_a_request_and_may_get_another_place() {
     let mut bench = Bench::queue();
     bench.reply(queued(5), 0, 1);
     let joined = |number, before| {
@@ -328,7 +336,7 @@ fn a_ticket_that_left_the_queue_asks_and_may_get_another_place() {
         })
     };
     assert_eq!(bench.queue, joined(5, None));
-    assert_eq!(bench.step(Event::Passed, 500), Some(Request::Acquire));
+    assert_eq!(bench.step(Input::NotQueued, 500), Some(Request::Acquire));
     assert_eq!(bench.queue, Some(QueueChange::Left { number: 5 }));
     bench.reply(queued(8), 500, 501);
     assert!(matches!(
@@ -339,7 +347,7 @@ fn a_ticket_that_left_the_queue_asks_and_may_get_another_place() {
 
 /// Invariant 2.
 #[test]
-fn nothing_is_given_back_before_the_last_request_has_its_reply() {
+fn nothing_is_released_before_the_last_request_has_its_reply() {
     let mut bench = Bench::queue();
     assert_eq!(bench.leave(1), None);
     assert_eq!(bench.reply(held(9), 0, 3), Some(Request::Withdraw));
@@ -385,12 +393,12 @@ fn a_request_without_a_reply_is_withdrawn_after_its_last_moment() {
 #[test]
 fn the_watchdog_sends_again_what_a_caller_got_no_reply_to() {
     for says_so in [false, true] {
-        let started = Event::Started { last: Some(9_000) };
+        let started = Input::Started { last: Some(9_000) };
         let (mut bench, first) = Bench::begin(spec(Mode::Queue, None), started);
         assert_eq!(first, Some(Request::Acquire));
         assert_eq!(bench.timer, Some(at(400)));
         let again = if says_so {
-            bench.step(Event::NoReply { sent: at(0) }, 10)
+            bench.step(Input::NoReply { sent: at(0) }, 10)
         } else {
             bench.tick(400)
         };
@@ -398,7 +406,7 @@ fn the_watchdog_sends_again_what_a_caller_got_no_reply_to() {
         let sent = if says_so { 10 } else { 400 };
         assert_eq!(bench.reply(held(8), 0, 401), None, "too late");
         assert_eq!(bench.reply(held(9), sent, 402), None);
-        assert!(matches!(bench.poll(403), Poll::Ready(Turn::Held(_))));
+        assert!(matches!(bench.poll(403), Poll::Ready(AcquirePoll::Held(_))));
         assert_eq!(bench.leave(500), RELEASE);
         assert_eq!(bench.released(Released::Free, 501), Some(Request::Withdraw));
         bench.withdrawn(9_001, 502);
@@ -410,12 +418,12 @@ fn the_watchdog_sends_again_what_a_caller_got_no_reply_to() {
 fn a_release_without_a_reply_is_sent_again_at_once() {
     let mut bench = Bench::held(spec(Mode::Queue, None));
     let (awaited, direct) = (true, true);
-    assert_eq!(bench.step(Event::Left { awaited, direct }, 5), RELEASE);
+    assert_eq!(bench.step(Input::Left { awaited, direct }, 5), RELEASE);
     assert_eq!(bench.timer, Some(at(505)));
     assert_eq!(bench.tick(505), RELEASE);
     // the first request had released the lock
     bench.released(Released::NotHeld, 506);
-    assert_eq!(bench.of.ending(), Some(Ending::Released));
+    assert_eq!(bench.acquisition.outcome(), Some(ReleaseOutcome::Released));
     assert!(bench.done);
 }
 
@@ -470,13 +478,13 @@ fn a_storage_that_never_answered_is_not_waited_for() {
     for (wait, ends) in [(None, true), (Some(500), false)] {
         let mut bench = Bench::new(spec(Mode::Queue, wait));
         let error = BackendError::new(BackendErrorKind::Unreachable, "refused");
-        let event = Event::AcquireReply {
+        let input = Input::AcquireReply {
             reply: AcquireReply::new(Err(error), 0),
             step: at(0),
             sent: at(0),
             known: false,
         };
-        bench.step(event, 10);
+        bench.step(input, 10);
         assert_eq!(bench.done, ends);
     }
 }
@@ -489,7 +497,7 @@ fn a_caller_that_comes_after_its_wait_has_missed_the_lock() {
     assert!(bench.poll(2).is_pending());
     bench.handoff(5, 6, 0, 10);
     let (turn, request) = bench.poll_with(Waker::noop(), 1_900);
-    assert!(matches!(turn, Poll::Ready(Turn::Missed)), "{turn:?}");
+    assert!(matches!(turn, Poll::Ready(AcquirePoll::Missed)), "{turn:?}");
     assert_eq!(request, Some(Request::Release { keep: None }));
 }
 
@@ -514,7 +522,10 @@ fn a_call_that_waited_its_time_in_the_queue_has_timed_out_though_the_storage_fai
     for (fails_at, timed_out) in [(1_900, true), (1_000, false)] {
         let mut bench = Bench::new(spec(Mode::Queue, Some(2_000)));
         bench.reply(queued(5), 0, 1);
-        assert_eq!(bench.step(Event::Passed, fails_at), Some(Request::Acquire));
+        assert_eq!(
+            bench.step(Input::NotQueued, fails_at),
+            Some(Request::Acquire)
+        );
         bench.no_reply(BackendErrorKind::NoQuorum, 0, fails_at, fails_at + 10);
         let mut now = fails_at + 10;
         while now < 2_000 {
@@ -536,7 +547,7 @@ fn a_call_that_waited_its_time_in_the_queue_has_timed_out_though_the_storage_fai
 fn one_try_leaves_nothing_and_a_queue_call_calls_it_a_wait() {
     for (mode, wait, waits) in [(Mode::Reject, None, false), (Mode::Queue, Some(0), true)] {
         let mut bench = Bench::new(spec(mode, wait));
-        assert_eq!(bench.of.spec.request_mode(), Mode::Reject);
+        assert_eq!(bench.acquisition.spec.request_mode(), Mode::Reject);
         assert_eq!(bench.reply(busy(Some(3)), 0, 1), None);
         assert!(bench.done);
         let error = bench.refusal(2);
@@ -553,7 +564,7 @@ fn one_try_leaves_nothing_and_a_queue_call_calls_it_a_wait() {
 fn a_newer_lock_of_the_same_ticket_ends_the_old_one() {
     let mut bench = Bench::queue();
     bench.reply(queued(5), 0, 1);
-    bench.step(Event::Passed, 1_000);
+    bench.step(Input::NotQueued, 1_000);
     bench.handoff(5, 6, 900, 1_001);
     assert!(
         bench.poll(1_002).is_pending(),
@@ -575,22 +586,25 @@ fn a_newer_lock_of_the_same_ticket_ends_the_old_one() {
 
 #[test]
 fn nothing_is_sent_after_a_shutdown() {
-    let (mut bench, first) = Bench::begin(spec(Mode::Queue, None), Event::ShuttingDown);
+    let (mut bench, first) = Bench::begin(spec(Mode::Queue, None), Input::ShuttingDown);
     assert_eq!(first, None);
     assert!(bench.done);
-    assert_eq!(bench.step(Event::Started { last: Some(9_000) }, 1), None);
-    assert_eq!(bench.of.ending(), Some(Ending::NotHeld));
+    assert_eq!(bench.step(Input::Started { last: Some(9_000) }, 1), None);
+    assert_eq!(bench.acquisition.outcome(), Some(ReleaseOutcome::NotHeld));
 }
 
 #[test]
 fn a_caller_waits_for_its_release_only_for_so_long() {
     let mut bench = Bench::held(spec(Mode::Queue, None));
     assert_eq!(bench.leave(10), RELEASE);
-    assert_eq!(bench.of.ending(), None);
+    assert_eq!(bench.acquisition.outcome(), None);
     assert_eq!(bench.tick(1_010), None);
-    assert_eq!(bench.of.ending(), Some(Ending::Unconfirmed));
+    assert_eq!(
+        bench.acquisition.outcome(),
+        Some(ReleaseOutcome::Unconfirmed)
+    );
     // the watchdog continues
-    bench.step(Event::ReleaseReply(Err(timeout())), 1_011);
+    bench.step(Input::ReleaseReply(Err(timeout())), 1_011);
     assert_eq!(bench.tick(1_100), RELEASE);
 }
 
@@ -598,34 +612,46 @@ fn a_caller_waits_for_its_release_only_for_so_long() {
 fn a_release_after_a_drop_is_waited_for_only_so_long_either() {
     let mut bench = Bench::held(spec(Mode::Queue, None));
     let (awaited, direct) = (false, false);
-    assert_eq!(bench.step(Event::Left { awaited, direct }, 10), RELEASE);
+    assert_eq!(bench.step(Input::Left { awaited, direct }, 10), RELEASE);
     // a second call of `release` doesn't extend the wait of the first one
     for now in [500, 900] {
         assert_eq!(bench.leave(now), None, "one release only");
         assert_eq!(bench.timer, Some(at(1_500)));
     }
     bench.tick(1_500);
-    assert_eq!(bench.of.ending(), Some(Ending::Unconfirmed));
+    assert_eq!(
+        bench.acquisition.outcome(),
+        Some(ReleaseOutcome::Unconfirmed)
+    );
 }
 
 #[test]
-fn calls_for_the_same_key_wait_until_what_was_left_is_given_back() {
+fn calls_for_the_same_key_wait_until_what_was_left_is_released() {
     let mut bench = Bench::held(spec(Mode::Queue, None));
-    let left = Event::Left {
+    let left = Input::Left {
         awaited: false,
         direct: false,
     };
     let timing = Timing::default();
-    assert_eq!(bench.of.step(left, at(10), &timing).holds_up, Some(true));
-    let reply = Event::ReleaseReply(Ok(Released::Free));
-    assert_eq!(bench.of.step(reply, at(11), &timing).holds_up, Some(false));
+    assert_eq!(
+        bench.acquisition.step(left, at(10), &timing).blocks_key,
+        Some(true)
+    );
+    let reply = Input::ReleaseReply(Ok(Released::Free));
+    assert_eq!(
+        bench.acquisition.step(reply, at(11), &timing).blocks_key,
+        Some(false)
+    );
     // if the caller waits for its release, other calls don't have to
     bench = Bench::held(spec(Mode::Queue, None));
-    let left = Event::Left {
+    let left = Input::Left {
         awaited: true,
         direct: false,
     };
-    assert_eq!(bench.of.step(left, at(10), &timing).holds_up, None);
+    assert_eq!(
+        bench.acquisition.step(left, at(10), &timing).blocks_key,
+        None
+    );
 }
 
 // --- limits
@@ -644,7 +670,7 @@ fn d16_the_lock_of_a_function_that_has_to_stop_is_renewed_until_it_is_gone() {
     for shuts_down in [false, true] {
         let mut bench = Bench::held(capped(Some(2_000), 0));
         let reason = if shuts_down {
-            bench.step(Event::FunctionsStop, 1_000);
+            bench.step(Input::FunctionsStop, 1_000);
             LossReason::ShutDown
         } else {
             bench.tick(2_001);
@@ -653,7 +679,7 @@ fn d16_the_lock_of_a_function_that_has_to_stop_is_renewed_until_it_is_gone() {
             LossReason::CapReached
         };
         assert_eq!(bench.stops(2_003), Some(reason));
-        assert!(!bench.of.is_held(at(2_003)));
+        assert!(!bench.acquisition.is_held(at(2_003)));
         for sent in [10_000, 20_000] {
             assert_eq!(bench.tick(sent), RENEW);
             bench.renewed(Renewed::Renewed, sent, sent + 1);
@@ -676,7 +702,10 @@ fn the_lock_of_a_guard_is_not_renewed_after_its_cap() {
     };
     let mut bench = Bench::held(spec);
     assert_eq!(bench.tick(2_002), None);
-    assert_eq!(bench.of.ended(at(2_003)), Some(LossReason::CapReached));
+    assert_eq!(
+        bench.acquisition.ended(at(2_003)),
+        Some(LossReason::CapReached)
+    );
     assert_eq!(bench.tick(10_000), None);
     assert_eq!(bench.leave(10_001), RELEASE);
 }
@@ -689,16 +718,19 @@ fn renewals_go_on_up_to_the_cap() {
         bench.renewed(Renewed::Renewed, sent, sent);
     }
     assert_eq!(bench.timer, Some(at(60_000)));
-    assert!(!bench.of.is_held(at(60_002)), "whatever was renewed");
+    assert!(
+        !bench.acquisition.is_held(at(60_002)),
+        "whatever was renewed"
+    );
 }
 
 #[test]
 fn a_short_function_keeps_its_lock_without_renewals_and_without_its_caller() {
     let mut bench = Bench::held(capped(None, 2_000));
     assert_eq!(bench.leave(12), keep(1_990));
-    assert_eq!(bench.of.ending(), None);
+    assert_eq!(bench.acquisition.outcome(), None);
     assert_eq!(bench.released(Released::Kept, 13), None);
-    assert_eq!(bench.of.ending(), Some(Ending::Released));
+    assert_eq!(bench.acquisition.outcome(), Some(ReleaseOutcome::Released));
     assert_eq!(bench.tick(2_001), None);
     assert_eq!(bench.tick(2_002), RELEASE);
     bench.released(Released::NotHeld, 2_003);
@@ -708,12 +740,12 @@ fn a_short_function_keeps_its_lock_without_renewals_and_without_its_caller() {
 }
 
 #[test]
-fn a_minimum_that_the_server_was_not_told_is_repeated_for_what_is_left_of_it() {
+fn a_minimum_that_did_not_reach_the_server_is_repeated_for_what_is_left_of_it() {
     let mut bench = Bench::held(capped(None, 2_000));
     assert_eq!(bench.leave(12), keep(1_990));
-    bench.step(Event::ReleaseReply(Err(timeout())), 512);
+    bench.step(Input::ReleaseReply(Err(timeout())), 512);
     assert_eq!(bench.tick(602), keep(1_400));
-    bench.step(Event::ReleaseReply(Err(timeout())), 2_010);
+    bench.step(Input::ReleaseReply(Err(timeout())), 2_010);
     assert_eq!(bench.tick(2_200), RELEASE, "the minimum is over");
 }
 
@@ -743,7 +775,7 @@ fn a_shutdown_does_not_wait_for_a_minimum() {
             bench.released(Released::Kept, 13);
             assert!(!bench.done);
         }
-        bench.step(Event::ShuttingDown, 14);
+        bench.step(Input::ShuttingDown, 14);
         if !kept_first {
             assert!(!bench.done, "the server doesn't know yet");
             bench.released(Released::Kept, 15);
@@ -762,12 +794,14 @@ fn a_function_runs_on_after_a_loss_only_if_that_is_wanted() {
         let mut bench = Bench::held(spec);
         assert_eq!(bench.tick(10_000), RENEW);
         bench.renewed(Renewed::Lost, 10_000, 10_001);
-        assert_eq!(bench.of.ended(at(10_002)), Some(LossReason::Taken));
+        assert_eq!(bench.acquisition.ended(at(10_002)), Some(LossReason::Taken));
         assert_eq!(bench.stops(10_002).is_some(), stops);
         if !stops {
             // `max_hold` still stops it, and wakes its task
             let woken = Arc::new(WakeCount(AtomicUsize::new(0)));
-            bench.of.wake_at_end(&Arc::clone(&woken).into(), at(10_003));
+            bench
+                .acquisition
+                .wake_at_end(&Arc::clone(&woken).into(), at(10_003));
             assert_eq!(bench.timer, Some(at(12_002)));
             bench.tick(12_002);
             assert_eq!(woken.0.load(Atomic::Relaxed), 1);
@@ -800,7 +834,7 @@ fn without_a_watchdog_the_end_of_the_lease_is_the_cap() {
         let lease = ms(length);
         bench.reply(Acquired::Held { token, lease }, 0, 1);
         assert!(bench.poll(2).is_ready());
-        bench.step(Event::WorkStarts, 2);
+        bench.step(Input::WorkStarts, 2);
         assert_eq!(bench.stops(length), Some(reason));
     }
 }
@@ -810,11 +844,11 @@ fn an_extension_counts_from_a_renewal_that_was_sent_after_it() {
     let mut bench = Bench::held(spec(Mode::Queue, None));
     assert_eq!(bench.tick(10_000), RENEW);
     assert_eq!(
-        bench.step(Event::Extended(ms(90_000)), 10_001),
+        bench.step(Input::Extended(ms(90_000)), 10_001),
         None,
         "one at a time"
     );
-    let extended = |bench: &Bench, now| bench.of.extended(at(10_001), at(now));
+    let extended = |bench: &Bench, now| bench.acquisition.extended(at(10_001), at(now));
     let renew = bench.renewed(Renewed::Renewed, 10_000, 10_002);
     assert!(matches!(renew, Some(Request::Renew { lease, .. }) if lease == ms(90_000)));
     assert_eq!(
@@ -824,20 +858,23 @@ fn an_extension_counts_from_a_renewal_that_was_sent_after_it() {
     );
     bench.renewed(Renewed::Renewed, 10_002, 10_004);
     assert_eq!(extended(&bench, 10_005), Some(Ok(())));
-    assert!(bench.of.is_held(at(99_000)));
+    assert!(bench.acquisition.is_held(at(99_000)));
     assert_eq!(extended(&bench, 100_000), Some(Err(LossReason::LeaseOver)));
 }
 
 #[test]
 fn nobody_waits_for_a_thread_that_has_ended() {
     let mut bench = Bench::queue();
-    bench.step(Event::WatchdogEnded, 1);
+    bench.step(Input::WatchdogEnded, 1);
     assert!(matches!(bench.refusal(2), LockError::Backend { .. }));
     let mut bench = Bench::held(spec(Mode::Queue, None));
-    bench.step(Event::WatchdogEnded, 3);
+    bench.step(Input::WatchdogEnded, 3);
     assert_eq!(bench.stops(4), Some(LossReason::WatchdogEnded));
     let mut bench = Bench::held(spec(Mode::Queue, None));
     bench.leave(3);
-    bench.step(Event::WatchdogEnded, 4);
-    assert_eq!(bench.of.ending(), Some(Ending::Unconfirmed));
+    bench.step(Input::WatchdogEnded, 4);
+    assert_eq!(
+        bench.acquisition.outcome(),
+        Some(ReleaseOutcome::Unconfirmed)
+    );
 }

@@ -26,7 +26,7 @@
 //! All tickets wait in one queue. With each release, withdrawal, heartbeat and acquire request, the storage goes through the queue from the
 //! front. It gives the lock to each ticket that may share it with the holders, and stops at the first one that may not. So readers don't
 //! overtake a waiting writer, and a writer doesn't overtake waiting readers. Each holder has its own token and lease. A request that would
-//! share the lock in another way than its holders do is refused with [`Acquired::SharedOtherwise`].
+//! share the lock in another way than its holders do is refused with [`Acquired::SharingDiffers`].
 //!
 //! Numbers (places in the queue and fencing tokens) grow strictly per key and are never used twice, even if the storage lost its data. A
 //! lock that nobody renews ends with its lease, and all other data expires too.

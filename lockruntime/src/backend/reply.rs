@@ -55,7 +55,7 @@ pub enum Acquired {
         waiting: Option<u64>,
     },
     /// The holders share the lock in another way than this ticket wants to. The storage keeps nothing of this ticket.
-    SharedOtherwise {
+    SharingDiffers {
         /// How they share it.
         present: Sharing,
     },

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::KeyHold;
-use crate::acquisition::Event;
+use crate::acquisition::Input;
 use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::key::LockKey;
@@ -102,11 +102,11 @@ impl HeldLock {
     #[must_use]
     pub fn of(&self, key: &str) -> Option<Self> {
         let escaped = LockKey::from_text(key, usize::MAX).ok();
-        let of = |hold: &&KeyHold| {
+        let matches = |hold: &&KeyHold| {
             let held = &hold.acquisition.spec.key;
             held.as_str() == key || escaped.as_ref() == Some(held)
         };
-        self.keys().find(of).map(|key| self.one(key))
+        self.keys().find(matches).map(|key| self.one(key))
     }
 
     /// The fencing token. It is greater than those of all earlier holders of the key. With several keys it is that of the first; each key has
@@ -143,8 +143,8 @@ impl HeldLock {
     /// released. Cancel safe.
     pub async fn lost(&self) -> LossReason {
         let lost = self.keys().map(|key| {
-            let of = &key.acquisition;
-            Box::pin(of.changed(|now| of.ended(now)))
+            let acquisition = &key.acquisition;
+            Box::pin(acquisition.changed(|now| acquisition.ended(now)))
         });
         futures_util::future::select_all(lost).await.0
     }
@@ -178,13 +178,15 @@ impl HeldLock {
         }
         // only renewals from this step on request the new length
         let step = |key: &KeyHold| match &watchdog {
-            Some(watchdog) => watchdog.step(&key.acquisition, Event::Extended(length)),
+            Some(watchdog) => watchdog.step(&key.acquisition, Input::Extended(length)),
             None => clock::now(),
         };
         let steps: Vec<_> = self.keys().map(step).collect();
         for (key, since) in self.keys().zip(steps) {
-            let of = &key.acquisition;
-            let extended = of.changed(|now| of.extended(since, now)).await;
+            let acquisition = &key.acquisition;
+            let extended = acquisition
+                .changed(|now| acquisition.extended(since, now))
+                .await;
             extended.map_err(|reason| key.ended(reason))?;
         }
         Ok(())
@@ -209,8 +211,8 @@ impl HeldLock {
         let release = async |key: &KeyHold| {
             let lost = key.acquisition.ended(clock::now());
             let lost = lost.filter(|reason| *reason != LossReason::Released);
-            let ending = watchdog.release(&key.acquisition).await;
-            key.released(ending, lost)
+            let outcome = watchdog.release(&key.acquisition).await;
+            key.released(outcome, lost)
         };
         if self.others.is_none() {
             return match self.first.nested {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::acquisition::{Acquisition, Ending};
+use crate::acquisition::{Acquisition, ReleaseOutcome};
 use crate::backend::{BackendError, BackendErrorKind};
 use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
@@ -52,22 +52,22 @@ impl KeyHold {
     /// The result of a release. `lost`: why the lock had already ended before, if it had.
     pub(crate) fn released(
         &self,
-        ending: Ending,
+        outcome: ReleaseOutcome,
         lost: Option<LossReason>,
     ) -> Result<(), LockError> {
-        match (ending, lost) {
+        match (outcome, lost) {
             (_, Some(reason)) => Err(self.ended(reason)),
-            (Ending::Released, None) => Ok(()),
-            (Ending::NotHeld, None) => Err(self.ended(LossReason::Taken)),
-            (Ending::Unconfirmed, None) => {
-                let of = &self.acquisition;
-                let source = of.release_error().unwrap_or_else(|| {
+            (ReleaseOutcome::Released, None) => Ok(()),
+            (ReleaseOutcome::NotHeld, None) => Err(self.ended(LossReason::Taken)),
+            (ReleaseOutcome::Unconfirmed, None) => {
+                let acquisition = &self.acquisition;
+                let source = acquisition.release_error().unwrap_or_else(|| {
                     BackendError::new(
                         BackendErrorKind::Timeout,
                         "the release was not confirmed in time; it is tried again until the lease is over",
                     )
                 });
-                let (key, mode) = (of.spec.key.clone(), of.spec.mode);
+                let (key, mode) = (acquisition.spec.key.clone(), acquisition.spec.mode);
                 Err(LockError::from_backend(key, mode, source))
             }
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub use held_lock::HeldLock;
 pub(crate) use key_hold::KeyHold;
 
-use crate::acquisition::{Acquisition, Event};
+use crate::acquisition::{Acquisition, Input};
 use crate::blocking::block_on;
 use crate::error::{LockError, LossReason};
 use crate::key::LockKey;
@@ -66,9 +66,9 @@ impl LockGuard {
     /// The work under the lock starts: `max_hold` and `min_hold` count from now on.
     pub(crate) fn start_work(&self) {
         for key in self.lock.keys() {
-            let of: &Arc<Acquisition> = &key.acquisition;
-            if of.spec.counts_work() {
-                self.watchdog.step(of, Event::WorkStarts);
+            let acquisition: &Arc<Acquisition> = &key.acquisition;
+            if acquisition.spec.counts_work() {
+                self.watchdog.step(acquisition, Input::WorkStarts);
             }
         }
     }

@@ -119,8 +119,8 @@ impl LockedCall {
                 let outer: Vec<_> = chain.keys().filter(|key| key.nested).cloned().collect();
                 Box::pin(async move {
                     let ends = outer.iter().map(|key| {
-                        let of = &key.acquisition;
-                        Box::pin(of.changed(|now| of.ended(now)))
+                        let acquisition = &key.acquisition;
+                        Box::pin(acquisition.changed(|now| acquisition.ended(now)))
                     });
                     futures_util::future::select_all(ends).await;
                 })

@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::acquisition::{CallSpec, Event};
+use crate::acquisition::{CallSpec, Input};
 use crate::clock;
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold, LockGuard};
@@ -190,7 +190,7 @@ async fn next(
             loop {
                 watchdog.sleep(lease / 3).await;
                 for key in lock.keys() {
-                    watchdog.step(&key.acquisition, Event::Extended(lease));
+                    watchdog.step(&key.acquisition, Input::Extended(lease));
                 }
             }
         }
@@ -206,7 +206,8 @@ async fn next(
         }
         // this never completes
         let _ = renewing.as_mut().poll(context);
-        (acquiring.as_mut().poll(context)).map_ok(|(of, token)| KeyHold::new(of, token))
+        (acquiring.as_mut().poll(context))
+            .map_ok(|(acquisition, token)| KeyHold::new(acquisition, token))
     })
     .await
 }
@@ -223,12 +224,12 @@ async fn give_up(taken: Taken, error: LockError) -> LockError {
 
 /// One lock for all keys, in the order in which the call names them.
 fn arrange(named: &[LockKey], keys: &[NewEntry], manager: &LockManager) -> HeldLock {
-    let of = |key: &LockKey| {
+    let find = |key: &LockKey| {
         let entry = keys.iter().find(|new| new.key.acquisition.spec.key == *key);
         entry.map(|new| new.key.clone())
     };
     HeldLock::of_keys(
-        named.iter().filter_map(of).collect(),
+        named.iter().filter_map(find).collect(),
         manager.watchdog().downgrade(),
     )
 }

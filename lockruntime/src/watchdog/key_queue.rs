@@ -63,7 +63,7 @@ impl KeyQueue {
     /// The tickets that wait for the result of another call.
     pub(super) fn once(&self) -> impl Iterator<Item = &Arc<Acquisition>> {
         let all = self.waiting.values().map(|waiting| &waiting.acquisition);
-        all.filter(|of| of.spec.once.is_some())
+        all.filter(|acquisition| acquisition.spec.once.is_some())
     }
 
     /// Adds a ticket that waits under this number. `left`: the rest of the holder's lease.

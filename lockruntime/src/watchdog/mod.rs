@@ -42,7 +42,7 @@ use futures_util::future::{self, Either};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::acquisition::{
-    Acquisition, CallSpec, Effects, Ending, Event, Request, Turn, watchdog_ended,
+    AcquirePoll, Acquisition, CallSpec, Effects, Input, ReleaseOutcome, Request, watchdog_ended,
 };
 use crate::backend::{
     AcquireReply, Backend, BackendError, BoxFuture, CallerRoute, Handoff, Pending, Released,
@@ -51,12 +51,12 @@ use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::identity::Origin;
 use crate::options::{Mode, Timing};
-use crate::telemetry::{Event as Report, Observer};
+use crate::telemetry::{Event, Observer};
 use crate::token::{FencingToken, ProcessId};
 use shared::{Next, Shared};
 use table::{Admission, Changed, TableState};
 use thread::{Message, Thread, next_here};
-use window::Place;
+use window::Permit;
 
 /// The settings of a watchdog.
 pub(crate) struct Settings {
@@ -161,45 +161,51 @@ impl Watchdog {
     }
 
     /// Takes a step for an acquisition, and performs its effects. Requests go through the thread. Returns the step's time.
-    pub(crate) fn step(&self, of: &Arc<Acquisition>, event: Event) -> Moment {
+    pub(crate) fn step(&self, acquisition: &Arc<Acquisition>, input: Input) -> Moment {
         let now = clock::now();
         if self.is_inherited() {
             return now;
         }
-        let effects = of.step(event, now, &self.shared.timing(of));
-        if let Some(request) = self.apply(of, effects, now) {
-            self.send(of, request, now);
+        let effects = acquisition.step(input, now, &self.shared.timing(acquisition));
+        if let Some(request) = self.apply(acquisition, effects, now) {
+            self.send(acquisition, request, now);
         }
         now
     }
 
     /// Performs the effects of a step, except for its request, which is returned.
-    fn apply(&self, of: &Arc<Acquisition>, effects: Effects, now: Moment) -> Option<Request> {
-        let Next { request, table } = self.shared.apply(of, effects, now);
+    fn apply(
+        &self,
+        acquisition: &Arc<Acquisition>,
+        effects: Effects,
+        now: Moment,
+    ) -> Option<Request> {
+        let Next { request, table } = self.shared.apply(acquisition, effects, now);
         self.follow(table);
         request
     }
 
     fn follow(&self, table: Changed) {
-        for (of, event) in table.others {
-            self.step(&of, event);
+        for (acquisition, input) in table.others {
+            self.step(&acquisition, input);
         }
         if table.wakes_thread {
             // fails if the thread has ended; then there are no timers
-            drop(self.inbox.send(Message::LookAtTable));
+            drop(self.inbox.send(Message::CheckTimers));
         }
     }
 
     /// Sends a request through the thread.
-    fn send(&self, of: &Arc<Acquisition>, request: Request, sent: Moment) {
+    fn send(&self, acquisition: &Arc<Acquisition>, request: Request, sent: Moment) {
         let message = Message::Send {
-            of: Arc::clone(of),
+            acquisition: Arc::clone(acquisition),
             request,
             sent,
         };
         if self.inbox.send(message).is_err() {
-            let effects = of.step(Event::WatchdogEnded, sent, &self.shared.timing(of));
-            let nothing = self.apply(of, effects, sent);
+            let effects =
+                acquisition.step(Input::WatchdogEnded, sent, &self.shared.timing(acquisition));
+            let nothing = self.apply(acquisition, effects, sent);
             debug_assert_eq!(nothing, None, "nobody would send it");
         }
     }
@@ -215,54 +221,57 @@ impl Watchdog {
 
     /// Releases a lock, and waits until that is confirmed or timed out. This also works if the release has already begun in the background.
     /// If the future is dropped, the thread continues.
-    pub(crate) async fn release(&self, of: &Arc<Acquisition>) -> Ending {
-        if let Some(mut request) = self.send_release(of) {
+    pub(crate) async fn release(&self, acquisition: &Arc<Acquisition>) -> ReleaseOutcome {
+        if let Some(mut request) = self.send_release(acquisition) {
             let reply = {
                 let reply = pin!(poll_fn(|context| request.poll_event(context)));
                 // if this runtime's connection gives no reply, the thread uses its own
-                let confirmed = pin!(of.changed(|_now| of.ending()));
+                let confirmed = pin!(acquisition.changed(|_now| acquisition.outcome()));
                 match future::select(reply, confirmed).await {
                     Either::Left((reply, _)) => reply,
                     Either::Right(_) => None,
                 }
             };
             // only now, because the step wakes all tasks that wait for a change, and this one is running
-            if let Some(event) = reply {
-                self.step(of, event);
+            if let Some(input) = reply {
+                self.step(acquisition, input);
             }
         }
-        of.changed(|_now| of.ending()).await
+        acquisition.changed(|_now| acquisition.outcome()).await
     }
 
     /// Sends a release over this runtime's own connection, if it has one, or else through the thread.
-    fn send_release(&self, of: &Arc<Acquisition>) -> Option<Sent<Result<Released, BackendError>>> {
+    fn send_release(
+        &self,
+        acquisition: &Arc<Acquisition>,
+    ) -> Option<Sent<Result<Released, BackendError>>> {
         if self.is_inherited() {
             return None;
         }
-        let route = self.shared.route(&of.spec);
+        let route = self.shared.route(&acquisition.spec);
         let now = clock::now();
-        let timing = self.shared.timing(of);
-        let event = Event::Left {
+        let timing = self.shared.timing(acquisition);
+        let input = Input::Left {
             awaited: true,
             direct: route.is_some(),
         };
-        let effects = of.step(event, now, &timing);
-        let request = self.apply(of, effects, now)?;
+        let effects = acquisition.step(input, now, &timing);
+        let request = self.apply(acquisition, effects, now)?;
         if let Some(route) = route
             && let Request::Release { keep: None } = request
         {
-            let release = self.shared.release_request(of, None, &timing);
+            let release = self.shared.release_request(acquisition, None, &timing);
             let reply = Arc::clone(&route).release(release);
-            return Some(Sent::new(self, of, route, now, reply));
+            return Some(Sent::new(self, acquisition, route, now, reply));
         }
-        self.send(of, request, now);
+        self.send(acquisition, request, now);
         None
     }
 
     /// Releases a lock, or leaves the queue, in the background. Never blocks.
-    pub(crate) fn leave(&self, of: &Arc<Acquisition>) {
+    pub(crate) fn leave(&self, acquisition: &Arc<Acquisition>) {
         let (awaited, direct) = (false, false);
-        self.step(of, Event::Left { awaited, direct });
+        self.step(acquisition, Input::Left { awaited, direct });
     }
 
     /// Calls the backend for something other than a lock: a health check, or an operator's request.
@@ -323,12 +332,12 @@ impl WeakWatchdog {
 /// A request that the caller has sent over a connection of its own runtime. Dropping it leaves the reply to the thread.
 struct Sent<T: Reply> {
     watchdog: Watchdog,
-    of: Arc<Acquisition>,
+    acquisition: Arc<Acquisition>,
     route: Arc<dyn CallerRoute>,
     at: Moment,
     reply: Option<Pending<T>>,
     /// Of an acquire request.
-    place: Option<Place>,
+    place: Option<Permit>,
 }
 
 /// The reply to a request of a caller.
@@ -336,7 +345,7 @@ trait Reply: Sized + Send + 'static {
     /// Whether this is the reply to a release. Calls for the same key wait until it is confirmed.
     const RELEASES: bool;
 
-    fn event(self, sent: Moment) -> Event;
+    fn input(self, sent: Moment) -> Input;
 
     /// The ticket of this process that got the lock, if the reply names one.
     fn handoff(&self) -> Option<Handoff> {
@@ -347,10 +356,10 @@ trait Reply: Sized + Send + 'static {
 impl Reply for AcquireReply {
     const RELEASES: bool = false;
 
-    fn event(self, sent: Moment) -> Event {
+    fn input(self, sent: Moment) -> Input {
         // true, because a caller's connection is only opened after the storage has replied
         let known = true;
-        Event::AcquireReply {
+        Input::AcquireReply {
             reply: self,
             step: sent,
             sent,
@@ -362,8 +371,8 @@ impl Reply for AcquireReply {
 impl Reply for Result<Released, BackendError> {
     const RELEASES: bool = true;
 
-    fn event(self, _sent: Moment) -> Event {
-        Event::ReleaseReply(self)
+    fn input(self, _sent: Moment) -> Input {
+        Input::ReleaseReply(self)
     }
 
     fn handoff(&self) -> Option<Handoff> {
@@ -374,14 +383,14 @@ impl Reply for Result<Released, BackendError> {
 impl<T: Reply> Sent<T> {
     fn new(
         watchdog: &Watchdog,
-        of: &Arc<Acquisition>,
+        acquisition: &Arc<Acquisition>,
         route: Arc<dyn CallerRoute>,
         at: Moment,
         reply: Pending<T>,
     ) -> Self {
         Self {
             watchdog: watchdog.clone(),
-            of: Arc::clone(of),
+            acquisition: Arc::clone(acquisition),
             route,
             at,
             reply: Some(reply),
@@ -390,7 +399,7 @@ impl<T: Reply> Sent<T> {
     }
 
     /// The reply as an event.
-    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<Event>> {
+    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<Input>> {
         let reply = match self.reply.take() {
             None => return Poll::Ready(None),
             Some(Pending::Now(reply)) => Some(reply),
@@ -402,25 +411,25 @@ impl<T: Reply> Sent<T> {
                 }
             },
         };
-        let (event, next) = read(reply, self.at);
+        let (input, next) = read(reply, self.at);
         // first: somebody waits for it
         if let Some(next) = next
-            && let Some((of, event)) = self.watchdog.shared.handoff(next, Some(self.at))
+            && let Some((acquisition, input)) = self.watchdog.shared.handoff(next, Some(self.at))
         {
-            self.watchdog.step(&of, event);
+            self.watchdog.step(&acquisition, input);
         }
-        Poll::Ready(Some(event))
+        Poll::Ready(Some(input))
     }
 }
 
 /// The event of a reply, and the ticket of this process that got the lock.
-fn read<T: Reply>(reply: Option<T>, sent: Moment) -> (Event, Option<Handoff>) {
+fn read<T: Reply>(reply: Option<T>, sent: Moment) -> (Input, Option<Handoff>) {
     match reply {
         Some(reply) => {
             let next = reply.handoff();
-            (reply.event(sent), next)
+            (reply.input(sent), next)
         }
-        None => (Event::NoReply { sent }, None),
+        None => (Input::NoReply { sent }, None),
     }
 }
 
@@ -435,13 +444,13 @@ impl<T: Reply> Drop for Sent<T> {
             return;
         }
         if T::RELEASES {
-            self.watchdog.leave(&self.of);
+            self.watchdog.leave(&self.acquisition);
         }
-        let (of, sent) = (Arc::clone(&self.of), self.at);
+        let (acquisition, sent) = (Arc::clone(&self.acquisition), self.at);
         let reply = Box::pin(async move { read(reply.await, sent) });
         // fails if the thread has ended; then there is nothing to release
         drop(self.watchdog.inbox.send(Message::Listen {
-            of,
+            acquisition,
             route: Arc::clone(&self.route),
             sent,
             reply,
@@ -459,8 +468,8 @@ pub(crate) struct Acquire {
 enum AcquireStage {
     New(Box<CallSpec>),
     Waits {
-        of: Arc<Acquisition>,
-        /// The first request, if this runtime has sent it. Must be dropped after [`Event::Left`].
+        acquisition: Arc<Acquisition>,
+        /// The first request, if this runtime has sent it. Must be dropped after [`Input::Left`].
         sent: Option<Sent<AcquireReply>>,
     },
     Over,
@@ -472,47 +481,58 @@ impl Acquire {
         let shared = &self.watchdog.shared;
         let route = shared.route(&spec);
         let now = clock::now();
-        let mut of = shared.acquisition(spec, self.since);
-        let timing = shared.timing(&of);
-        let valid = of.valid(&timing);
+        let mut acquisition = shared.acquisition(spec, self.since);
+        let timing = shared.timing(&acquisition);
+        let valid = acquisition.valid(&timing);
         let route = route.and_then(|route| {
             // if there are too many requests already, the thread sends this one later
             let place = shared.direct.try_enter(now, valid)?;
             Some((route, place))
         });
-        let timer = route.is_some().then(|| of.expect_reply(now, valid));
-        let of = Arc::new(of);
-        let (entered, changed) = shared.table.enter(&of, timer);
+        let timer = route
+            .is_some()
+            .then(|| acquisition.expect_reply(now, valid));
+        let acquisition = Arc::new(acquisition);
+        let (entered, changed) = shared.table.enter(&acquisition, timer);
         self.watchdog.follow(changed);
         match entered {
-            Admission::Goes => {}
-            Admission::Waits => return Ok(AcquireStage::Waits { of, sent: None }),
+            Admission::Starts => {}
+            Admission::Waits => {
+                return Ok(AcquireStage::Waits {
+                    acquisition,
+                    sent: None,
+                });
+            }
             Admission::Refused(state) => {
-                let (key, mode) = (of.spec.key.clone(), of.spec.mode);
+                let (key, mode) = (acquisition.spec.key.clone(), acquisition.spec.mode);
                 let error = match state {
                     TableState::Ended => LockError::from_backend(key, mode, watchdog_ended()),
                     TableState::Open | TableState::ShuttingDown => {
                         LockError::ShuttingDown { key, mode }
                     }
                 };
-                of.emit(&Report::refused(of.subject(), &error));
+                acquisition.emit(&Event::refused(acquisition.subject(), &error));
                 return Err(error);
             }
         }
         let last = route.as_ref().map(|(route, _)| route.last_execution(valid));
-        let effects = of.step(Event::Started { last }, now, &timing);
+        let effects = acquisition.step(Input::Started { last }, now, &timing);
         let mut sent = None;
-        match (self.watchdog.apply(&of, effects, now), route.zip(last)) {
+        match (
+            self.watchdog.apply(&acquisition, effects, now),
+            route.zip(last),
+        ) {
             (Some(Request::Acquire), Some(((route, place), last))) => {
-                let request = shared.acquire_request(&of, &timing);
+                let request = shared.acquire_request(&acquisition, &timing);
                 let reply = Arc::clone(&route).acquire(request, last);
-                let request = sent.insert(Sent::new(&self.watchdog, &of, route, now, reply));
+                let request =
+                    sent.insert(Sent::new(&self.watchdog, &acquisition, route, now, reply));
                 request.place = Some(place);
             }
-            (Some(request), _) => self.watchdog.send(&of, request, now),
+            (Some(request), _) => self.watchdog.send(&acquisition, request, now),
             (None, _) => {}
         }
-        Ok(AcquireStage::Waits { of, sent })
+        Ok(AcquireStage::Waits { acquisition, sent })
     }
 }
 
@@ -533,49 +553,49 @@ impl Future for Acquire {
                 self.stage = self.begin(*spec)?;
             }
             let this = &mut *self;
-            let AcquireStage::Waits { of, sent } = &mut this.stage else {
+            let AcquireStage::Waits { acquisition, sent } = &mut this.stage else {
                 return Poll::Pending;
             };
             if this.watchdog.is_inherited() {
-                let (key, mode) = (of.spec.key.clone(), of.spec.mode);
+                let (key, mode) = (acquisition.spec.key.clone(), acquisition.spec.mode);
                 let error = LockError::from_backend(key, mode, BackendError::inherited());
                 return Poll::Ready(Err(error));
             }
             let shared = &this.watchdog.shared;
-            shared.runs(of);
+            shared.runs(acquisition);
             let reply = match sent {
                 Some(request) => match request.poll_event(context) {
-                    Poll::Ready(event) => {
+                    Poll::Ready(input) => {
                         *sent = None;
-                        event
+                        input
                     }
                     Poll::Pending => None,
                 },
                 None => None,
             };
-            let (now, timing) = (clock::now(), shared.timing(of));
-            let (turn, effects) = of.poll_turn(reply, now, &timing, context.waker());
-            if let Some(request) = this.watchdog.apply(of, effects, now) {
-                this.watchdog.send(of, request, now);
+            let (now, timing) = (clock::now(), shared.timing(acquisition));
+            let (turn, effects) = acquisition.poll_acquire(reply, now, &timing, context.waker());
+            if let Some(request) = this.watchdog.apply(acquisition, effects, now) {
+                this.watchdog.send(acquisition, request, now);
             }
             match ready!(turn) {
-                Turn::Held(token) => {
-                    let of = Arc::clone(of);
+                AcquirePoll::Held(token) => {
+                    let acquisition = Arc::clone(acquisition);
                     this.stage = AcquireStage::Over;
-                    of.emit(&Report::Acquired {
-                        lock: of.subject(),
+                    acquisition.emit(&Event::Acquired {
+                        lock: acquisition.subject(),
                         token,
                         waited: now.since(this.since),
                     });
-                    return Poll::Ready(Ok((of, token)));
+                    return Poll::Ready(Ok((acquisition, token)));
                 }
-                Turn::Refused(error) => {
-                    of.emit(&Report::refused(of.subject(), &error));
+                AcquirePoll::Refused(error) => {
+                    acquisition.emit(&Event::refused(acquisition.subject(), &error));
                     this.stage = AcquireStage::Over;
                     return Poll::Ready(Err(error));
                 }
-                Turn::Missed => {
-                    let (spec, waited) = (of.spec.clone(), now.since(this.since));
+                AcquirePoll::Missed => {
+                    let (spec, waited) = (acquisition.spec.clone(), now.since(this.since));
                     // this runtime was blocked until the wait was over
                     if spec.wait.is_some_and(|wait| waited >= wait) {
                         let error = LockError::WaitTimedOut {
@@ -584,7 +604,7 @@ impl Future for Acquire {
                             waited,
                             rank: None,
                         };
-                        of.emit(&Report::refused(of.subject(), &error));
+                        acquisition.emit(&Event::refused(acquisition.subject(), &error));
                         this.stage = AcquireStage::Over;
                         return Poll::Ready(Err(error));
                     }
@@ -601,8 +621,8 @@ impl Future for Acquire {
 
 impl Drop for Acquire {
     fn drop(&mut self) {
-        if let AcquireStage::Waits { of, .. } = &self.stage {
-            self.watchdog.leave(of);
+        if let AcquireStage::Waits { acquisition, .. } = &self.stage {
+            self.watchdog.leave(acquisition);
         }
     }
 }

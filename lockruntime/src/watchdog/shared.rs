@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use super::Settings;
 use super::table::{Changed, Table};
 use super::window::{Window, Windows};
-use crate::acquisition::{Acquisition, CallSpec, Effects, Event, Request};
+use crate::acquisition::{Acquisition, CallSpec, Effects, Input, Request};
 use crate::backend::{
     AcquireRequest, CallerRoute, CallerRoutes, Handoff, ReleaseRequest, WithdrawRequest,
 };
@@ -70,9 +70,9 @@ impl Shared {
     }
 
     /// The times for one acquisition. If a runtime didn't poll a caller in time, the claim timeout of its other callers is shorter.
-    pub(super) fn timing(&self, of: &Acquisition) -> Timing {
+    pub(super) fn timing(&self, acquisition: &Acquisition) -> Timing {
         let mut timing = self.general_timing();
-        if self.table.is_blocked(of.runtime) {
+        if self.table.is_blocked(acquisition.runtime) {
             timing.claim_timeout = timing.claim_timeout.min(BLOCKED_CLAIM);
         }
         timing
@@ -94,15 +94,20 @@ impl Shared {
     }
 
     /// Records that a caller is polled, so its runtime isn't blocked.
-    pub(super) fn runs(&self, of: &Acquisition) {
-        self.table.runs(of.runtime);
+    pub(super) fn runs(&self, acquisition: &Acquisition) {
+        self.table.runs(acquisition.runtime);
     }
 
     /// Performs the effects of a step. Returns what is left for the calling thread.
-    pub(super) fn apply(&self, of: &Arc<Acquisition>, effects: Effects, now: Moment) -> Next {
-        effects.report(of);
+    pub(super) fn apply(
+        &self,
+        acquisition: &Arc<Acquisition>,
+        effects: Effects,
+        now: Moment,
+    ) -> Next {
+        effects.report(acquisition);
         let timing = &self.settings.timing;
-        let table = self.table.apply(of, &effects, (now, timing));
+        let table = self.table.apply(acquisition, &effects, (now, timing));
         let Effects {
             request,
             wake,
@@ -113,7 +118,7 @@ impl Shared {
             caller.wake();
         }
         if changed {
-            of.notify();
+            acquisition.notify();
         }
         Next { request, table }
     }
@@ -123,24 +128,28 @@ impl Shared {
         &self,
         handoff: Handoff,
         whole: Option<Moment>,
-    ) -> Option<(Arc<Acquisition>, Event)> {
+    ) -> Option<(Arc<Acquisition>, Input)> {
         self.table.handoff(handoff, whole, &self.general_timing())
     }
 
     // --- requests
 
-    pub(super) fn acquire_request(&self, of: &Acquisition, timing: &Timing) -> AcquireRequest {
-        let spec = &of.spec;
+    pub(super) fn acquire_request(
+        &self,
+        acquisition: &Acquisition,
+        timing: &Timing,
+    ) -> AcquireRequest {
+        let spec = &acquisition.spec;
         AcquireRequest {
             record: Arc::clone(&spec.record),
-            ticket: of.ticket,
+            ticket: acquisition.ticket,
             mode: spec.request_mode(),
             sharing: spec.sharing,
             once: spec.once.is_some(),
             max_waiters: spec.max_waiters,
             lease: spec.lease,
             presence: timing.presence(),
-            valid: of.valid(timing),
+            valid: acquisition.valid(timing),
             channel: Arc::clone(&self.settings.channel),
             holder: spec.holder.clone(),
         }
@@ -148,14 +157,14 @@ impl Shared {
 
     pub(super) fn release_request(
         &self,
-        of: &Acquisition,
+        acquisition: &Acquisition,
         keep: Option<Duration>,
         timing: &Timing,
     ) -> ReleaseRequest {
-        let spec = &of.spec;
+        let spec = &acquisition.spec;
         ReleaseRequest {
             record: Arc::clone(&spec.record),
-            ticket: of.ticket,
+            ticket: acquisition.ticket,
             sharing: spec.sharing,
             keep,
             result: spec
@@ -166,11 +175,15 @@ impl Shared {
         }
     }
 
-    pub(super) fn withdraw_request(&self, of: &Acquisition, timing: &Timing) -> WithdrawRequest {
-        let spec = &of.spec;
+    pub(super) fn withdraw_request(
+        &self,
+        acquisition: &Acquisition,
+        timing: &Timing,
+    ) -> WithdrawRequest {
+        let spec = &acquisition.spec;
         WithdrawRequest {
             record: Arc::clone(&spec.record),
-            ticket: of.ticket,
+            ticket: acquisition.ticket,
             sharing: spec.sharing,
             timeout: timing.request(spec.lease),
             holder: spec.holder.clone(),

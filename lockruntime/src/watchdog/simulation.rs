@@ -18,7 +18,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::table::{Admission, Table};
-use crate::acquisition::{Acquisition, CallSpec, Effects, Event, Request, Turn};
+use crate::acquisition::{AcquirePoll, Acquisition, CallSpec, Effects, Input, Request};
 use crate::backend::memory::Store;
 use crate::backend::{
     AcquireReply, AcquireRequest, BackendError, BackendErrorKind, Handoff, HeartbeatReply,
@@ -54,13 +54,13 @@ enum Sender {
 
 enum Happening {
     Execute {
-        of: Arc<Acquisition>,
+        acquisition: Arc<Acquisition>,
         request: Request,
         sender: Sender,
         sent: Moment,
         replies: ReplyDelivery,
     },
-    Step(Arc<Acquisition>, Event),
+    Step(Arc<Acquisition>, Input),
     Handoff(Handoff, Option<Moment>),
     Heartbeat {
         process: usize,
@@ -102,7 +102,7 @@ struct World {
     newest: u64,
     grants: u64,
     /// The largest number of functions that ran at the same time.
-    beside: usize,
+    most_at_once: usize,
     faults: bool,
     /// Whether callers have connections of their own.
     direct: bool,
@@ -166,7 +166,7 @@ impl World {
             kinds,
             newest: 0,
             grants: 0,
-            beside: 0,
+            most_at_once: 0,
             faults: true,
             direct: seed.is_multiple_of(2),
         }
@@ -187,8 +187,8 @@ impl World {
         self.rng.random_range(0..=most)
     }
 
-    fn process_of(&self, of: &Acquisition) -> usize {
-        let process = of.ticket.process();
+    fn process_of(&self, acquisition: &Acquisition) -> usize {
+        let process = acquisition.ticket.process();
         let is_it = |candidate: &Process| candidate.id == process;
         // after a crash a process has a new id
         self.processes.iter().position(is_it).unwrap_or(PROCESSES)
@@ -198,33 +198,33 @@ impl World {
         self.now >= self.processes[process].paused_until
     }
 
-    fn step(&mut self, of: &Arc<Acquisition>, event: Event) {
-        if self.process_of(of) == PROCESSES {
+    fn step(&mut self, acquisition: &Arc<Acquisition>, input: Input) {
+        if self.process_of(acquisition) == PROCESSES {
             return;
         }
-        let effects = of.step(event, self.now, &timing());
-        self.perform(of, effects, Sender::Watchdog);
+        let effects = acquisition.step(input, self.now, &timing());
+        self.perform(acquisition, effects, Sender::Watchdog);
     }
 
-    fn perform(&mut self, of: &Arc<Acquisition>, effects: Effects, sender: Sender) {
-        let (process, timing) = (self.process_of(of), timing());
+    fn perform(&mut self, acquisition: &Arc<Acquisition>, effects: Effects, sender: Sender) {
+        let (process, timing) = (self.process_of(acquisition), timing());
         let table = &self.processes[process].table;
-        let changed = table.apply(of, &effects, (self.now, &timing));
-        for (of, event) in changed.others {
-            self.step(&of, event);
+        let changed = table.apply(acquisition, &effects, (self.now, &timing));
+        for (acquisition, input) in changed.others {
+            self.step(&acquisition, input);
         }
         if let Some(request) = effects.request {
             let direct = matches!(request, Request::Acquire | Request::Release { keep: None });
-            let direct = direct && of.spec.once.is_none();
+            let direct = direct && acquisition.spec.once.is_none();
             let sender = if direct { sender } else { Sender::Watchdog };
-            self.send(of, request, sender);
+            self.send(acquisition, request, sender);
         }
     }
 
-    fn send(&mut self, of: &Arc<Acquisition>, request: Request, sender: Sender) {
+    fn send(&mut self, acquisition: &Arc<Acquisition>, request: Request, sender: Sender) {
         let sent = self.now;
         let execute = |replies| Happening::Execute {
-            of: Arc::clone(of),
+            acquisition: Arc::clone(acquisition),
             request,
             sender,
             sent,
@@ -232,7 +232,7 @@ impl World {
         };
         if self.chance(4) {
             // the request is lost
-            return self.no_reply(of, request, sender, sent);
+            return self.no_reply(acquisition, request, sender, sent);
         }
         let replies = if self.chance(8) {
             ReplyDelivery::AreLost
@@ -248,73 +248,80 @@ impl World {
     }
 
     /// How long a request may take.
-    fn limit(of: &Acquisition, request: Request) -> Duration {
+    fn limit(acquisition: &Acquisition, request: Request) -> Duration {
         match request {
-            Request::Acquire => of.valid(&timing()),
+            Request::Acquire => acquisition.valid(&timing()),
             Request::Renew { .. } | Request::Release { .. } | Request::Withdraw => {
                 timing().request(ms(LEASE))
             }
         }
     }
 
-    fn no_reply(&mut self, of: &Arc<Acquisition>, request: Request, sender: Sender, sent: Moment) {
+    fn no_reply(
+        &mut self,
+        acquisition: &Arc<Acquisition>,
+        request: Request,
+        sender: Sender,
+        sent: Moment,
+    ) {
         if sender == Sender::Caller {
             // sometimes the caller never notices the missing reply
             if self.rng.random_range(0..2) == 0 {
                 let delay = self.delay();
                 self.later(
                     delay,
-                    Happening::Step(Arc::clone(of), Event::NoReply { sent }),
+                    Happening::Step(Arc::clone(acquisition), Input::NoReply { sent }),
                 );
             }
             return;
         }
-        let until = sent + Self::limit(of, request);
+        let until = sent + Self::limit(acquisition, request);
         let error = BackendError::new(BackendErrorKind::Timeout, "no reply");
-        let event = match request {
-            Request::Acquire => Event::AcquireReply {
+        let input = match request {
+            Request::Acquire => Input::AcquireReply {
                 reply: AcquireReply::new(Err(error), server(until)),
                 step: sent,
                 sent,
                 known: true,
             },
-            Request::Renew { .. } => Event::RenewReply {
+            Request::Renew { .. } => Input::RenewReply {
                 reply: Err(error),
                 sent,
             },
-            Request::Release { .. } => Event::ReleaseReply(Err(error)),
-            Request::Withdraw => Event::WithdrawReply(Err(error)),
+            Request::Release { .. } => Input::ReleaseReply(Err(error)),
+            Request::Withdraw => Input::WithdrawReply(Err(error)),
         };
         let wait = u64::try_from(until.since(self.now).as_millis()).unwrap() + 1;
-        self.later(wait, Happening::Step(Arc::clone(of), event));
+        self.later(wait, Happening::Step(Arc::clone(acquisition), input));
     }
 
     /// Executes a request. A reply that comes too late is ignored, except for renewals.
     fn execute(
         &mut self,
-        of: &Arc<Acquisition>,
+        acquisition: &Arc<Acquisition>,
         request: Request,
         sender: Sender,
         sent: Moment,
         replies: ReplyDelivery,
     ) {
         let now = self.now;
-        let process = of.ticket.process();
+        let process = acquisition.ticket.process();
         let channel = (self.processes.iter()).find(|candidate| candidate.id == process);
         let channel = channel.map_or("".into(), |process| Arc::clone(&process.channel));
-        let (record, ticket, sharing): (Arc<str>, _, _) = (KEY.into(), of.ticket, of.spec.sharing);
-        let limit = Self::limit(of, request);
+        let (record, ticket, sharing): (Arc<str>, _, _) =
+            (KEY.into(), acquisition.ticket, acquisition.spec.sharing);
+        let limit = Self::limit(acquisition, request);
         let mut next = None;
-        let event = match request {
+        let input = match request {
             Request::Acquire if now > sent + limit => None,
             Request::Acquire => {
                 let acquire = AcquireRequest {
                     record,
                     ticket,
-                    mode: of.spec.request_mode(),
+                    mode: acquisition.spec.request_mode(),
                     sharing,
-                    once: of.spec.once.is_some(),
-                    max_waiters: of.spec.max_waiters,
+                    once: acquisition.spec.once.is_some(),
+                    max_waiters: acquisition.spec.max_waiters,
                     lease: ms(LEASE),
                     presence: timing().presence(),
                     valid: limit,
@@ -322,7 +329,7 @@ impl World {
                     holder: Holder::default(),
                 };
                 let acquired = self.store.acquire(&acquire, now);
-                Some(Event::AcquireReply {
+                Some(Input::AcquireReply {
                     reply: AcquireReply::new(Ok(acquired), 0),
                     step: sent,
                     sent,
@@ -338,7 +345,7 @@ impl World {
                     lease,
                     timeout: limit,
                 };
-                Some(Event::RenewReply {
+                Some(Input::RenewReply {
                     reply: Ok(self.store.renew(&renew, now)),
                     sent,
                 })
@@ -349,12 +356,16 @@ impl World {
                     ticket,
                     sharing,
                     keep,
-                    result: of.spec.once.as_ref().and_then(|once| once.result(now)),
+                    result: acquisition
+                        .spec
+                        .once
+                        .as_ref()
+                        .and_then(|once| once.result(now)),
                     timeout: limit,
                 };
                 let released = self.store.release(&release, now);
                 next = Some(released);
-                Some(Event::ReleaseReply(Ok(released)))
+                Some(Input::ReleaseReply(Ok(released)))
             }
             Request::Withdraw => {
                 let withdraw = WithdrawRequest {
@@ -367,26 +378,26 @@ impl World {
                 let released = self.store.withdraw(&withdraw, now);
                 next = Some(released);
                 let withdrawn = Withdrawn::new(released, server(now));
-                Some(Event::WithdrawReply(Ok(withdrawn)))
+                Some(Input::WithdrawReply(Ok(withdrawn)))
             }
         };
         self.deliver_messages();
         let back = self.delay();
         let in_time = now + ms(back) <= sent + limit || sender == Sender::Caller;
-        let of = Arc::clone(of);
-        match (event, replies) {
+        let acquisition = Arc::clone(acquisition);
+        match (input, replies) {
             (_, ReplyDelivery::ToNobody) => {}
-            (Some(event), ReplyDelivery::Come) if in_time => {
+            (Some(input), ReplyDelivery::Come) if in_time => {
                 if let Some(Released::HandedOffHere(handoff)) = next {
                     self.later(back, Happening::Handoff(handoff, Some(sent)));
                 }
-                self.later(back, Happening::Step(of, event));
+                self.later(back, Happening::Step(acquisition, input));
             }
-            (Some(event @ Event::RenewReply { .. }), ReplyDelivery::Come) => {
-                self.no_reply(&of, request, sender, sent);
-                self.later(back, Happening::Step(of, event));
+            (Some(input @ Input::RenewReply { .. }), ReplyDelivery::Come) => {
+                self.no_reply(&acquisition, request, sender, sent);
+                self.later(back, Happening::Step(acquisition, input));
             }
-            _ => self.no_reply(&of, request, sender, sent),
+            _ => self.no_reply(&acquisition, request, sender, sent),
         }
     }
 
@@ -408,7 +419,7 @@ impl World {
         let now = self.now;
         let receiver = match &happening {
             Happening::Execute { .. } | Happening::Heartbeat { .. } => None,
-            Happening::Step(of, _) => Some(self.process_of(of)),
+            Happening::Step(acquisition, _) => Some(self.process_of(acquisition)),
             Happening::Handoff(handoff, _) => {
                 let process = handoff.ticket.process();
                 self.processes
@@ -426,18 +437,18 @@ impl World {
         }
         match happening {
             Happening::Execute {
-                of,
+                acquisition,
                 request,
                 sender,
                 sent,
                 replies,
-            } => self.execute(&of, request, sender, sent, replies),
-            Happening::Step(of, event) => self.step(&of, event),
+            } => self.execute(&acquisition, request, sender, sent, replies),
+            Happening::Step(acquisition, input) => self.step(&acquisition, input),
             Happening::Handoff(handoff, whole) => {
                 if let Some(process) = receiver {
                     let table = &self.processes[process].table;
-                    if let Some((of, event)) = table.handoff(handoff, whole, &timing()) {
-                        self.step(&of, event);
+                    if let Some((acquisition, input)) = table.handoff(handoff, whole, &timing()) {
+                        self.step(&acquisition, input);
                     }
                 }
             }
@@ -462,21 +473,21 @@ impl World {
             Happening::HeartbeatReply(process, reply, sent) => {
                 let table = &self.processes[process].table;
                 let passed = table.heartbeat_reply(&KEY.into(), reply, sent, (now, &timing()));
-                for of in passed {
-                    self.step(&of, Event::Passed);
+                for acquisition in passed {
+                    self.step(&acquisition, Input::NotQueued);
                 }
             }
         }
     }
 
-    fn look_at_tables(&mut self) {
+    fn run_timers(&mut self) {
         for process in 0..PROCESSES {
             if !self.awake(process) {
                 continue;
             }
             let due = self.processes[process].table.due(self.now);
-            for (at, of) in due.timers {
-                self.step(&of, Event::Timer { due: at });
+            for (at, acquisition) in due.timers {
+                self.step(&acquisition, Input::Timer { due: at });
             }
             for _ in due.heartbeats {
                 let replies = if self.chance(12) {
@@ -512,63 +523,65 @@ impl World {
             if !self.awake(process) || now < blocked_until {
                 continue;
             }
-            let Some(of) = self.callers[caller].acquisition.clone() else {
+            let Some(acquisition) = self.callers[caller].acquisition.clone() else {
                 if starts && now >= idle_until {
                     self.start(caller);
                 }
                 continue;
             };
             if let Some(until) = runs_until {
-                if of.stops(now).is_some() || now >= until {
-                    self.leave(caller, &of);
+                if acquisition.stops(now).is_some() || now >= until {
+                    self.leave(caller, &acquisition);
                 } else if self.rng.random_range(0..200) == 0 {
                     let length = ms(self.rng.random_range(LEASE / 2..4 * LEASE));
-                    self.step(&of, Event::Extended(length));
+                    self.step(&acquisition, Input::Extended(length));
                 }
             } else if cancels_at.is_some_and(|at| now >= at) {
-                self.leave(caller, &of);
+                self.leave(caller, &acquisition);
             } else {
                 if self.chance(1) {
                     let time = ms(self.rng.random_range(0..2 * LEASE));
                     self.callers[caller].blocked_until = now + time;
                 }
-                let (turn, effects) = of.poll_turn(None, now, &timing(), Waker::noop());
-                self.perform(&of, effects, Sender::Watchdog);
+                let (turn, effects) = acquisition.poll_acquire(None, now, &timing(), Waker::noop());
+                self.perform(&acquisition, effects, Sender::Watchdog);
                 match turn {
                     Poll::Pending => {}
-                    Poll::Ready(Turn::Held(token)) => {
+                    Poll::Ready(AcquirePoll::Held(token)) => {
                         // functions that share the lock may start in another order than their tokens
-                        let in_order = token.get() > self.newest || !of.spec.sharing.is_alone();
+                        let in_order =
+                            token.get() > self.newest || !acquisition.spec.sharing.is_alone();
                         assert!(in_order, "a token went back");
                         self.newest = self.newest.max(token.get());
                         self.grants += 1;
                         let length = ms(self.rng.random_range(0..3 * LEASE / 2));
                         self.callers[caller].runs_until = Some(now + length);
-                        self.step(&of, Event::WorkStarts);
+                        self.step(&acquisition, Input::WorkStarts);
                     }
-                    Poll::Ready(Turn::Refused(_) | Turn::Missed) => self.rest(caller),
+                    Poll::Ready(AcquirePoll::Refused(_) | AcquirePoll::Missed) => self.rest(caller),
                 }
             }
         }
     }
 
-    fn leave(&mut self, caller: usize, of: &Arc<Acquisition>) {
-        let direct = self.direct && of.spec.sharing.is_alone() && of.spec.once.is_none();
-        if let Some(once) = &of.spec.once
-            && of.is_held(self.now)
+    fn leave(&mut self, caller: usize, acquisition: &Arc<Acquisition>) {
+        let direct =
+            self.direct && acquisition.spec.sharing.is_alone() && acquisition.spec.once.is_none();
+        if let Some(once) = &acquisition.spec.once
+            && acquisition.is_held(self.now)
             && self.rng.random_range(0..3) > 0
         {
             once.succeed(Some(Vec::new()), self.now + once.keep());
         }
         let awaited = direct || self.rng.random_range(0..2) == 0;
-        let event = Event::Left { awaited, direct };
-        let effects = of.step(event, self.now, &timing());
+        let input = Input::Left { awaited, direct };
+        let effects = acquisition.step(input, self.now, &timing());
         let sender = if direct {
             Sender::Caller
         } else {
             Sender::Watchdog
         };
-        self.perform(of, effects, sender);
+        self.perform(acquisition, effects, sender);
         self.rest(caller);
     }
 
@@ -598,28 +611,28 @@ impl World {
         };
         let (now, process) = (self.now, self.callers[caller].process);
         let id = self.processes[process].id;
-        let mut of = Acquisition::new(spec, id, now, None, Arc::default());
-        let direct = of.spec.sharing.is_alone() && of.spec.once.is_none();
+        let mut acquisition = Acquisition::new(spec, id, now, None, Arc::default());
+        let direct = acquisition.spec.sharing.is_alone() && acquisition.spec.once.is_none();
         let direct = self.direct && direct && self.rng.random_range(0..2) == 0;
-        let timer = direct.then(|| of.expect_reply(now, of.valid(&timing())));
-        let of = Arc::new(of);
+        let timer = direct.then(|| acquisition.expect_reply(now, acquisition.valid(&timing())));
+        let acquisition = Arc::new(acquisition);
         let cancels = self.rng.random_range(0..4) == 0;
         let cancels_at = cancels.then(|| now + ms(self.rng.random_range(0..150)));
         let slot = &mut self.callers[caller];
-        (slot.acquisition, slot.cancels_at) = (Some(Arc::clone(&of)), cancels_at);
-        let (entered, changed) = self.processes[process].table.enter(&of, timer);
+        (slot.acquisition, slot.cancels_at) = (Some(Arc::clone(&acquisition)), cancels_at);
+        let (entered, changed) = self.processes[process].table.enter(&acquisition, timer);
         debug_assert!(changed.others.is_empty());
         if entered == Admission::Waits {
             return;
         }
-        let last = direct.then(|| server(now + of.valid(&timing())));
-        let effects = of.step(Event::Started { last }, now, &timing());
+        let last = direct.then(|| server(now + acquisition.valid(&timing())));
+        let effects = acquisition.step(Input::Started { last }, now, &timing());
         let sender = if direct {
             Sender::Caller
         } else {
             Sender::Watchdog
         };
-        self.perform(&of, effects, sender);
+        self.perform(&acquisition, effects, sender);
     }
 
     /// A random time up to `most`, for one call in five.
@@ -662,7 +675,7 @@ impl World {
             .iter()
             .filter(|caller| caller.runs_until.is_some())
             .filter_map(|caller| caller.acquisition.as_ref())
-            .filter(|of| of.is_held(self.now))
+            .filter(|acquisition| acquisition.is_held(self.now))
             .collect();
         let owners: Vec<OwnerToken> = self
             .store
@@ -670,17 +683,19 @@ impl World {
             .into_iter()
             .map(|(ticket, _)| ticket)
             .collect();
-        for of in &running {
+        for acquisition in &running {
             assert!(
-                owners.contains(&of.ticket),
+                owners.contains(&acquisition.ticket),
                 "a function runs without the lock"
             );
-            let sharing = of.spec.sharing;
+            let sharing = acquisition.spec.sharing;
             assert!(running.len() <= sharing.most(), "too many functions");
-            let mut beside = running.iter().filter(|other| other.ticket != of.ticket);
-            assert!(beside.all(|other| sharing.shares_with(other.spec.sharing)));
+            let mut most_at_once = running
+                .iter()
+                .filter(|other| other.ticket != acquisition.ticket);
+            assert!(most_at_once.all(|other| sharing.shares_with(other.spec.sharing)));
         }
-        self.beside = self.beside.max(running.len());
+        self.most_at_once = self.most_at_once.max(running.len());
     }
 
     fn run(&mut self) {
@@ -701,7 +716,7 @@ impl World {
                 self.happen(happening);
                 self.check();
             }
-            self.look_at_tables();
+            self.run_timers();
             self.check();
             self.callers_act(starts);
             self.check();
@@ -724,10 +739,10 @@ fn runs(kinds: &'static [Sharing], seeds: u64) -> usize {
         let outcome = std::panic::catch_unwind(|| {
             let mut world = World::new(seed, kinds);
             world.run();
-            world.beside
+            world.most_at_once
         });
         match outcome {
-            Ok(beside) => most = most.max(beside),
+            Ok(most_at_once) => most = most.max(most_at_once),
             Err(panic) => {
                 eprintln!("seed {seed}");
                 std::panic::resume_unwind(panic);
@@ -745,7 +760,7 @@ fn callers_exclude_each_other_whatever_fails() {
 #[test]
 fn readers_share_and_writers_exclude_whatever_fails() {
     let most = runs(&[Sharing::Read, Sharing::Read, Sharing::Write], 30);
-    assert!(most > 3, "{most} beside each other");
+    assert!(most > 3, "{most} at the same time");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::runtime::Id;
 
 use super::key_queue::KeyQueue;
-use crate::acquisition::{Acquisition, Effects, Event, QueueChange};
+use crate::acquisition::{Acquisition, Effects, Input, QueueChange};
 use crate::backend::{Handoff, HeartbeatReply};
 use crate::clock::Moment;
 use crate::mutex::lock;
@@ -42,7 +42,7 @@ struct TableInner {
     /// When heartbeats are due. Outdated entries are ignored when they are due.
     heartbeats: BinaryHeap<Reverse<(Moment, Arc<str>)>>,
     /// When the watchdog's thread checks this table next. It begins with a check.
-    looks_at: Moment,
+    next_check: Moment,
     gates: HashMap<Arc<str>, Gate>,
     /// Runtimes that haven't polled a caller in time.
     blocked: HashSet<Id>,
@@ -62,14 +62,14 @@ pub(super) enum TableState {
 #[derive(Default)]
 struct Gate {
     /// Negative for a moment if the effects of two steps arrive in the wrong order.
-    held_up_by: isize,
+    blocked_by: isize,
     waiting: Vec<Arc<Acquisition>>,
 }
 
 /// What a new call may do.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    Goes,
+    Starts,
     /// The call is started later.
     Waits,
     Refused(TableState),
@@ -81,7 +81,7 @@ pub(super) struct Changed {
     /// Whether to wake the watchdog's thread, because something is due earlier than its next check.
     pub(super) wakes_thread: bool,
     /// The next steps of other calls.
-    pub(super) others: Vec<(Arc<Acquisition>, Event)>,
+    pub(super) others: Vec<(Arc<Acquisition>, Input)>,
 }
 
 /// What is due.
@@ -95,9 +95,9 @@ pub(super) struct Due {
 impl TableInner {
     /// Whether the thread has to be woken for something that is due at `due`.
     fn is_sooner(&mut self, due: Moment) -> bool {
-        let sooner = due < self.looks_at;
+        let sooner = due < self.next_check;
         if sooner {
-            self.looks_at = due;
+            self.next_check = due;
         }
         sooner
     }
@@ -114,11 +114,11 @@ impl TableInner {
 
     fn change_queue(
         &mut self,
-        of: &Arc<Acquisition>,
+        acquisition: &Arc<Acquisition>,
         change: QueueChange,
         (now, timing): (Moment, &Timing),
     ) -> bool {
-        let record = &of.spec.record;
+        let record = &acquisition.spec.record;
         match change {
             QueueChange::Joined {
                 number,
@@ -129,10 +129,10 @@ impl TableInner {
             } => {
                 let queue = (self.queues.entry(Arc::clone(record))).or_insert_with(KeyQueue::new);
                 if let Some(before) = before {
-                    queue.leave(before, of.ticket);
+                    queue.leave(before, acquisition.ticket);
                 }
                 let planned = queue.next;
-                queue.join(of, (number, rank), sent, left, (now, timing));
+                queue.join(acquisition, (number, rank), sent, left, (now, timing));
                 let next = queue.next;
                 if next < planned {
                     self.heartbeats.push(Reverse((next, Arc::clone(record))));
@@ -141,7 +141,7 @@ impl TableInner {
             }
             QueueChange::Left { number } => {
                 if let Entry::Occupied(mut queue) = self.queues.entry(Arc::clone(record)) {
-                    queue.get_mut().leave(number, of.ticket);
+                    queue.get_mut().leave(number, acquisition.ticket);
                     if queue.get().is_empty() {
                         queue.remove();
                     }
@@ -152,10 +152,10 @@ impl TableInner {
     }
 
     /// One call more or less holds up the others. Returns those that can start now.
-    fn move_gate(&mut self, record: &Arc<str>, holds_up: bool) -> Vec<Arc<Acquisition>> {
+    fn move_gate(&mut self, record: &Arc<str>, blocks_key: bool) -> Vec<Arc<Acquisition>> {
         let gate = self.gates.entry(Arc::clone(record)).or_default();
-        gate.held_up_by += if holds_up { 1 } else { -1 };
-        if gate.held_up_by != 0 {
+        gate.blocked_by += if blocks_key { 1 } else { -1 };
+        if gate.blocked_by != 0 {
             return Vec::new();
         }
         self.gates.remove(record).unwrap_or_default().waiting
@@ -181,25 +181,25 @@ impl Table {
         }
         if !inner.gates.is_empty()
             && let Some(gate) = inner.gates.get_mut(&acquisition.spec.record)
-            && gate.held_up_by > 0
+            && gate.blocked_by > 0
         {
             gate.waiting.push(Arc::clone(acquisition));
             return (Admission::Waits, changed);
         }
-        (Admission::Goes, changed)
+        (Admission::Starts, changed)
     }
 
     /// Applies the effects of a step.
     pub(super) fn apply(
         &self,
-        of: &Arc<Acquisition>,
+        acquisition: &Arc<Acquisition>,
         effects: &Effects,
         (now, timing): (Moment, &Timing),
     ) -> Changed {
         let mut changed = Changed::default();
         let table_changes = effects.queue.is_some()
             || effects.timer.is_some()
-            || effects.holds_up.is_some()
+            || effects.blocks_key.is_some()
             || effects.missed
             || effects.result.is_some()
             || effects.done;
@@ -208,35 +208,37 @@ impl Table {
         }
         let mut inner = lock(&self.inner);
         if let Some(change) = effects.queue {
-            changed.wakes_thread |= inner.change_queue(of, change, (now, timing));
+            changed.wakes_thread |= inner.change_queue(acquisition, change, (now, timing));
         }
-        if let Some(holds_up) = effects.holds_up {
-            let started = inner.move_gate(&of.spec.record, holds_up).into_iter();
-            let started = started.map(|of| (of, Event::Started { last: None }));
+        if let Some(blocks_key) = effects.blocks_key {
+            let started = inner
+                .move_gate(&acquisition.spec.record, blocks_key)
+                .into_iter();
+            let started = started.map(|acquisition| (acquisition, Input::Started { last: None }));
             changed.others = started.collect();
         }
         if let Some(result) = &effects.result
-            && let Some(queue) = inner.queues.get(&of.spec.record)
+            && let Some(queue) = inner.queues.get(&acquisition.spec.record)
         {
-            let done = |of: &Arc<_>| {
+            let done = |acquisition: &Arc<_>| {
                 let result = Arc::clone(result);
-                (Arc::clone(of), Event::Done { result })
+                (Arc::clone(acquisition), Input::Done { result })
             };
             changed.others.extend(queue.once().map(done));
         }
         if effects.missed
-            && let Some(runtime) = of.runtime
+            && let Some(runtime) = acquisition.runtime
         {
             inner.blocked.insert(runtime);
             self.any_blocked.store(true, Ordering::Relaxed);
         }
         if effects.done {
-            inner.acquisitions.remove(&of.ticket);
+            inner.acquisitions.remove(&acquisition.ticket);
             // a shutdown waits for this
             changed.wakes_thread |=
                 inner.state == TableState::ShuttingDown && inner.acquisitions.is_empty();
         } else if let Some(due) = effects.timer {
-            changed.wakes_thread |= inner.set_timer(due, of.ticket);
+            changed.wakes_thread |= inner.set_timer(due, acquisition.ticket);
         }
         changed
     }
@@ -266,7 +268,7 @@ impl Table {
         handoff: Handoff,
         whole: Option<Moment>,
         timing: &Timing,
-    ) -> Option<(Arc<Acquisition>, Event)> {
+    ) -> Option<(Arc<Acquisition>, Input)> {
         let inner = lock(&self.inner);
         let acquisition = inner.acquisitions.get(&handoff.ticket)?;
         let lease = acquisition.spec.lease;
@@ -282,17 +284,17 @@ impl Table {
                 (waited.unwrap_or(Moment::ZERO), lease.min(presence))
             }
         };
-        let event = Event::Handoff {
+        let input = Input::Handoff {
             handoff,
             from,
             lease,
         };
-        Some((Arc::clone(acquisition), event))
+        Some((Arc::clone(acquisition), input))
     }
 
     // --- the watchdog's thread
 
-    /// Returns what is due. The thread must call this again at [`looks_at`](Self::looks_at).
+    /// Returns what is due. The thread must call this again at [`next_check`](Self::next_check).
     pub(super) fn due(&self, now: Moment) -> Due {
         let mut inner = lock(&self.inner);
         let mut due = Due::default();
@@ -322,13 +324,13 @@ impl Table {
     }
 
     /// When the thread has to check the table again.
-    pub(super) fn looks_at(&self) -> Moment {
+    pub(super) fn next_check(&self) -> Moment {
         let mut inner = lock(&self.inner);
         let timer = inner.timers.peek().map(|Reverse((at, _))| *at);
         let heartbeat = inner.heartbeats.peek().map(|Reverse((at, _))| *at);
         let next = [timer, heartbeat].into_iter().flatten().min();
-        inner.looks_at = next.unwrap_or(Moment::END);
-        inner.looks_at
+        inner.next_check = next.unwrap_or(Moment::END);
+        inner.next_check
     }
 
     /// The reply to a heartbeat. Returns the tickets that have to send another acquire request.
@@ -423,12 +425,12 @@ mod tests {
     fn a_gate_opens_in_either_order() {
         let (table, timing) = (Table::default(), Timing::default());
         let left = call();
-        for holds_up in [false, true] {
+        for blocks_key in [false, true] {
             let mut effects = Effects::default();
-            effects.holds_up = Some(holds_up);
+            effects.blocks_key = Some(blocks_key);
             drop(table.apply(&left, &effects, (Moment::ZERO, &timing)));
             let (entered, _) = table.enter(&call(), None);
-            assert_eq!(entered, Admission::Goes, "{holds_up}");
+            assert_eq!(entered, Admission::Starts, "{blocks_key}");
         }
     }
 }

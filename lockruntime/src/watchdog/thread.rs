@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::shared::{Next, Shared};
 use super::table::TableState;
-use crate::acquisition::{Acquisition, Event, Request};
+use crate::acquisition::{Acquisition, Input, Request};
 use crate::backend::{
     AcquireReply, Backend, BackendError, BackendErrorKind, BoxFuture, CallerRoute, Handoff,
     HeartbeatReply, HeartbeatRequest, Notification, Notifier, Released, RenewRequest, Renewed,
@@ -41,20 +41,20 @@ pub(super) type BackendCall = Box<dyn FnOnce(&dyn Backend) -> BoxFuture<()> + Se
 pub(super) enum Message {
     /// Send this request. The acquisition counts it as sent at `sent`.
     Send {
-        of: Arc<Acquisition>,
+        acquisition: Arc<Acquisition>,
         request: Request,
         sent: Moment,
     },
     /// Wait for the reply to a request that a caller sent over its own connection. The caller was dropped.
     Listen {
-        of: Arc<Acquisition>,
+        acquisition: Arc<Acquisition>,
         route: Arc<dyn CallerRoute>,
         sent: Moment,
-        reply: BoxFuture<(Event, Option<Handoff>)>,
+        reply: BoxFuture<(Input, Option<Handoff>)>,
     },
     Notification(Notification),
     RenewReply {
-        of: Arc<Acquisition>,
+        acquisition: Arc<Acquisition>,
         sent: Moment,
         reply: Result<Renewed, BackendError>,
     },
@@ -64,7 +64,7 @@ pub(super) enum Message {
         reply: Result<HeartbeatReply, BackendError>,
     },
     /// Something is due earlier than the thread's next check.
-    LookAtTable,
+    CheckTimers,
     Call(BackendCall),
     Shutdown {
         budget: Duration,
@@ -75,7 +75,7 @@ pub(super) enum Message {
 /// A finished request.
 enum Completion {
     /// The event of a reply, the ticket of this process that got the lock, and when the request was sent.
-    Event(Arc<Acquisition>, Event, Option<Handoff>, Moment),
+    Reply(Arc<Acquisition>, Input, Option<Handoff>, Moment),
     BackendFinished,
     Nothing,
 }
@@ -158,11 +158,11 @@ impl Thread {
                 Woken::Done(done) => self.done(done),
                 Woken::Time => {}
             }
-            self.look_at_table();
+            self.run_timers();
             self.check_stuck();
             self.send_renewals();
             self.finish_backend();
-            self.go_on_with_shutdown();
+            self.advance_shutdown();
         }
     }
 
@@ -171,7 +171,7 @@ impl Thread {
         backend: &mut Option<BoxFuture<()>>,
         messages: &mut Vec<Message>,
     ) -> Woken {
-        let due = self.looks_at();
+        let due = self.next_check();
         let mut sleep = pin!(async {
             if due == Moment::END {
                 std::future::pending().await
@@ -206,7 +206,7 @@ impl Thread {
         .await
     }
 
-    fn looks_at(&self) -> Moment {
+    fn next_check(&self) -> Moment {
         let shutdown = self.shutdown.iter().flat_map(|shutdown| {
             let budgets = shutdown.waiting.iter().map(|(until, _)| *until);
             budgets.chain([shutdown.functions_until])
@@ -215,23 +215,30 @@ impl Thread {
             .filter(|_| !self.shared.table.is_empty())
             .map(|_| self.next_stuck_check);
         let next = shutdown.chain(stuck).min().unwrap_or(Moment::END);
-        next.min(self.shared.table.looks_at())
+        next.min(self.shared.table.next_check())
     }
 
     fn receive(&mut self, message: Message) {
         match message {
-            Message::Send { of, request, sent } => self.send(&of, request, sent),
+            Message::Send {
+                acquisition,
+                request,
+                sent,
+            } => self.send(&acquisition, request, sent),
             Message::Listen {
-                of,
+                acquisition,
                 route,
                 sent,
                 reply,
             } => {
                 // this only saves time, because the acquisition has its own timer
-                let limit = self.shared.timing(&of).request(of.spec.lease);
+                let limit = self
+                    .shared
+                    .timing(&acquisition)
+                    .request(acquisition.spec.lease);
                 self.requests.push(Box::pin(async move {
                     match clock::within(limit, reply).await {
-                        Some((event, next)) => Completion::Event(of, event, next, sent),
+                        Some((input, next)) => Completion::Reply(acquisition, input, next, sent),
                         None => {
                             route.timed_out();
                             Completion::Nothing
@@ -242,23 +249,27 @@ impl Thread {
             Message::Notification(Notification::Handoff(handoff)) => self.handoff(handoff, None),
             Message::Notification(Notification::Reconnected) => {
                 self.shared.table.hurry_heartbeats(clock::now());
-                self.step_all(|| Event::Reconnected);
+                self.step_all(|| Input::Reconnected);
             }
             Message::Notification(Notification::RoundTrip(time)) => {
                 self.shared.set_round_trip(time);
             }
-            Message::RenewReply { of, sent, reply } => {
+            Message::RenewReply {
+                acquisition,
+                sent,
+                reply,
+            } => {
                 if reply.is_ok() {
                     self.shared.known.store(true, Ordering::Relaxed);
                 }
-                self.step(&of, Event::RenewReply { reply, sent });
+                self.step(&acquisition, Input::RenewReply { reply, sent });
             }
             Message::HeartbeatReply {
                 record,
                 sent,
                 reply,
             } => self.heartbeat_reply(&record, sent, reply.ok()),
-            Message::LookAtTable => {}
+            Message::CheckTimers => {}
             Message::Call(call) => {
                 let called = call(&*self.backend);
                 self.requests.push(Box::pin(async move {
@@ -272,70 +283,74 @@ impl Thread {
 
     fn done(&mut self, done: Completion) {
         match done {
-            Completion::Event(of, event, next, sent) => {
+            Completion::Reply(acquisition, input, next, sent) => {
                 // first, because another caller waits for it
                 if let Some(next) = next {
                     self.handoff(next, Some(sent));
                 }
-                self.step(&of, event);
+                self.step(&acquisition, input);
             }
             Completion::BackendFinished => self.backend_end = BackendEnd::Finished,
             Completion::Nothing => {}
         }
     }
 
-    fn step(&mut self, of: &Arc<Acquisition>, event: Event) {
+    fn step(&mut self, acquisition: &Arc<Acquisition>, input: Input) {
         let now = clock::now();
-        let effects = of.step(event, now, &self.shared.timing(of));
+        let effects = acquisition.step(input, now, &self.shared.timing(acquisition));
         // no need to wake the thread: this is the thread
-        let Next { request, table } = self.shared.apply(of, effects, now);
-        for (of, event) in table.others {
-            self.step(&of, event);
+        let Next { request, table } = self.shared.apply(acquisition, effects, now);
+        for (acquisition, input) in table.others {
+            self.step(&acquisition, input);
         }
         if let Some(request) = request {
-            self.send(of, request, now);
+            self.send(acquisition, request, now);
         }
     }
 
-    fn step_all(&mut self, event: impl Fn() -> Event) {
-        for of in self.shared.table.all() {
-            self.step(&of, event());
+    fn step_all(&mut self, input: impl Fn() -> Input) {
+        for acquisition in self.shared.table.all() {
+            self.step(&acquisition, input());
         }
     }
 
     fn handoff(&mut self, handoff: Handoff, whole: Option<Moment>) {
-        if let Some((of, event)) = self.shared.handoff(handoff, whole) {
-            self.step(&of, event);
+        if let Some((acquisition, input)) = self.shared.handoff(handoff, whole) {
+            self.step(&acquisition, input);
         }
     }
 
     // --- requests
 
-    fn send(&mut self, of: &Arc<Acquisition>, request: Request, sent: Moment) {
+    fn send(&mut self, acquisition: &Arc<Acquisition>, request: Request, sent: Moment) {
         let (backend, shared) = (Arc::clone(&self.backend), Arc::clone(&self.shared));
-        let of = Arc::clone(of);
-        let (part, lease) = (backend.part(&of.spec.record), of.spec.lease);
+        let acquisition = Arc::clone(acquisition);
+        let (part, lease) = (
+            backend.part(&acquisition.spec.record),
+            acquisition.spec.lease,
+        );
         let done: BoxFuture<Completion> = match request {
             Request::Renew { token, lease } => {
-                let timing = shared.timing(&of);
+                let timing = shared.timing(&acquisition);
                 let renew = RenewRequest {
-                    record: Arc::clone(&of.spec.record),
-                    ticket: of.ticket,
-                    sharing: of.spec.sharing,
+                    record: Arc::clone(&acquisition.spec.record),
+                    ticket: acquisition.ticket,
+                    sharing: acquisition.spec.sharing,
                     token,
                     lease,
-                    timeout: timing.renewal(of.spec.lease),
+                    timeout: timing.renewal(acquisition.spec.lease),
                 };
-                self.renewals.push((of, sent, renew));
+                self.renewals.push((acquisition, sent, renew));
                 return;
             }
             Request::Acquire => Box::pin(async move {
-                let valid = of.valid(&shared.timing(&of));
+                let valid = acquisition.valid(&shared.timing(&acquisition));
                 let place = shared.acquiring.of(part).enter(valid, lease).await;
                 let begun = if place.is_ok() { clock::now() } else { sent };
                 let outcome = match place {
-                    Ok(_place) if of.waits() => {
-                        let request = shared.acquire_request(&of, &shared.timing(&of));
+                    Ok(_place) if acquisition.waits() => {
+                        let request =
+                            shared.acquire_request(&acquisition, &shared.timing(&acquisition));
                         Ok(backend.acquire(request).await)
                     }
                     Ok(_) => Err(BackendError::new(
@@ -349,32 +364,32 @@ impl Thread {
                 if reply.outcome.is_ok() {
                     shared.known.store(true, Ordering::Relaxed);
                 }
-                let event = Event::AcquireReply {
+                let input = Input::AcquireReply {
                     reply,
                     step: sent,
                     sent: begun,
                     known,
                 };
-                Completion::Event(of, event, None, sent)
+                Completion::Reply(acquisition, input, None, sent)
             }),
             Request::Release { keep } => Box::pin(async move {
-                let timing = shared.timing(&of);
+                let timing = shared.timing(&acquisition);
                 let window = shared.releasing.of(part);
-                let call = || backend.release(shared.release_request(&of, keep, &timing));
+                let call = || backend.release(shared.release_request(&acquisition, keep, &timing));
                 let limits = (timing.request(lease), lease);
                 let (begun, reply) = window.send(sent, limits, call).await;
                 let next = reply.as_ref().ok().copied().and_then(next_here);
-                Completion::Event(of, Event::ReleaseReply(reply), next, begun)
+                Completion::Reply(acquisition, Input::ReleaseReply(reply), next, begun)
             }),
             Request::Withdraw => Box::pin(async move {
-                let timing = shared.timing(&of);
+                let timing = shared.timing(&acquisition);
                 let window = shared.releasing.of(part);
-                let call = || backend.withdraw(shared.withdraw_request(&of, &timing));
+                let call = || backend.withdraw(shared.withdraw_request(&acquisition, &timing));
                 let limits = (timing.request(lease), lease);
                 let (begun, reply) = window.send(sent, limits, call).await;
                 let released = reply.as_ref().ok().map(|withdrawn| withdrawn.released);
                 let next = released.and_then(next_here);
-                Completion::Event(of, Event::WithdrawReply(reply), next, begun)
+                Completion::Reply(acquisition, Input::WithdrawReply(reply), next, begun)
             }),
         };
         self.requests.push(done);
@@ -385,15 +400,15 @@ impl Thread {
         let mut due = std::mem::take(&mut self.renewals);
         while !due.is_empty() {
             let rest = due.split_off(due.len().min(BATCH));
-            let (of, batch): (Vec<_>, Vec<_>) = due
+            let (acquisition, batch): (Vec<_>, Vec<_>) = due
                 .into_iter()
-                .map(|(of, sent, renew)| ((of, sent), renew))
+                .map(|(acquisition, sent, renew)| ((acquisition, sent), renew))
                 .unzip();
             self.send_batch(
-                of,
+                acquisition,
                 |backend, replies| backend.renew(batch, replies),
-                |(of, sent), reply| Message::RenewReply {
-                    of: Arc::clone(of),
+                |(acquisition, sent), reply| Message::RenewReply {
+                    acquisition: Arc::clone(acquisition),
                     sent: *sent,
                     reply,
                 },
@@ -434,7 +449,7 @@ impl Thread {
     /// Sends a batch of requests. Each reply becomes a message, and so does each missing one.
     fn send_batch<K: Send + Sync + 'static, T: Send + 'static>(
         &mut self,
-        of: Vec<K>,
+        acquisition: Vec<K>,
         send: impl FnOnce(&dyn Backend, Replies<T>) -> BoxFuture<()>,
         message: impl Fn(&K, Result<T, BackendError>) -> Message + Send + Sync + 'static,
     ) {
@@ -442,10 +457,10 @@ impl Thread {
         let Some(outbox) = self.outbox.upgrade() else {
             return;
         };
-        let count = of.len();
+        let count = acquisition.len();
         let report = Arc::new(move |index: usize, reply| {
-            if let Some(of) = of.get(index) {
-                drop(outbox.send(message(of, reply)));
+            if let Some(acquisition) = acquisition.get(index) {
+                drop(outbox.send(message(acquisition, reply)));
             }
         });
         let reported = Arc::clone(&report);
@@ -465,11 +480,11 @@ impl Thread {
 
     // --- timers
 
-    fn look_at_table(&mut self) {
+    fn run_timers(&mut self) {
         let now = clock::now();
         let due = self.shared.table.due(now);
-        for (at, of) in due.timers {
-            self.step(&of, Event::Timer { due: at });
+        for (at, acquisition) in due.timers {
+            self.step(&acquisition, Input::Timer { due: at });
         }
         self.send_heartbeats(due.heartbeats, now);
     }
@@ -478,8 +493,8 @@ impl Thread {
         let now = clock::now();
         let timing = self.shared.general_timing();
         let passed = (self.shared.table).heartbeat_reply(record, reply, sent, (now, &timing));
-        for of in passed {
-            self.step(&of, Event::Passed);
+        for acquisition in passed {
+            self.step(&acquisition, Input::NotQueued);
         }
     }
 
@@ -493,7 +508,7 @@ impl Thread {
         }
         let (shortest, longest) = STUCK_CHECKS;
         self.next_stuck_check = now + (warn_after / STUCK_SHARE).clamp(shortest, longest);
-        self.step_all(|| Event::StuckCheck { warn_after });
+        self.step_all(|| Input::StuckCheck { warn_after });
     }
 
     // --- the end
@@ -511,10 +526,10 @@ impl Thread {
         let functions_until = now + (budget - reserve);
         shutdown.functions_until = shutdown.functions_until.min(functions_until);
         shutdown.waiting.push((now + budget, done));
-        self.step_all(|| Event::ShuttingDown);
+        self.step_all(|| Input::ShuttingDown);
     }
 
-    fn go_on_with_shutdown(&mut self) {
+    fn advance_shutdown(&mut self) {
         let now = clock::now();
         let nothing_left = self.shared.table.is_empty() && self.backend_end == BackendEnd::Finished;
         let Some(shutdown) = &mut self.shutdown else {
@@ -527,7 +542,7 @@ impl Thread {
         }
         if now >= shutdown.functions_until {
             shutdown.functions_until = Moment::END;
-            self.step_all(|| Event::FunctionsStop);
+            self.step_all(|| Input::FunctionsStop);
         }
     }
 
@@ -560,9 +575,10 @@ impl Drop for Thread {
         self.shared.table.close(TableState::Ended);
         self.inbox.close();
         let now = clock::now();
-        for of in self.shared.table.all() {
-            let effects = of.step(Event::WatchdogEnded, now, &self.shared.timing(&of));
-            drop(self.shared.apply(&of, effects, now));
+        for acquisition in self.shared.table.all() {
+            let effects =
+                acquisition.step(Input::WatchdogEnded, now, &self.shared.timing(&acquisition));
+            drop(self.shared.apply(&acquisition, effects, now));
         }
     }
 }

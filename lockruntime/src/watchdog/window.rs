@@ -44,7 +44,7 @@ pub(super) struct Window {
 }
 
 /// A place for one request. Drop it when the reply is there, or no longer awaited.
-pub(super) struct Place {
+pub(super) struct Permit {
     window: Arc<Window>,
     /// From then on a reply is late.
     late: Moment,
@@ -61,7 +61,7 @@ impl Window {
     }
 
     /// A place for a request that is sent now, or `None` if all are taken. After `limit` the reply is late.
-    pub(super) fn try_enter(self: &Arc<Self>, now: Moment, limit: Duration) -> Option<Place> {
+    pub(super) fn try_enter(self: &Arc<Self>, now: Moment, limit: Duration) -> Option<Permit> {
         self.places.try_acquire().ok()?.forget();
         Some(self.place(now + limit))
     }
@@ -71,7 +71,7 @@ impl Window {
         self: &Arc<Self>,
         limit: Duration,
         lease: Duration,
-    ) -> Result<Place, BackendError> {
+    ) -> Result<Permit, BackendError> {
         let mut permit = pin!(self.places.acquire());
         loop {
             if let Some(Ok(permit)) = clock::within(lease, &mut permit).await {
@@ -99,9 +99,9 @@ impl Window {
         }
     }
 
-    fn place(self: &Arc<Self>, late: Moment) -> Place {
+    fn place(self: &Arc<Self>, late: Moment) -> Permit {
         let window = Arc::clone(self);
-        Place { window, late }
+        Permit { window, late }
     }
 
     fn resize(&self, size: impl Fn(usize) -> Option<usize>) -> bool {
@@ -110,7 +110,7 @@ impl Window {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         let (window, now) = (&*self.window, clock::now());
         if now >= self.late {

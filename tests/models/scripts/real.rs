@@ -17,17 +17,17 @@ macro_rules! script {
 
 // as `lockruntime/src/backend/redis/script.rs` puts them together
 const ACQUIRE: &str = script!(
-    "take",
+    "acquire_fast",
     "request",
     "prelude",
     "queue",
     "join",
     "acquire",
     "handoff",
-    "acquire_free"
+    "acquire_unheld"
 );
 const HEARTBEAT: &str = script!("prelude", "queue", "handoff", "heartbeat");
-const RELEASE: &str = script!("free", "prelude", "handoff", "release");
+const RELEASE: &str = script!("release_fast", "prelude", "handoff", "release");
 const WITHDRAW: &str = script!("prelude", "handoff", "withdraw");
 const RENEW: &str = script!("renew");
 const RENEW_MANY: &str = script!("renew_many");
@@ -179,8 +179,8 @@ impl<'a> Real<'a> {
     pub(super) fn released(&mut self, parts: &[String]) -> Released {
         match parts[0].as_str() {
             "FREE" => Released::Free,
-            "PASSED" => Released::HandedOff,
-            "NEXT" => Released::HandedOffHere(self.handoff(&parts[1..])),
+            "HANDOFF" => Released::HandedOff,
+            "HANDOFF_HERE" => Released::HandedOffHere(self.handoff(&parts[1..])),
             "KEPT" => Released::Kept,
             "ABSENT" => Released::Absent,
             "OTHER" => Released::Other,

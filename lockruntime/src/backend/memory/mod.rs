@@ -173,12 +173,12 @@ impl Store {
         if let Some(present) = lock.differs(request.sharing) {
             lock.remove(ticket);
             self.advance(lock, now, None, None);
-            return Acquired::SharedOtherwise { present };
+            return Acquired::SharingDiffers { present };
         }
         // before any ticket is removed: a process that was paused keeps the places that it still has
         let alone = lock.queue.is_empty() && lock.fits(request.sharing);
         if request.mode == Mode::Queue && !alone {
-            lock.stay(ticket.process(), request.presence, now);
+            lock.extend_presence(ticket.process(), request.presence, now);
         }
         let mine = lock.numbers.get(&ticket).copied();
         let (_, head) = self.advance(lock, now, mine, None);
@@ -240,7 +240,7 @@ impl Store {
         lock.expire(now);
         let mut more = false;
         if !lock.queue.is_empty() {
-            lock.stay(request.process, request.presence, now);
+            lock.extend_presence(request.process, request.presence, now);
             let (_, head) = self.advance(&mut lock, now, None, None);
             more = matches!(head, Head::More);
         }
@@ -275,7 +275,7 @@ impl Store {
                 // its next heartbeat shows that it left the queue; it then sends another request, which returns the reason
                 lock.remove(ticket);
             } else if lock.fits(sharing) {
-                released = self.give(lock, now, by).unwrap_or(released);
+                released = self.grant(lock, now, by).unwrap_or(released);
             } else {
                 return (released, head);
             }
@@ -284,7 +284,7 @@ impl Store {
     }
 
     /// Gives the lock to the first ticket: for the full lease if the ticket belongs to the releasing process and doesn't share the lock.
-    fn give(&mut self, lock: &mut Lock, now: Moment, by: Option<ProcessId>) -> Option<Released> {
+    fn grant(&mut self, lock: &mut Lock, now: Moment, by: Option<ProcessId>) -> Option<Released> {
         let (number, first) = lock.queue.pop_first()?;
         lock.numbers.remove(&first.ticket);
         let token = FencingToken::new(self.number());
@@ -339,7 +339,7 @@ impl Store {
         if let Some(result) = result {
             self.store_result(record, *ticket, result, now);
         }
-        self.give_back(record, *ticket, *sharing, *keep, now)
+        self.release_ticket(record, *ticket, *sharing, *keep, now)
     }
 
     /// Stores the result of `ticket`, unless somebody else has the lock by now. Waiting tickets with `once` leave the queue.
@@ -378,10 +378,10 @@ impl Store {
         if let Some(lock) = self.locks.get_mut(&request.record) {
             lock.remove(request.ticket);
         }
-        self.give_back(&request.record, request.ticket, request.sharing, None, now)
+        self.release_ticket(&request.record, request.ticket, request.sharing, None, now)
     }
 
-    fn give_back(
+    fn release_ticket(
         &mut self,
         record: &Arc<str>,
         ticket: OwnerToken,
@@ -460,7 +460,7 @@ impl Lock {
     }
 
     /// The process counts as alive for `presence` from now on.
-    fn stay(&mut self, process: ProcessId, presence: Duration, now: Moment) {
+    fn extend_presence(&mut self, process: ProcessId, presence: Duration, now: Moment) {
         self.presence.retain(|_, until| *until > now);
         let until = self.presence.entry(process).or_default();
         // a late request shortens no presence

@@ -52,7 +52,7 @@ use watch::Watch;
 /// The longest lease on a quorum.
 pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(60);
 /// For how long a node that lost its data doesn't count. After that, all locks that it may have forgotten have ended. This is two seconds longer
-/// than the longest lease, because after a restart the time begins up to two seconds early: see `doubtful` in `scripts/quorum/prelude.lua`, and
+/// than the longest lease, because after a restart the time begins up to two seconds early: see `quarantine_left` in `scripts/quorum/prelude.lua`, and
 /// servers report whole seconds.
 const FORGETS: Duration = Duration::from_secs(62);
 

@@ -8,7 +8,7 @@ use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::Connection;
 use super::reply::{self, HeartbeatPart};
-use super::{RedisShared, ScriptCall, keys, no_answer, record};
+use super::{RedisShared, ScriptCall, keys, no_reply, record};
 use crate::backend::{
     BackendError, HeartbeatReply, HeartbeatRequest, RenewRequest, Renewed, Replies,
 };
@@ -207,7 +207,7 @@ impl RedisShared {
             Some(Ok(value)) => report(&connection, &value, renewals, replies),
             Some(Err(_)) => return false,
             None => {
-                fail(&|| no_answer(&connection, first.timeout));
+                fail(&|| no_reply(&connection, first.timeout));
                 if let Some(Ok(value)) = clock::within(first.lease, call).await {
                     report(&connection, &value, renewals, replies);
                 }

@@ -2,7 +2,6 @@
 
 mod arguments;
 mod batches;
-mod caller_route;
 mod connect;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
@@ -17,6 +16,7 @@ mod renewal;
 mod replicas;
 mod reply;
 mod rights;
+mod runtime_route;
 mod scan;
 mod script;
 mod server_error;
@@ -45,7 +45,7 @@ use crate::options::Sharing;
 use connect::{Connection, Route, Topology};
 #[cfg(feature = "quorum")]
 pub(crate) use node::{Node, NodeReply};
-use recent::{Recent, Returned};
+use recent::{Recent, RecentRelease};
 use renewal::Renewal;
 use replicas::Replicas;
 use script::{Pair, Script, Scripts};
@@ -148,7 +148,7 @@ impl RedisShared {
                 None => {
                     route.timed_out();
                     return Err(NoReply {
-                        error: no_answer(&connection, route.limit),
+                        error: no_reply(&connection, route.limit),
                         may_have_run: true,
                     });
                 }
@@ -299,7 +299,7 @@ impl RedisShared {
                 }
                 None => {
                     route.timed_out();
-                    report(Err(no_answer(&connection, request.timeout)));
+                    report(Err(no_reply(&connection, request.timeout)));
                     if self.replicas.is_none()
                         && let Some(Ok(value)) = clock::within(request.lease, call).await
                     {
@@ -399,7 +399,7 @@ impl RedisShared {
     }
 }
 
-fn no_answer(connection: &Connection, limit: Duration) -> BackendError {
+fn no_reply(connection: &Connection, limit: Duration) -> BackendError {
     let address = connection.address();
     if connection.was_replaced() {
         let message = format!("the connection to Redis at {address} was replaced");
@@ -489,7 +489,7 @@ impl Backend for RedisBackend {
         Box::pin(async move {
             let released = shared.release(&request).await;
             if request.keep.is_none() && released.is_ok() {
-                shared.recent.add(Returned::Lock(request));
+                shared.recent.add(RecentRelease::Lock(request));
             }
             released
         })
@@ -500,7 +500,7 @@ impl Backend for RedisBackend {
         Box::pin(async move {
             let withdrawn = shared.withdraw(&request).await;
             if withdrawn.is_ok() {
-                shared.recent.add(Returned::Ticket(request));
+                shared.recent.add(RecentRelease::Ticket(request));
             }
             withdrawn
         })

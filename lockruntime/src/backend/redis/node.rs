@@ -176,7 +176,7 @@ impl Node {
             Some(match word {
                 "HELD" => NodeReply::Held,
                 "OLD" => NodeReply::Old { last: number(0)? },
-                "NEWBORN" => NodeReply::Empty { left: left()? },
+                "EMPTY" => NodeReply::Empty { left: left()? },
                 "TAKEN" => NodeReply::Taken {
                     left: left()?,
                     owner: OwnerToken::parse(reply::text(rest.get(1)?)?),

@@ -28,12 +28,12 @@ const RESULT_WINDOW: Duration = Duration::from_secs(60);
 const RESULTS: usize = 16 * 1_024 * 1_024;
 
 #[derive(Clone)]
-pub(super) enum Returned {
+pub(super) enum RecentRelease {
     Lock(ReleaseRequest),
     Ticket(WithdrawRequest),
 }
 
-impl Returned {
+impl RecentRelease {
     fn result_size(&self) -> usize {
         match self {
             Self::Lock(release) => release
@@ -47,10 +47,10 @@ impl Returned {
 
 /// The latest of them, oldest first.
 #[derive(Default)]
-pub(super) struct Recent(Mutex<VecDeque<(Moment, Returned)>>);
+pub(super) struct Recent(Mutex<VecDeque<(Moment, RecentRelease)>>);
 
 impl Recent {
-    pub(super) fn add(&self, returned: Returned) {
+    pub(super) fn add(&self, returned: RecentRelease) {
         let now = clock::now();
         let mut recent = lock(&self.0);
         if returned.result_size() > 0 {
@@ -71,12 +71,12 @@ impl Recent {
     }
 
     /// All that one server confirmed in its last moments, however long ago those were.
-    fn take(&self, now: Moment) -> Vec<Returned> {
+    fn take(&self, now: Moment) -> Vec<RecentRelease> {
         let mut recent = std::mem::take(&mut *lock(&self.0));
         let last = recent.back().map_or(Moment::ZERO, |(at, _)| *at);
         recent.retain(|(at, _)| last.since(*at) <= WINDOW);
         let since = |(at, mut returned)| {
-            if let Returned::Lock(release) = &mut returned
+            if let RecentRelease::Lock(release) = &mut returned
                 && let Some(result) = &mut release.result
             {
                 let passed = now.since(at);
@@ -111,8 +111,8 @@ impl RedisShared {
             .map(|returned| async move {
                 // what fails ends with its lease
                 match returned {
-                    Returned::Lock(release) => drop(self.release(&release).await),
-                    Returned::Ticket(withdraw) => drop(self.withdraw(&withdraw).await),
+                    RecentRelease::Lock(release) => drop(self.release(&release).await),
+                    RecentRelease::Ticket(withdraw) => drop(self.withdraw(&withdraw).await),
                 }
             });
         stream::iter(each).buffer_unordered(AT_ONCE).collect().await
@@ -126,8 +126,8 @@ mod tests {
     use crate::stored::StoredResult;
     use crate::token::{OwnerToken, ProcessId};
 
-    fn release(result: Option<StoredResult>) -> Returned {
-        Returned::Lock(ReleaseRequest {
+    fn release(result: Option<StoredResult>) -> RecentRelease {
+        RecentRelease::Lock(ReleaseRequest {
             record: "r".into(),
             ticket: OwnerToken::new(ProcessId::random()),
             sharing: Sharing::Alone,
@@ -170,8 +170,8 @@ mod tests {
             recent.add(release(Some(StoredResult { text, keep })));
             let taken = recent.take(clock::now() + second * passed);
             let result = taken.into_iter().find_map(|returned| match returned {
-                Returned::Lock(release) => release.result,
-                Returned::Ticket(_) => None,
+                RecentRelease::Lock(release) => release.result,
+                RecentRelease::Ticket(_) => None,
             });
             let rounded = result.map(|result| (result.keep + second / 2).as_secs());
             assert_eq!(rounded, left, "{bytes} {keep:?} {passed}");

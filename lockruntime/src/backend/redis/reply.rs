@@ -29,7 +29,7 @@ pub(super) fn acquired(value: &Value, lease: Duration) -> Option<(u64, Option<Ac
     let now = number(parts.get(1)?)?;
     let acquired = match text(parts.first()?)? {
         "STALE" => return Some((now, None)),
-        "DIFFERS" => Acquired::SharedOtherwise {
+        "DIFFERS" => Acquired::SharingDiffers {
             present: match u32::try_from(number(parts.get(2)?)?).ok()? {
                 0 => Sharing::Read,
                 permits => Sharing::Permits(permits),
@@ -119,10 +119,10 @@ pub(super) fn withdrawn(value: &Value) -> Option<(u64, Released)> {
 fn released_parts(parts: &[Value]) -> Option<Released> {
     match text(parts.first()?)? {
         "FREE" => Some(Released::Free),
-        "PASSED" => Some(Released::HandedOff),
+        "HANDOFF" => Some(Released::HandedOff),
         "KEPT" => Some(Released::Kept),
         "ABSENT" | "OTHER" => Some(Released::NotHeld),
-        "NEXT" => Some(Released::HandedOffHere(Handoff::new(
+        "HANDOFF_HERE" => Some(Released::HandedOffHere(Handoff::new(
             OwnerToken::parse(text(parts.get(1)?)?)?,
             number(parts.get(2)?)?,
             token(parts.get(3)?)?,
@@ -310,7 +310,7 @@ pub(super) fn refusals(value: &Value) -> Option<Refusals> {
     let refused = refused
         .chunks_exact(2)
         .map(|pair| match pair {
-            [command, said] => Some((text(command)?.to_owned(), text(said)?.to_owned())),
+            [command, message] => Some((text(command)?.to_owned(), text(message)?.to_owned())),
             _ => None,
         })
         .collect::<Option<_>>()?;
@@ -356,7 +356,7 @@ mod tests {
             ),
             (
                 vec![bulk("DIFFERS"), Value::Int(5), Value::Int(3)],
-                Some(Acquired::SharedOtherwise { present }),
+                Some(Acquired::SharingDiffers { present }),
             ),
             (vec![bulk("STALE"), Value::Int(5)], None),
         ] {

@@ -7,7 +7,7 @@ use redis::{Cmd, RedisError, Value};
 
 use super::connect::Connection;
 use super::script::Script;
-use super::{SNAPSHOT_TIMEOUT, keys, no_answer, reply, server_error};
+use super::{SNAPSHOT_TIMEOUT, keys, no_reply, reply, server_error};
 use crate::backend::{BackendError, Listed, Listing};
 
 /// How many keys one `SCAN` examines.
@@ -123,7 +123,7 @@ async fn answer(
         Some(Ok(value)) => Ok(Some(value)),
         Some(Err(error)) if server_error::is_elsewhere(&error) => Ok(None),
         Some(Err(error)) => Err(server_error::failed(connection.address(), error)),
-        None => Err(no_answer(connection, SNAPSHOT_TIMEOUT)),
+        None => Err(no_reply(connection, SNAPSHOT_TIMEOUT)),
     }
 }
 

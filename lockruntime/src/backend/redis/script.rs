@@ -126,14 +126,14 @@ impl Scripts {
         Self {
             acquire: Pair::new(
                 script!(
-                    "take",
+                    "acquire_fast",
                     "request",
                     "prelude",
                     "queue",
                     "join",
                     "acquire",
                     "handoff",
-                    "acquire_free"
+                    "acquire_unheld"
                 ),
                 script!(
                     "request",
@@ -150,7 +150,7 @@ impl Scripts {
                 shared!("shared/heartbeat"),
             ),
             release: Pair::new(
-                script!("free", "prelude", "handoff", "release"),
+                script!("release_fast", "prelude", "handoff", "release"),
                 shared!("shared/release"),
             ),
             withdraw: Pair::new(
@@ -164,14 +164,14 @@ impl Scripts {
             acquire_once: Pair::new(
                 script!(
                     "once/acquire",
-                    "take",
+                    "acquire_fast",
                     "request",
                     "prelude",
                     "queue",
                     "join",
                     "acquire",
                     "handoff",
-                    "acquire_free"
+                    "acquire_unheld"
                 ),
                 script!(
                     "once/acquire",

@@ -10,9 +10,9 @@
 --          {'BUSY', now, left}                somebody has the lock or waits for it; the ticket isn't stored; left -1: unknown
 --          {'BUSY', now, left, waiting}       the queue is full; the ticket isn't stored
 --          {'SHARED', now}                    see the prelude
--- acquire_free.lua follows, for a lock that nobody has.
-clock(time) -- of take.lua
-if now >= tonumber(latest) then return { 'STALE', now } end -- as take.lua compares it
+-- acquire_unheld.lua follows, for a lock that nobody has.
+clock(time) -- of acquire_fast.lua
+if now >= tonumber(latest) then return { 'STALE', now } end -- as acquire_fast.lua compares it
 
 local record = redis.call('GETRANGE', L, '0', '75')
 local held = record ~= '' or redis.call('EXISTS', L) == 1
@@ -24,7 +24,7 @@ if held then
   end
 end
 
-local waits = redis.call('ZSCORE', Q, me)
+local waits = redis.call('ZSCORE', Q, own_name)
 -- before dead tickets are removed, so that a process that was paused keeps its places
-if mode == 'queue' then queue_ends = stay(string.sub(ticket, 1, 16), presence, waits) end
+if mode == 'queue' then queue_ends = extend_presence(string.sub(ticket, 1, 16), presence, waits) end
 if held then return join(waits, redis.call('PTTL', L)) end

@@ -13,16 +13,16 @@ end
 local function head()
   local first = redis.call('ZRANGE', Q, '0', '0', 'WITHSCORES')
   if #first == 0 then return nil end
-  local ends, words = presence_of(first[1]), redis.call('HGET', W, first[1])
-  if ends and words then return first[1], first[2], words, ends end
+  local ends, entry = presence_of(first[1]), redis.call('HGET', W, first[1])
+  if ends and entry then return first[1], first[2], entry, ends end
   local names = redis.call('ZRANGE', Q, 0, DROPS - 1, 'WITHSCORES')
   local dead, present = {}, {}
   local found
   for i = 1, #names, 2 do
     local process = string.sub(names[i], -32, -17)
     if present[process] == nil then present[process] = presence_of(names[i]) or false end
-    words = present[process] and redis.call('HGET', W, names[i])
-    if words then
+    entry = present[process] and redis.call('HGET', W, names[i])
+    if entry then
       found, ends = i, present[process]
       break
     end
@@ -30,7 +30,7 @@ local function head()
   end
   redis.call('ZREM', Q, unpack(dead))
   redis.call('HDEL', W, unpack(dead))
-  if found then return names[found], names[found + 1], words, ends end
+  if found then return names[found], names[found + 1], entry, ends end
   return nil, nil, nil, nil, #names == 2 * DROPS
 end
 
@@ -47,23 +47,23 @@ end
 -- full lease, and is returned. Any other ticket gets a message, which can be lost. So its lease isn't longer than the presence of its process,
 -- until the first renewal.
 -- Deletes before it writes, so that a server without free memory can't stop a handoff in the middle.
-local function give(name, place, words, ends, by)
-  local lease, channel, rest = string.match(words, '^(%d+) ([^,]*)(,.*)$')
+local function grant(name, arrival, entry, ends, by)
+  local lease, channel, rest = string.match(entry, '^(%d+) ([^,]*)(,.*)$')
   if not put_shared and limit_of(rest) then return { 'SHARED' } end
   local ticket = string.sub(name, -32)
   local number = next_number()
-  if #place ~= 16 then place = string.format('%016.0f', place) end -- servers format scores in different ways
+  if #arrival ~= 16 then arrival = string.format('%016.0f', arrival) end -- servers format scores in different ways
   drop(name)
   keep_number(number)
   if by and string.sub(by, 1, 16) == string.sub(ticket, 1, 16) then
     put(ticket, number, rest, lease)
-    return { 'NEXT', ticket, place, number }
+    return { 'HANDOFF_HERE', ticket, arrival, number }
   end
   local store = put_shared or put
   store(ticket, number, rest, math.min(lease, ends - now))
   -- last, and with pcall: if the user may not publish, the handoff has still succeeded
-  if channel ~= '' then redis.pcall('PUBLISH', channel, ticket .. ' ' .. place .. ' ' .. number) end
-  return { 'PASSED' }
+  if channel ~= '' then redis.pcall('PUBLISH', channel, ticket .. ' ' .. arrival .. ' ' .. number) end
+  return { 'HANDOFF' }
 end
 
 -- Why `ticket` doesn't hold the lock; nil if it does.
@@ -86,13 +86,13 @@ local function hand_off(ticket, checked)
     end
   end
   clock()
-  local name, place, words, ends = head()
-  local answer = { 'FREE' }
+  local name, arrival, entry, ends = head()
+  local reply = { 'FREE' }
   if name then
-    answer = give(name, place, words, ends, ticket)
+    reply = grant(name, arrival, entry, ends, ticket)
   else
     redis.call('DEL', L)
   end
   forget_presences()
-  return answer
+  return reply
 end

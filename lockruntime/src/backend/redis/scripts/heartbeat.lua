@@ -10,25 +10,25 @@ clock()
 
 local function heartbeat()
   if redis.call('EXISTS', Q) == 0 then return { '0', redis.call('PTTL', L), 0 } end
-  stay(ARGV[1], ARGV[2], true)
-  local first, place, words, ends, more = head()
+  extend_presence(ARGV[1], ARGV[2], true)
+  local first, arrival, entry, ends, more = head()
   local record = redis.call('GET', L)
   if record and owner_of(record) == ALL then return { 'SHARED' } end
   if first and not record then
-    if give(first, place, words, ends)[1] == 'SHARED' then return { 'SHARED' } end
-    place = redis.call('ZRANGE', Q, '0', '0', 'WITHSCORES')[2]
+    if grant(first, arrival, entry, ends)[1] == 'SHARED' then return { 'SHARED' } end
+    arrival = redis.call('ZRANGE', Q, '0', '0', 'WITHSCORES')[2]
   end
   forget_presences()
   -- this ticket may be dead, which doesn't matter: the living ones have greater numbers
-  if more then place = redis.call('ZRANGE', Q, '0', '0', 'WITHSCORES')[2] end
-  return { string.format('%.0f', place or 0), redis.call('PTTL', L), more and 1 or 0 }
+  if more then arrival = redis.call('ZRANGE', Q, '0', '0', 'WITHSCORES')[2] end
+  return { string.format('%.0f', arrival or 0), redis.call('PTTL', L), more and 1 or 0 }
 end
 
-local answers = { now }
+local replies = { now }
 for i = 1, #KEYS, 5 do
   L, Q, W, N, P = KEYS[i], KEYS[i + 1], KEYS[i + 2], KEYS[i + 3], KEYS[i + 4]
   -- catch errors: one lock's error must not stop the heartbeats of the others
-  local fine, answer = pcall(heartbeat)
-  answers[#answers + 1] = fine and answer or { 'ERROR' }
+  local ok, reply = pcall(heartbeat)
+  replies[#replies + 1] = ok and reply or { 'ERROR' }
 end
-return answers
+return replies

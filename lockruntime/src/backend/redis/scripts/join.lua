@@ -1,6 +1,6 @@
 -- A function for acquire.lua. Follows request.lua and queue.lua.
 
-local queue_ends -- what `stay` returned
+local queue_ends -- what `extend_presence` returned
 
 -- Refuses a ticket that doesn't get the lock, or adds it to the queue. `waits`: its number if it is in the queue. Returns the reply.
 local function join(waits, left)
@@ -10,11 +10,11 @@ local function join(waits, left)
   if waits then
     number = string.format('%016.0f', waits)
   else
-    if most ~= '' and full(tonumber(most)) then return { 'BUSY', now, left < 0 and -1 or left, redis.call('ZCARD', Q) } end
+    if max_waiters ~= '' and full(tonumber(max_waiters)) then return { 'BUSY', now, left < 0 and -1 or left, redis.call('ZCARD', Q) } end
     number = next_number()
     keep_number(number)
   end
-  enqueue(me, number, lease .. ' ' .. channel .. rest, queue_ends)
+  enqueue(own_name, number, lease .. ' ' .. channel .. rest, queue_ends)
   -- no rank: the server's clock was set back just now, and the queue has expired; a heartbeat shows that, and the ticket joins again
-  return { 'WAIT', now, number, redis.call('ZRANK', Q, me) or 0, left < 0 and 0 or left }
+  return { 'WAIT', now, number, redis.call('ZRANK', Q, own_name) or 0, left < 0 and 0 or left }
 end

@@ -5,9 +5,9 @@
 clock()
 local record = redis.pcall('GET', L)
 if type(record) == 'table' then record = false else record = record or '' end
-local answer = { micros, record, redis.call('PTTL', L), redis.call('ZCARD', Q) }
+local reply = { micros, record, redis.call('PTTL', L), redis.call('ZCARD', Q) }
 local members = redis.call('ZRANGE', Q, 0, ARGV[1] - 1, 'WITHSCORES')
 for i = 2, #members, 2 do
-  answer[#answer + 1] = string.format('%.0f', members[i])
+  reply[#reply + 1] = string.format('%.0f', members[i])
 end
-return answer
+return reply

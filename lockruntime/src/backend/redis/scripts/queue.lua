@@ -4,7 +4,7 @@
 -- kept, ms of this server. They expire together, and never before twice any presence.
 -- A server without free memory refuses a script if its first write needs memory, but not if only later ones do. So if tickets wait, the first
 -- write is a PEXPIREAT, which needs none.
-local function stay(process, presence, waits)
+local function extend_presence(process, presence, waits)
   local ends = string.format('%.0f', now + math.max(redis.call('PTTL', Q), 2 * presence))
   if waits then redis.call('PEXPIREAT', Q, ends) end
   -- GT, so that a late request can't shorten the presence: a lock that was handed off may rely on it
@@ -17,10 +17,10 @@ local function stay(process, presence, waits)
   return ends
 end
 
--- Whether at least `most` tickets wait. Each call checks another part of the queue, and removes the dead tickets there.
-local function full(most)
+-- Whether at least `max_waiters` tickets wait. Each call checks another part of the queue, and removes the dead tickets there.
+local function full(max_waiters)
   local waiting = redis.call('ZCARD', Q)
-  if waiting < most or waiting == 0 then return waiting >= most end
+  if waiting < max_waiters or waiting == 0 then return waiting >= max_waiters end
   local from = DROPS * (micros % math.ceil(waiting / DROPS))
   local dead, present = {}, {}
   for _, name in ipairs(redis.call('ZRANGE', Q, from, from + DROPS - 1)) do
@@ -32,13 +32,13 @@ local function full(most)
     redis.call('ZREM', Q, unpack(dead))
     redis.call('HDEL', W, unpack(dead))
   end
-  return waiting - #dead >= most
+  return waiting - #dead >= max_waiters
 end
 
--- Adds a ticket to the queue under this number, or replaces its entry in W. `ends`: what `stay` returned.
-local function enqueue(name, number, words, ends)
+-- Adds a ticket to the queue under this number, or replaces its entry in W. `ends`: what `extend_presence` returned.
+local function enqueue(name, number, entry, ends)
   -- the hash first: if its key has a foreign type, this fails before the ticket is in the queue
-  redis.call('HSET', W, name, words)
+  redis.call('HSET', W, name, entry)
   redis.call('ZADD', Q, number, name)
   redis.call('PEXPIREAT', W, ends)
   redis.call('PEXPIREAT', Q, ends)

@@ -4,12 +4,12 @@
 -- Returns: {seconds, microseconds, and for each refused command: its name, the server's error}
 local L, Q, W, N, P = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local time = redis.pcall('TIME')
-local answer = { time[1] or '0', time[2] or '0' }
+local reply = { time[1] or '0', time[2] or '0' }
 local function try(name, ...)
-  local said = redis.pcall(name, ...)
-  if type(said) == 'table' and said.err then
-    answer[#answer + 1] = name
-    answer[#answer + 1] = said.err
+  local result = redis.pcall(name, ...)
+  if type(result) == 'table' and result.err then
+    reply[#reply + 1] = name
+    reply[#reply + 1] = result.err
   end
 end
 try('TIME')
@@ -34,4 +34,4 @@ try('HSET', W, ARGV[2], ARGV[3], ARGV[4]) -- one value is missing on purpose: th
 try('HGET', W, ARGV[2])
 try('HDEL', W, ARGV[2])
 try('PUBLISH', ARGV[1], '')
-return answer
+return reply

@@ -3,6 +3,6 @@
 clock()
 drop(ARGV[2])
 forget_presences()
-local answer = hand_off(ARGV[1])
-table.insert(answer, 1, now)
-return answer
+local reply = hand_off(ARGV[1])
+table.insert(reply, 1, now)
+return reply

@@ -14,10 +14,10 @@ local function store()
   local informed = {}
   local names = redis.call('ZRANGE', Q, 0, -1, 'WITHSCORES')
   for i = 1, #names, 2 do
-    local words = redis.call('HGET', W, names[i])
-    if words and string.find(words, '"once":true', 1, true) then
+    local entry = redis.call('HGET', W, names[i])
+    if entry and string.find(entry, '"once":true', 1, true) then
       drop(names[i])
-      local channel = string.match(words, '^%d+ ([^,]*),')
+      local channel = string.match(entry, '^%d+ ([^,]*),')
       if channel ~= '' and not informed[channel] then
         informed[channel] = true
         redis.pcall('PUBLISH', channel, string.sub(names[i], -32) .. ' ' .. string.format('%.0f', names[i + 1]) .. ' 0')

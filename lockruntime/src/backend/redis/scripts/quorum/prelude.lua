@@ -1,4 +1,4 @@
--- Functions for a node of a quorum. A single node can't hand a lock off, because a ticket needs a majority. So `give` only sends the first
+-- Functions for a node of a quorum. A single node can't hand a lock off, because a ticket needs a majority. So `grant` only sends the first
 -- ticket a message to try, with the node's last token. The ticket stays in the queue until it has the lock here. Follows handoff.lua.
 local MARK = 2592000000 -- ms for which the marker is kept after its last use
 
@@ -9,9 +9,9 @@ end
 -- For how many ms this node doesn't count yet, because it may have lost a lock. KEYS[6] is the marker: '<since when the node has its data,
 -- ms; 0 if it has never lost any> <run_id of the server, if it is known>'. Another run_id means that the server has restarted, perhaps with
 -- an old snapshot.
--- `forgets`: for how long a node that lost its data doesn't count. `run`: the server's run_id. `started`: when it started, or '0' if it
+-- `quarantine`: for how long a node that lost its data doesn't count. `run`: the server's run_id. `started`: when it started, or '0' if it
 -- keeps its data.
-local function doubtful(forgets, run, started)
+local function quarantine_left(quarantine, run, started)
   local marker = redis.call('GET', KEYS[6])
   local stored, before = string.match(marker or '', '^(%d+) (%S*)$')
   if marker and not stored then error('FOREIGN ' .. KEYS[6] .. ' holds something that is not ours') end
@@ -27,13 +27,13 @@ local function doubtful(forgets, run, started)
   elseif redis.call('PTTL', KEYS[6]) < MARK / 2 then
     redis.call('PEXPIRE', KEYS[6], MARK)
   end
-  return since > 0 and math.max(since + forgets - now, 0) or 0
+  return since > 0 and math.max(since + quarantine - now, 0) or 0
 end
 
-function give(name, place, words)
-  local channel = string.match(words, '^%d+ ([^,]*),')
+function grant(name, arrival, entry)
+  local channel = string.match(entry, '^%d+ ([^,]*),')
   if channel ~= '' then
-    redis.pcall('PUBLISH', channel, string.sub(name, -32) .. ' ' .. string.format('%.0f', place) .. ' ' .. (redis.call('GET', N) or '0'))
+    redis.pcall('PUBLISH', channel, string.sub(name, -32) .. ' ' .. string.format('%.0f', arrival) .. ' ' .. (redis.call('GET', N) or '0'))
   end
-  return { 'TOLD' }
+  return { 'NOTIFIED' }
 end

@@ -13,10 +13,10 @@ if ours and ARGV[3] then
   return 1
 end
 if record and not ours then return 0 end
--- a try that left nothing here changes nothing: the first in the queue was told already
+-- a try that left nothing here changes nothing: the first in the queue already got a message
 if not ours and #ARGV[1] > 32 and ARGV[2] == '' then return 0 end
 redis.call('DEL', L)
 clock()
-local first, place, words = head()
-if first then give(first, place, words) end
+local first, arrival, entry = head()
+if first then grant(first, arrival, entry) end
 return ours and 1 or 0

@@ -4,7 +4,7 @@
 --                                    isn't stored
 clock()
 if now > tonumber(latest) then return { 'STALE', now } end
-local beside = limit_of(rest)
+local own_limit = limit_of(rest)
 
 read_owner()
 if owner == ticket then
@@ -17,18 +17,18 @@ if owner == ALL then
     if ends < now + lease then move(ticket, now + lease) end
     return { 'HELD', now, token }
   end
-  if beside and beside ~= limit then
-    drop(me)
+  if own_limit and own_limit ~= limit then
+    drop(own_name)
     advance()
     return { 'DIFFERS', now, limit }
   end
 end
 
-if mode == 'queue' then queue_ends = stay(string.sub(ticket, 1, 16), presence, redis.call('ZSCORE', Q, me)) end
-local _, first, _, more = advance(me)
-if not more and (not first or first == me) and fits(beside) then
+if mode == 'queue' then queue_ends = extend_presence(string.sub(ticket, 1, 16), presence, redis.call('ZSCORE', Q, own_name)) end
+local _, first, _, more = advance(own_name)
+if not more and (not first or first == own_name) and fits(own_limit) then
   local number = next_number()
-  if mode == 'queue' then drop(me) end
+  if mode == 'queue' then drop(own_name) end
   keep_number(number)
   put_shared(ticket, number, rest, lease)
   -- the next tickets may be able to share the lock
@@ -39,5 +39,5 @@ end
 
 local left = redis.call('PTTL', L)
 -- a permit is free as soon as the first lease ends
-if owner == ALL and beside == limit and limit > 0 then left = redis.call('ZRANGE', H, 0, 0, 'WITHSCORES')[2] - now end
-return join(redis.call('ZSCORE', Q, me), left)
+if owner == ALL and own_limit == limit and limit > 0 then left = redis.call('ZRANGE', H, 0, 0, 'WITHSCORES')[2] - now end
+return join(redis.call('ZSCORE', Q, own_name), left)

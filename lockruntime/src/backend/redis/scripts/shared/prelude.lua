@@ -63,8 +63,8 @@ end
 
 -- Stores an exclusive holder, or one of several.
 function put_shared(ticket, number, rest, length)
-  local beside = limit_of(rest)
-  if not beside then
+  local own_limit = limit_of(rest)
+  if not own_limit then
     owner, limit = ticket, nil
     return put(ticket, number, rest, length)
   end
@@ -75,34 +75,34 @@ function put_shared(ticket, number, rest, length)
     -- old holders, which no longer count
     redis.call('DEL', H, R)
   end
-  owner, limit = ALL, beside
+  owner, limit = ALL, own_limit
   redis.call('ZADD', H, now + length, ticket)
   redis.call('HSET', R, ticket, number .. rest)
   put(ALL, number, rest, length)
   expire(0)
 end
 
--- Whether one more ticket may hold the lock. `beside` is its limit_of: nil if it wants an exclusive lock.
-local function fits(beside)
+-- Whether one more ticket may hold the lock. `own_limit` is its limit_of: nil if it wants an exclusive lock.
+local function fits(own_limit)
   if not owner then return true end
-  return beside and beside == limit and (limit == 0 or redis.call('ZCARD', H) < limit)
+  return own_limit and own_limit == limit and (limit == 0 or redis.call('ZCARD', H) < limit)
 end
 
--- Gives the lock to the next tickets, as many as may share it, up to a limit a call. Stops at the ticket `me`.
+-- Gives the lock to the next tickets, as many as may share it, up to a limit a call. Stops at the ticket `own_name`.
 -- Returns whether any ticket got the lock, the first ticket after that, its number, and whether the limit was reached.
-local function advance(me)
+local function advance(own_name)
   local given = false
   for _ = 1, DROPS do
-    local first, place, words, ends, more = head()
+    local first, arrival, entry, ends, more = head()
     if not first then return given, nil, nil, more end
-    local beside = limit_of(string.match(words, ',.*$'))
-    if first ~= me and owner == ALL and beside and beside ~= limit then
+    local own_limit = limit_of(string.match(entry, ',.*$'))
+    if first ~= own_name and owner == ALL and own_limit and own_limit ~= limit then
       -- it wants to share the lock in another way: its next heartbeat shows that it left the queue, and its next request returns the reason
       drop(first)
-    elseif first == me or not fits(beside) then
-      return given, first, place
+    elseif first == own_name or not fits(own_limit) then
+      return given, first, arrival
     else
-      give(first, place, words, ends)
+      grant(first, arrival, entry, ends)
       given = true
     end
   end
@@ -111,18 +111,18 @@ end
 
 -- Releases the lock of `ticket`, exclusive or shared, or keeps it locked for `keep` ms. Even if the ticket held nothing, the next tickets may
 -- get the lock now, because this one may have been before them in the queue.
-local function give_back(ticket, keep)
+local function release(ticket, keep)
   local foreign = redis.call('GET', L)
   if foreign and not is_ours(foreign) then return { 'OTHER' } end
   read_owner()
-  local answer = owner and 'OTHER' or 'ABSENT'
+  local reply = owner and 'OTHER' or 'ABSENT'
   if owner == ticket then
     if keep then
       redis.call('PEXPIRE', L, keep)
       return { 'KEPT' }
     end
     redis.call('DEL', L)
-    owner, answer = nil, 'FREE'
+    owner, reply = nil, 'FREE'
   elseif owner == ALL and held(ticket) then
     if keep then
       move(ticket, now + keep)
@@ -132,9 +132,9 @@ local function give_back(ticket, keep)
     redis.call('ZREM', H, ticket)
     redis.call('HDEL', R, ticket)
     if not free_if_empty() then expire(0) end
-    answer = 'FREE'
+    reply = 'FREE'
   end
-  if advance() and answer == 'FREE' then answer = 'PASSED' end
+  if advance() and reply == 'FREE' then reply = 'HANDOFF' end
   forget_presences()
-  return { answer }
+  return { reply }
 end

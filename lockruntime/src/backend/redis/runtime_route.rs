@@ -6,7 +6,7 @@ use std::time::Duration;
 use redis::{Cmd, RedisError, Value};
 
 use super::connect::{Connection, Endpoint, RuntimeConnections, Supervisor, is_same};
-use super::recent::Returned;
+use super::recent::RecentRelease;
 use super::{RedisShared, arguments, keys, reply, server_error};
 use crate::backend::{
     AcquireReply, AcquireRequest, BackendError, CallerRoute, CallerRoutes, FindRoute, Pending,
@@ -23,7 +23,7 @@ struct RedisRoute {
     shared: Arc<RedisShared>,
     connection: Arc<Connection>,
     /// The watchdog's connection when this one was made.
-    beside: Weak<Connection>,
+    main: Weak<Connection>,
 }
 
 /// The one server that has all keys.
@@ -57,12 +57,12 @@ impl FindRoute for RedisRoutes {
     fn here(&self) -> Option<Arc<dyn CallerRoute>> {
         let main = self.shared.topology.single()?.current()?;
         let server = || Server(Arc::clone(&self.shared));
-        let route = (self.connections).current(main, server, |server, connection, beside| {
+        let route = (self.connections).current(main, server, |server, connection, main| {
             let shared = Arc::clone(&server.0);
             Arc::new(RedisRoute {
                 shared,
                 connection,
-                beside,
+                main,
             })
         })?;
         Some(route)
@@ -88,7 +88,7 @@ impl RedisRoute {
     /// Whether the watchdog still has the connection that this one was compared with. Otherwise it may use another server by now.
     fn is_current(&self) -> bool {
         let main = self.shared.topology.single().and_then(Supervisor::current);
-        main.is_some_and(|main| is_same(&self.beside, &main))
+        main.is_some_and(|main| is_same(&self.main, &main))
     }
 }
 
@@ -143,7 +143,7 @@ impl CallerRoute for RedisRoute {
             if !self.is_current() {
                 return None;
             }
-            self.shared.recent.add(Returned::Lock(request));
+            self.shared.recent.add(RecentRelease::Lock(request));
             Some(Ok(released))
         }))
     }
