@@ -12,7 +12,7 @@
 --          {'SHARED', now}                    see the prelude
 -- acquire_unheld.lua follows, for a lock that nobody has.
 clock(time) -- of acquire_fast.lua
-if now >= tonumber(latest) then return { 'STALE', now } end -- as acquire_fast.lua compares it
+if now >= latest + 0 then return { 'STALE', now } end -- as acquire_fast.lua compares it
 
 local record = redis.call('GETRANGE', L, '0', '75')
 local held = record ~= '' or redis.call('EXISTS', L) == 1

@@ -6,9 +6,10 @@ local micros = #time[2] == 6 and time[1] .. time[2] or time[1] .. string.sub('00
 -- the last argument begins with the last moment at which this may be executed
 if #micros == 16 and micros < ARGV[4] and redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then
   local last = redis.call('SET', KEYS[4], micros, 'KEEPTTL', 'GET')
-  if not last or #last == 16 and last < micros and tonumber(last) then
-    -- the counter's expiry is renewed every 1,000 s
-    if not last or string.sub(last, 1, 7) ~= string.sub(micros, 1, 7) then redis.call('PEXPIRE', KEYS[4], '3600000') end
+  -- as next_number and keep_number in prelude.lua
+  local recent = last and #last == 16 and last < micros and last > string.sub(micros, 1, 7)
+  if recent or not last or #last == 16 and last < micros and tonumber(last) then
+    if not recent then redis.call('PEXPIRE', KEYS[4], '3600000') end
     redis.call('SET', KEYS[1], '{"owner":"' .. ARGV[1] .. '","fencingToken":' .. micros .. ARGV[2], 'PX', ARGV[3])
     return micros
   end

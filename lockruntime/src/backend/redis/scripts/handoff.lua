@@ -48,7 +48,9 @@ end
 -- until the first renewal.
 -- Deletes before it writes, so that a server without free memory can't stop a handoff in the middle.
 local function grant(name, arrival, entry, ends, by)
-  local lease, channel, rest = string.match(entry, '^(%d+) ([^,]*)(,.*)$')
+  -- without a pattern, which would read the whole record
+  local space, comma = string.find(entry, ' ', 1, true), string.find(entry, ',', 1, true)
+  local lease, rest = string.sub(entry, 1, space - 1), string.sub(entry, comma)
   if not put_shared and limit_of(rest) then return { 'SHARED' } end
   local ticket = string.sub(name, -32)
   local number = next_number()
@@ -61,6 +63,7 @@ local function grant(name, arrival, entry, ends, by)
   end
   local store = put_shared or put
   store(ticket, number, rest, math.min(lease, ends - now))
+  local channel = string.sub(entry, space + 1, comma - 1)
   -- last, and with pcall: if the user may not publish, the handoff has still succeeded
   if channel ~= '' then redis.pcall('PUBLISH', channel, ticket .. ' ' .. arrival .. ' ' .. number) end
   return { 'HANDOFF' }
@@ -87,12 +90,8 @@ local function hand_off(ticket, checked)
   end
   clock()
   local name, arrival, entry, ends = head()
-  local reply = { 'FREE' }
-  if name then
-    reply = grant(name, arrival, entry, ends, ticket)
-  else
-    redis.call('DEL', L)
-  end
+  local reply = name and grant(name, arrival, entry, ends, ticket) or { 'FREE' }
+  if not name then redis.call('DEL', L) end
   forget_presences()
   return reply
 end

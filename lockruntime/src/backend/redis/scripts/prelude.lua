@@ -15,31 +15,32 @@
 local L, Q, W, N, P = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local ALL = '00000000000000000000000000000000' -- the owner in the record of a lock with several holders, see shared/prelude.lua
 local DROPS = 64 -- the largest number of dead tickets that one call removes
-local KEEP = '3600000' -- ms for which the counter is kept. After that, the clock is greater than the counter
 
 local now, micros -- the clock in ms, and in microseconds as 16 digits
 local function clock(known)
   local time = known or redis.call('TIME')
-  micros = string.sub('000000000' .. time[1], -10) .. string.sub('00000' .. time[2], -6)
-  now = tonumber(string.sub(micros, 1, 13))
+  micros = time[1] .. time[2]
+  if #micros ~= 16 then micros = string.sub('000000000' .. time[1], -10) .. string.sub('00000' .. time[2], -6) end
+  now = string.sub(micros, 1, 13) + 0 -- `tonumber` would parse it twice
 end
 
 -- The next number. It is never used twice, even if the counter was lost, because it follows the clock.
-local last -- the counter, once it was read
+local recent -- the counter is behind the clock, and has the same first 7 digits: those change every 1,000 s
 local function next_number()
-  last = redis.call('GET', N)
-  if not last then return micros end
+  local last = redis.call('GET', N)
+  local behind = last and #last == 16 and last < micros
+  recent = behind and last > string.sub(micros, 1, 7)
+  if recent or not last then return micros end
   if not tonumber(last) then error('FOREIGN ' .. N .. ' holds something that is not ours') end
-  if #last == 16 and last < micros then return micros end
-  return string.format('%016.0f', last + 1)
+  return behind and micros or string.format('%016.0f', last + 1)
 end
 
--- Stores the counter. Its expiry is renewed every 1,000 s.
+-- Stores the counter. Its expiry is renewed at least every 1,000 s.
 local function keep_number(number)
-  if last and string.sub(last, 1, 7) == string.sub(number, 1, 7) then
+  if recent then
     redis.call('SET', N, number, 'KEEPTTL')
   else
-    redis.call('SET', N, number, 'PX', KEEP)
+    redis.call('SET', N, number, 'PX', '3600000') -- after an hour, the clock is greater than the counter
   end
 end
 
@@ -59,6 +60,6 @@ end
 
 -- Until when the process of a ticket counts as alive; nil if it is dead.
 local function presence_of(name)
-  local ends = tonumber(redis.call('ZSCORE', P, string.sub(name, -32, -17)) or 0)
+  local ends = (redis.call('ZSCORE', P, string.sub(name, -32, -17)) or 0) + 0
   return ends > now and ends or nil
 end

@@ -3,8 +3,7 @@
 -- Returns: for each lock 1 renewed, 0 lost
 local lease, replies = tonumber(ARGV[1]), {}
 for i, L in ipairs(KEYS) do
-  local record = redis.call('GET', L)
-  if not record or string.sub(record, 11, 75) ~= ARGV[i + 1] then
+  if redis.call('GETRANGE', L, '10', '74') ~= ARGV[i + 1] then
     replies[i] = 0
   else
     if redis.call('PTTL', L) < lease then redis.call('PEXPIRE', L, ARGV[1]) end
