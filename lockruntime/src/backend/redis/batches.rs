@@ -133,8 +133,8 @@ impl RedisShared {
         };
         let called = self.call(&mut route, call).await;
         let (connection, value) = called.map_err(|no| no.error)?;
-        match reply::heartbeat(&value) {
-            Some((_, read)) if let [HeartbeatPart::Reply(reply)] = read[..] => Ok(reply),
+        match reply::heartbeat(&value).map(|(_, read)| read).as_deref() {
+            Some([HeartbeatPart::Reply(reply)]) => Ok(*reply),
             _ => Err(connection.unreadable_reply()),
         }
     }
