@@ -1,8 +1,8 @@
 //! Random numbers and an identity for this process, which differ even in its copies.
 //!
 //! `fork` copies a process with its memory, and a restored snapshot of a virtual machine copies a whole machine. A random generator of the
-//! process is copied too, and both copies then draw the same numbers. So every owner token takes its random half from the operating
-//! system: `fork` doesn't copy the kernel's generator, and the kernel reseeds it when a virtual machine is restored.
+//! process is copied too, and both copies then draw the same numbers. So every owner token for a server takes its random half from the
+//! operating system: `fork` doesn't copy the kernel's generator, and the kernel reseeds it when a virtual machine is restored.
 
 /// A random number straight from the operating system.
 ///

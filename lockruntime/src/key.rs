@@ -149,10 +149,18 @@ impl Display for InvalidKey {
 }
 
 /// A key that is being created from a template, part by part.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Filling {
     key: String,
     wrong: Option<InvalidKey>,
+}
+
+impl Default for Filling {
+    fn default() -> Self {
+        // room for a name and a UUID
+        let key = String::with_capacity(64);
+        Self { key, wrong: None }
+    }
 }
 
 impl Filling {
@@ -205,7 +213,9 @@ impl Write for Escaping<'_> {
 fn push_escaped(out: &mut String, text: &str, separator: bool) {
     // most texts need no escapes
     let plain = |byte: u8| {
-        (b' '..=b'~').contains(&byte) && !b"{}%".contains(&byte) && (byte != b':' || !separator)
+        (b' '..=b'~').contains(&byte)
+            && !matches!(byte, b'{' | b'}' | b'%')
+            && (byte != b':' || !separator)
     };
     if text.bytes().all(plain) {
         return out.push_str(text);

@@ -9,7 +9,7 @@
 //! Two nested calls could hold one key each and wait for the other's key forever. So every wait is registered at the outermost call, and a
 //! wait that would close such a circle is refused.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use futures_util::future::{Either, select};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
@@ -36,11 +36,11 @@ pub(crate) struct ChainEntry {
     watchdog: Watchdog,
     /// How this function shares the key. A reader inside a writer counts as a reader.
     pub(crate) sharing: Sharing,
-    /// Locked by the nested call that runs under this key, or by several readers.
-    turn: Arc<RwLock<()>>,
+    /// Locked by the nested call that runs under this key, or by several readers. Most functions have no nested calls.
+    turn: OnceLock<Arc<RwLock<()>>>,
     outer: Option<Arc<Self>>,
-    /// The turns of the outermost call.
-    turns: Arc<Turns>,
+    /// Only used in the outermost entry.
+    turns: OnceLock<Arc<Turns>>,
     /// The permit under which this function runs, if it is a nested one.
     permit: Option<u64>,
 }
@@ -60,15 +60,14 @@ impl ChainEntry {
         sharing: Sharing,
     ) -> Option<Arc<Self>> {
         let begin = |outer: Option<Arc<Self>>, new: NewEntry| {
-            let turns = outer.as_ref().map(|outer| Arc::clone(&outer.turns));
             Some(Arc::new(Self {
                 lock: lock.clone(),
                 key: new.key,
                 watchdog: watchdog.clone(),
                 sharing,
-                turn: Arc::default(),
+                turn: OnceLock::new(),
                 outer,
-                turns: turns.unwrap_or_default(),
+                turns: OnceLock::new(),
                 permit: new.permit,
             }))
         };
@@ -103,12 +102,22 @@ impl ChainEntry {
         if let Some(reason) = self.key.acquisition.ended(clock::now()) {
             return Err(self.key.ended(reason));
         }
-        let permit = self.turns.hold(&self.turn, turn);
+        let permit = self.turns().hold(self.turn(), turn);
         Ok((permit, self.key.for_nested()))
     }
 
+    fn turn(&self) -> &Arc<RwLock<()>> {
+        self.turn.get_or_init(Arc::default)
+    }
+
+    /// The turns of the outermost call.
+    fn turns(&self) -> &Arc<Turns> {
+        let outermost = std::iter::successors(Some(self), |entry| entry.outer.as_deref()).last();
+        outermost.unwrap_or(self).turns.get_or_init(Arc::default)
+    }
+
     fn try_turn(&self, sharing: Sharing) -> Option<TurnGuard> {
-        let turn = Arc::clone(&self.turn);
+        let turn = Arc::clone(self.turn());
         if sharing == Sharing::Read {
             turn.try_read_owned().ok().map(TurnGuard::Reads)
         } else {
@@ -128,10 +137,11 @@ impl ChainEntry {
                 waiting,
             });
         }
-        let _waiting = (self.turns)
-            .wait(&self.turn)
+        let _waiting = self
+            .turns()
+            .wait(self.turn())
             .ok_or_else(|| spec.self_deadlock(self.sharing))?;
-        let turn = Arc::clone(&self.turn);
+        let turn = Arc::clone(self.turn());
         let turn = Box::pin(async {
             if spec.sharing == Sharing::Read {
                 TurnGuard::Reads(turn.read_owned().await)
@@ -144,12 +154,7 @@ impl ChainEntry {
         };
         match select(turn, Box::pin(self.watchdog.sleep(wait))).await {
             Either::Left((turn, _)) => Ok(turn),
-            Either::Right(_) => Err(LockError::WaitTimedOut {
-                key,
-                mode,
-                waited: clock::now().since(since),
-                rank: None,
-            }),
+            Either::Right(_) => Err(spec.wait_timed_out(clock::now().since(since), None)),
         }
     }
 }

@@ -164,6 +164,9 @@ impl Default for Defaults {
 /// The longest presence of a process after a heartbeat. The servers keep queues for twice this time.
 pub(crate) const LONGEST_PRESENCE: Duration = Duration::from_secs(60);
 
+/// From this round trip on, timeouts may have to be longer: those of the shortest lease, 100 ms, are twice as long.
+pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(10);
+
 /// The times of the protocol, the same for all locks of one manager.
 ///
 /// Two relations keep waiters safe (invariants 6 and 7 of [`acquisition`](crate::acquisition)):

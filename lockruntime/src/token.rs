@@ -1,7 +1,7 @@
 //! Owner tokens, which say who holds a lock, and fencing tokens, which order its holders.
 //!
 //! The storage assigns fencing tokens from its clock, in microseconds. In Redis, that is `next_number` in `scripts/prelude.lua`, and
-//! `scripts/acquire_fast.lua` does the same for free locks. In memory it is `Store::number`. On a quorum the caller chooses the token.
+//! `scripts/acquire_fast.lua` does the same for free locks. In memory it is `Granter::number`. On a quorum the caller chooses the token.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -36,12 +36,14 @@ impl fmt::Debug for ProcessId {
 ///
 /// The server checks it for each renewal and release, so nobody can release somebody else's lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+// without the padding that an alignment of 16 adds to each timer and table entry
+#[repr(Rust, packed(8))]
 pub struct OwnerToken(u128);
 
 /// Where [`OwnerToken::digits`] writes them.
 pub(crate) type Digits = const_hex::Buffer<16>;
 
-/// A map whose keys are owner tokens of this process. Their second half is random, so it is its own hash.
+/// A map whose keys are owner tokens of this process. Their second half is evenly spread, so it is its own hash.
 pub(crate) type ByToken<T> = HashMap<OwnerToken, T, BuildHasherDefault<SecondHalf>>;
 
 #[derive(Default)]
@@ -71,6 +73,13 @@ impl OwnerToken {
     /// A new token for an acquisition of this manager.
     pub(crate) fn new(process: ProcessId) -> Self {
         Self(u128::from(process.0) << 64 | u128::from(identity::random()))
+    }
+
+    /// The same without a system call, for locks that stay in this process.
+    pub(crate) fn counted(process: ProcessId, count: u64) -> Self {
+        // an odd factor keeps the numbers distinct, and mixes their bits for `ByToken`
+        let mixed = count.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Self(u128::from(process.0) << 64 | u128::from(mixed))
     }
 
     /// The owner in a record that stands for several holders.

@@ -5,7 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
+use futures_util::FutureExt;
+use lockruntime::LockManager;
+use lockruntime::backend::memory::MemoryBackend;
 use rand::RngExt;
+use tests::fault::FaultyBackend;
 use tests::server::{Raw, Settings};
 use tests::{RedisServer, tidy, timing, wire};
 use tokio::task::JoinSet;
@@ -83,6 +87,28 @@ async fn d08_a_crowd_waits_for_its_own_requests() {
     assert!(connections <= 5, "connected {connections} times");
     drop(locks);
     tidy::end(&server, "boleto:d08", timing::lease(), 0).await;
+}
+
+/// A waiter whose handoff message was lost needs another request to find its lock. That request must not wait behind those of new calls.
+#[tokio::test]
+async fn d08_a_waiter_with_a_lock_goes_before_new_calls() {
+    let store = MemoryBackend::new();
+    let congested = FaultyBackend::around(store.clone()).congested_by("crowd");
+    let locks = LockManager::builder().backend(congested).build().unwrap();
+    let other = LockManager::builder().backend(store).build().unwrap();
+    let holder = other.lock("boleto:1").acquire().await.unwrap();
+    let mut waiter = Box::pin(locks.lock("boleto:1").acquire());
+    assert!(waiter.as_mut().now_or_never().is_none());
+    // over the waiter's own manager, so it comes after the waiter's request
+    assert_eq!(locks.snapshot("boleto:1").await.unwrap().waiting.len(), 1);
+
+    let mut crowd: Vec<_> = (0..1_000)
+        .map(|_| Box::pin(locks.lock("crowd").acquire()))
+        .collect();
+    assert!(crowd.iter_mut().all(|call| call.now_or_never().is_none()));
+    holder.release().await.unwrap();
+    let found = tokio::time::timeout(timing::timeout(), waiter).await;
+    drop(found.expect("its request waits behind the crowd").unwrap());
 }
 
 /// Hundreds of calls of three processes wait for a result. Each process fetches it a few times at most, and answers all its calls.

@@ -1,4 +1,4 @@
-//! The input and output of a step: events, and effects.
+//! The input and the effects of a step.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -78,6 +78,19 @@ pub(crate) enum Input {
     WatchdogEnded,
 }
 
+impl Input {
+    /// The ticket of this process that got the lock, if this is a reply that names one.
+    pub(crate) fn handoff(&self) -> Option<Handoff> {
+        if let Self::ReleaseReply(Ok(released))
+        | Self::WithdrawReply(Ok(Withdrawn { released, .. })) = self
+            && let Released::HandedOffHere(handoff) = released
+        {
+            return Some(*handoff);
+        }
+        None
+    }
+}
+
 /// A request to send. The rest of its data is in the acquisition's spec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
@@ -109,7 +122,7 @@ pub(crate) enum QueueChange {
     },
 }
 
-/// Something to report to the observer.
+/// An event to emit after the step.
 #[derive(Debug)]
 pub(super) enum PendingEvent {
     Waiting {
@@ -118,7 +131,7 @@ pub(super) enum PendingEvent {
     },
     Renewed,
     RenewalFailed {
-        error: BackendError,
+        error: Box<BackendError>,
         left: Duration,
     },
     Ended {
@@ -131,7 +144,7 @@ pub(super) enum PendingEvent {
         held: Duration,
         dropped: bool,
     },
-    ReleaseFailed(BackendError),
+    ReleaseFailed(Box<BackendError>),
     NotOurs,
     StuckWait(Duration),
     StuckHold(Duration),
@@ -163,7 +176,7 @@ pub(crate) struct Effects {
 
 impl Effects {
     /// Emits the events of the step.
-    pub(crate) fn report(&self, acquisition: &Acquisition) {
+    pub(crate) fn emit(&self, acquisition: &Acquisition) {
         let Some(event) = &self.event else {
             return;
         };

@@ -41,8 +41,8 @@
 //!
 //! | dropped | `Drop` of | effect |
 //! |---|---|---|
-//! | while it waits for the lock | `watchdog::Acquire` | [`Input::Left`]: the ticket is withdrawn in the background (`Step::leave`) |
-//! | before the reply to its own request | `watchdog::Sent` | the watchdog's thread waits for the reply |
+//! | while it waits for the lock | `WaitingCaller` in `watchdog/caller.rs` | [`Input::Left`]: the ticket is withdrawn in the background (`Step::leave`) |
+//! | before the reply to its own request | `DirectRequest` in the same file | the watchdog's thread waits for the reply |
 //! | while the function runs | `manager::run::Run` | the function's locals are dropped, then the guard |
 //! | a guard, or its release | `guard::LockGuard` | the release continues in the background |
 
@@ -68,7 +68,7 @@ use crate::identity::Origin;
 use crate::mutex::lock;
 use crate::options::{Mode, Timing};
 use crate::telemetry::{Event, Observer, Subject};
-use crate::token::{FencingToken, OwnerToken, ProcessId};
+use crate::token::{FencingToken, OwnerToken};
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
 pub(crate) use leaving::ReleaseOutcome;
 pub(crate) use spec::CallSpec;
@@ -113,14 +113,14 @@ pub(crate) enum AcquirePoll {
 impl Acquisition {
     pub(crate) fn new(
         spec: CallSpec,
-        process: ProcessId,
+        ticket: OwnerToken,
         since: Moment,
         runtime: Option<Id>,
         observer: Arc<Observer>,
     ) -> Self {
         Self {
             spec,
-            ticket: OwnerToken::new(process),
+            ticket,
             since,
             runtime,
             deadline: AtomicU64::new(0),
@@ -226,15 +226,20 @@ impl Acquisition {
     }
 
     /// Waits until `check` returns `Some`. Calls it again after each change of the state.
-    pub(crate) async fn changed<T>(&self, mut check: impl FnMut(Moment) -> Option<T>) -> T {
+    pub(crate) async fn changed<T>(&self, check: impl Fn() -> Option<T>) -> T {
         loop {
-            let mut changed = std::pin::pin!(self.changed.notified());
-            changed.as_mut().enable();
-            if let Some(found) = check(clock::now()) {
+            // it receives `notify_waiters` from its creation on, so no change after the check is missed
+            let changed = self.changed.notified();
+            if let Some(found) = check() {
                 return found;
             }
             changed.await;
         }
+    }
+
+    /// Waits until the lock is no longer held, and returns why.
+    pub(crate) async fn until_ended(&self) -> LossReason {
+        self.changed(|| self.ended(clock::now())).await
     }
 
     /// The result of a renewal that was sent at `since` or later. `None` while there is none.
@@ -248,6 +253,12 @@ impl Acquisition {
     /// Whether the call still needs the lock.
     pub(crate) fn waits(&self) -> bool {
         lock(&self.state).waits()
+    }
+
+    /// Whether the next acquire request may find that this ticket has the lock, for example after a lost handoff message. False while its
+    /// requests fail, because then those of all calls do.
+    pub(crate) fn may_have_lock(&self) -> bool {
+        lock(&self.state).may_have_lock()
     }
 
     /// The result of the release. `None` while the caller still has to wait for it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::backend::Holder;
 use crate::clock::Moment;
-use crate::error::{LockError, LossReason};
+use crate::error::{BackendError, LockError, LossReason};
 use crate::key::LockKey;
 use crate::options::{Mode, OnLost, Sharing};
 use crate::stored::{Mismatch, OnceCall};
@@ -59,6 +59,28 @@ impl CallSpec {
             }
             LossReason::CapReached | LossReason::ShutDown | LossReason::Released => false,
         }
+    }
+
+    /// The error of a call whose storage has failed.
+    pub(crate) fn failed(&self, error: BackendError) -> LockError {
+        LockError::from_backend(self.key.clone(), self.mode, error)
+    }
+
+    /// The error of a call whose `wait` is over.
+    pub(crate) fn wait_timed_out(&self, waited: Duration, rank: Option<u64>) -> LockError {
+        let (key, mode) = (self.key.clone(), self.mode);
+        LockError::WaitTimedOut {
+            key,
+            mode,
+            waited,
+            rank,
+        }
+    }
+
+    /// The error of a call whose manager shuts down.
+    pub(crate) fn shutting_down(&self) -> LockError {
+        let (key, mode) = (self.key.clone(), self.mode);
+        LockError::ShuttingDown { key, mode }
     }
 
     /// The error of a call whose lock ended for this reason.

@@ -1,6 +1,6 @@
 //! The state of an acquisition, and its steps. There is no I/O here: a step gets the time, and returns what to do.
 //!
-//! This is one long file on purpose, because each phase must handle every event.
+//! This is one long file on purpose, because each phase must handle every input.
 
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -183,6 +183,10 @@ impl State {
     /// Whether the call still needs the lock.
     pub(super) fn waits(&self) -> bool {
         matches!(self.phase, Phase::Acquiring { .. } | Phase::Queued { .. })
+    }
+
+    pub(super) fn may_have_lock(&self) -> bool {
+        self.stored && self.failures.is_none()
     }
 
     pub(super) fn is_confirmed(&self, since: Moment) -> bool {
@@ -577,7 +581,7 @@ impl<'a> Step<'a> {
         let misconfigured = kind == BackendErrorKind::Unreachable && !known && unbounded;
         let too_long = unbounded && self.now.since(since) >= spec.lease;
         if !kind.is_transient() || misconfigured || too_long {
-            let error = LockError::from_backend(spec.key.clone(), spec.mode, error);
+            let error = spec.failed(error);
             return self.refuse(error);
         }
         let interval = self.timing.interval(spec.lease);
@@ -622,28 +626,20 @@ impl<'a> Step<'a> {
 
     fn timed_out(&mut self) -> LockError {
         let spec = &self.acquisition.spec;
-        let (key, mode) = (spec.key.clone(), spec.mode);
         let request = self.timing.request(spec.lease);
         let failures = self.state.failures.take();
         // a call that waited in the queue until the end has timed out, even if the storage failed at the last moment
         let lasts =
             |failures: &Failures| !self.state.answered || self.now.since(failures.since) >= request;
         match failures {
-            Some(failures) if lasts(&failures) => {
-                LockError::from_backend(key, mode, failures.error)
-            }
+            Some(failures) if lasts(&failures) => spec.failed(failures.error),
             _ if !self.state.answered => {
                 let storage = &self.acquisition.observer.storage;
                 let message = format!("the storage at {storage} gave no reply in time");
                 let error = BackendError::new(BackendErrorKind::Timeout, message);
-                LockError::from_backend(key, mode, error)
+                spec.failed(error)
             }
-            _ => LockError::WaitTimedOut {
-                key,
-                mode,
-                waited: self.now.since(self.acquisition.since),
-                rank: self.state.rank,
-            },
+            _ => spec.wait_timed_out(self.now.since(self.acquisition.since), self.state.rank),
         }
     }
 
@@ -652,12 +648,7 @@ impl<'a> Step<'a> {
         let (key, mode) = (spec.key.clone(), spec.mode);
         // a queue call with `wait` 0 was a single attempt
         if mode == Mode::Queue && spec.request_mode() == Mode::Reject {
-            return LockError::WaitTimedOut {
-                key,
-                mode,
-                waited: self.now.since(self.acquisition.since),
-                rank: None,
-            };
+            return spec.wait_timed_out(self.now.since(self.acquisition.since), None);
         }
         LockError::Busy {
             key,
@@ -697,6 +688,7 @@ impl<'a> Step<'a> {
             Err(error) => {
                 if renewals.failed(sent, self.now) && !stopped {
                     let left = self.acquisition.deadline().since(self.now);
+                    let error = Box::new(error);
                     self.effects.event = Some(PendingEvent::RenewalFailed { error, left });
                 }
             }
@@ -750,7 +742,7 @@ impl<'a> Step<'a> {
                 self.effects.changed = true;
             }
             Phase::Granted { .. } => {
-                self.refuse(self.shutting_down());
+                self.refuse(self.acquisition.spec.shutting_down());
             }
             Phase::Acquiring { .. }
             | Phase::Queued { .. }
@@ -899,7 +891,7 @@ impl<'a> Step<'a> {
                     self.state.release_error = Some(Box::new(error.again()));
                 }
                 if !std::mem::replace(&mut leaving.reported, true) {
-                    self.effects.event = Some(PendingEvent::ReleaseFailed(error));
+                    self.effects.event = Some(PendingEvent::ReleaseFailed(Box::new(error)));
                 }
                 self.block_key(false);
             }
@@ -951,19 +943,11 @@ impl<'a> Step<'a> {
 
     // --- the manager
 
-    fn shutting_down(&self) -> LockError {
-        let spec = &self.acquisition.spec;
-        LockError::ShuttingDown {
-            key: spec.key.clone(),
-            mode: spec.mode,
-        }
-    }
-
     fn shut_down(&mut self) {
         self.state.shutting_down = true;
         match &self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } | Phase::Granted { .. } => {
-                self.refuse(self.shutting_down());
+                self.refuse(self.acquisition.spec.shutting_down());
             }
             // the server ends this lock by itself
             Phase::Leaving(leaving) if leaving.keeps() => self.settled(ReleaseOutcome::Released),
@@ -995,7 +979,7 @@ impl<'a> Step<'a> {
         match &mut self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } | Phase::Granted { .. } => {
                 let spec = &self.acquisition.spec;
-                let error = LockError::from_backend(spec.key.clone(), spec.mode, watchdog_ended());
+                let error = spec.failed(watchdog_ended());
                 self.state.refusal = Some(Box::new(error));
                 self.wake();
                 self.finish(ReleaseOutcome::Unconfirmed);
@@ -1009,7 +993,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    // --- after each event
+    // --- after each input
 
     fn wake(&mut self) {
         if let Some(caller) = self.state.caller.take() {

@@ -8,6 +8,7 @@ use crate::backend::{
 };
 use crate::key::LockKey;
 use crate::options::{OnLost, Sharing};
+use crate::token::ProcessId;
 
 fn at(ms: u64) -> Moment {
     Moment::ZERO + self::ms(1_000 + ms)
@@ -56,7 +57,13 @@ impl Bench {
 
     /// Takes the first step at 0.
     fn begin(spec: CallSpec, input: Input) -> (Self, Option<Request>) {
-        let acquisition = Acquisition::new(spec, ProcessId::random(), at(0), None, Arc::default());
+        let acquisition = Acquisition::new(
+            spec,
+            OwnerToken::new(ProcessId::random()),
+            at(0),
+            None,
+            Arc::default(),
+        );
         let mut bench = Self {
             acquisition: Arc::new(acquisition),
             timer: None,

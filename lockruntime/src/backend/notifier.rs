@@ -58,7 +58,7 @@ impl Notifier {
         (self.0)(Notification::Handoff(handoff));
     }
 
-    /// The round trip to the storage. Report it when it rises to 100 ms or more, and when it falls below that again. The manager adapts its
+    /// The round trip to the storage. Report it when it rises to 10 ms or more, and when it falls below that again. The manager adapts its
     /// timeouts.
     pub fn round_trip(&self, time: Duration) {
         (self.0)(Notification::RoundTrip(time));

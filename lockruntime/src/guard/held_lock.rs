@@ -142,10 +142,9 @@ impl HeldLock {
     /// Completes when the lock is lost. With several keys, it completes as soon as any of them is lost. Completes at once if the lock was
     /// released. Cancel safe.
     pub async fn lost(&self) -> LossReason {
-        let lost = self.keys().map(|key| {
-            let acquisition = &key.acquisition;
-            Box::pin(acquisition.changed(|now| acquisition.ended(now)))
-        });
+        let lost = self
+            .keys()
+            .map(|key| Box::pin(key.acquisition.until_ended()));
         futures_util::future::select_all(lost).await.0
     }
 
@@ -185,7 +184,7 @@ impl HeldLock {
         for (key, since) in self.keys().zip(steps) {
             let acquisition = &key.acquisition;
             let extended = acquisition
-                .changed(|now| acquisition.extended(since, now))
+                .changed(|| acquisition.extended(since, clock::now()))
                 .await;
             extended.map_err(|reason| key.ended(reason))?;
         }

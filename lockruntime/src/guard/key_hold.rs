@@ -67,8 +67,7 @@ impl KeyHold {
                         "the release was not confirmed in time; it is tried again until the lease is over",
                     )
                 });
-                let (key, mode) = (acquisition.spec.key.clone(), acquisition.spec.mode);
-                Err(LockError::from_backend(key, mode, source))
+                Err(acquisition.spec.failed(source))
             }
         }
     }

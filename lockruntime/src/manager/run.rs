@@ -118,10 +118,9 @@ impl LockedCall {
             let ends = self.outer_ends.get_or_insert_with(|| {
                 let outer: Vec<_> = chain.keys().filter(|key| key.nested).cloned().collect();
                 Box::pin(async move {
-                    let ends = outer.iter().map(|key| {
-                        let acquisition = &key.acquisition;
-                        Box::pin(acquisition.changed(|now| acquisition.ended(now)))
-                    });
+                    let ends = outer
+                        .iter()
+                        .map(|key| Box::pin(key.acquisition.until_ended()));
                     futures_util::future::select_all(ends).await;
                 })
             });

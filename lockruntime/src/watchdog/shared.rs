@@ -8,24 +8,17 @@ use tokio::runtime::Handle;
 
 use super::Settings;
 use super::table::{Changed, Table};
-use super::window::{Window, Windows};
-use crate::acquisition::{Acquisition, CallSpec, Effects, Input, Request};
+use super::window::Windows;
+use crate::acquisition::{Acquisition, CallSpec, Effects, Input};
 use crate::backend::{
-    AcquireRequest, CallerRoute, CallerRoutes, Handoff, ReleaseRequest, WithdrawRequest,
+    AcquireRequest, Backend, CallerRoute, CallerRoutes, Handoff, ReleaseRequest, WithdrawRequest,
 };
 use crate::clock::{self, Moment};
 use crate::options::Timing;
+use crate::token::OwnerToken;
 
 /// The claim timeout for callers on a runtime that has just missed another lock.
 const BLOCKED_CLAIM: Duration = Duration::from_millis(50);
-
-/// What the caller of [`Shared::apply`] still has to do.
-#[derive(Default)]
-#[must_use = "somebody may wait for it"]
-pub(super) struct Next {
-    pub(super) request: Option<Request>,
-    pub(super) table: Changed,
-}
 
 pub(super) struct Shared {
     pub(super) settings: Settings,
@@ -35,23 +28,30 @@ pub(super) struct Shared {
     round_trip: AtomicU64,
     /// Whether the storage has ever replied.
     pub(super) known: AtomicBool,
-    /// For acquire requests that callers send themselves. The thread repeats them if they get no reply, so it has windows of its own.
-    pub(super) direct: Arc<Window>,
+    /// Counts tickets if the locks stay in this process. Otherwise tickets are random, see [`identity`](crate::identity).
+    tickets: Option<AtomicU64>,
+    /// For the acquire requests of new calls.
     pub(super) acquiring: Windows,
+    /// For acquire requests of tickets that may have the lock already. Behind thousands of new calls, that lock would be unused for long.
+    pub(super) claiming: Windows,
     /// For releases, and for tickets that leave the queue.
     pub(super) releasing: Windows,
 }
 
 impl Shared {
-    pub(super) fn new(settings: Settings, routes: Option<CallerRoutes>) -> Self {
+    pub(super) fn new(settings: Settings, backend: &dyn Backend) -> Self {
+        let routes = backend.caller_routes();
+        // only the backends of this crate have routes; another one may just have left out the capability
+        let in_memory = routes.is_some() && !backend.capabilities().across_processes;
         Self {
+            routes: routes.filter(|_| settings.direct),
+            tickets: in_memory.then(AtomicU64::default),
             settings,
             table: Table::default(),
-            routes,
             round_trip: AtomicU64::new(0),
             known: AtomicBool::new(false),
-            direct: Window::new(),
             acquiring: Windows::new(),
+            claiming: Windows::new(),
             releasing: Windows::new(),
         }
     }
@@ -60,6 +60,9 @@ impl Shared {
     pub(super) fn set_round_trip(&self, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.round_trip.store(nanos, Ordering::Relaxed);
+        for windows in [&self.acquiring, &self.claiming, &self.releasing] {
+            windows.set_round_trip(time);
+        }
     }
 
     /// The current times of the protocol.
@@ -90,37 +93,31 @@ impl Shared {
     pub(super) fn acquisition(&self, spec: CallSpec, since: Moment) -> Acquisition {
         let observer = Arc::clone(&self.settings.observer);
         let runtime = Handle::try_current().ok().map(|handle| handle.id());
-        Acquisition::new(spec, self.settings.process, since, runtime, observer)
+        let process = self.settings.process;
+        let ticket = match &self.tickets {
+            Some(count) => OwnerToken::counted(process, count.fetch_add(1, Ordering::Relaxed)),
+            None => OwnerToken::new(process),
+        };
+        Acquisition::new(spec, ticket, since, runtime, observer)
     }
 
-    /// Records that a caller is polled, so its runtime isn't blocked.
-    pub(super) fn runs(&self, acquisition: &Acquisition) {
-        self.table.runs(acquisition.runtime);
-    }
-
-    /// Performs the effects of a step. Returns what is left for the calling thread.
+    /// Performs the effects of a step. The calling thread still has to send its request, and to do what this returns.
     pub(super) fn apply(
         &self,
         acquisition: &Arc<Acquisition>,
-        effects: Effects,
+        effects: &mut Effects,
         now: Moment,
-    ) -> Next {
-        effects.report(acquisition);
+    ) -> Changed {
+        effects.emit(acquisition);
         let timing = &self.settings.timing;
-        let table = self.table.apply(acquisition, &effects, (now, timing));
-        let Effects {
-            request,
-            wake,
-            changed,
-            ..
-        } = effects;
-        if let Some(caller) = wake {
+        let changed = self.table.apply(acquisition, effects, (now, timing));
+        if let Some(caller) = effects.wake.take() {
             caller.wake();
         }
-        if changed {
+        if effects.changed {
             acquisition.notify();
         }
-        Next { request, table }
+        changed
     }
 
     /// The acquisition that got its lock, with the event for it.

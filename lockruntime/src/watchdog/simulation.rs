@@ -611,7 +611,8 @@ impl World {
         };
         let (now, process) = (self.now, self.callers[caller].process);
         let id = self.processes[process].id;
-        let mut acquisition = Acquisition::new(spec, id, now, None, Arc::default());
+        let mut acquisition =
+            Acquisition::new(spec, OwnerToken::new(id), now, None, Arc::default());
         let direct = acquisition.spec.sharing.is_alone() && acquisition.spec.once.is_none();
         let direct = self.direct && direct && self.rng.random_range(0..2) == 0;
         let timer = direct.then(|| acquisition.expect_reply(now, acquisition.valid(&timing())));

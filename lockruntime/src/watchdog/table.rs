@@ -234,9 +234,11 @@ impl Table {
         }
         if effects.done {
             inner.acquisitions.remove(&acquisition.ticket);
-            // a shutdown waits for this
-            changed.wakes_thread |=
-                inner.state == TableState::ShuttingDown && inner.acquisitions.is_empty();
+            if inner.acquisitions.is_empty() {
+                inner.timers.clear();
+                // a shutdown waits for this
+                changed.wakes_thread |= inner.state == TableState::ShuttingDown;
+            }
         } else if let Some(due) = effects.timer {
             changed.wakes_thread |= inner.set_timer(due, acquisition.ticket);
         }
@@ -390,7 +392,13 @@ mod tests {
     fn call() -> Arc<Acquisition> {
         let (process, since) = (ProcessId::random(), Moment::ZERO);
         let spec = spec(Mode::Queue, None);
-        Arc::new(Acquisition::new(spec, process, since, None, Arc::default()))
+        Arc::new(Acquisition::new(
+            spec,
+            OwnerToken::new(process),
+            since,
+            None,
+            Arc::default(),
+        ))
     }
 
     #[test]

@@ -4,22 +4,21 @@
 //! others.
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 
-use super::shared::{Next, Shared};
+use super::shared::Shared;
 use super::table::TableState;
 use crate::acquisition::{Acquisition, Input, Request};
 use crate::backend::{
     AcquireReply, Backend, BackendError, BackendErrorKind, BoxFuture, CallerRoute, Handoff,
-    HeartbeatReply, HeartbeatRequest, Notification, Notifier, Released, RenewRequest, Renewed,
-    Replies,
+    HeartbeatReply, HeartbeatRequest, Notification, Notifier, RenewRequest, Replies,
 };
 use crate::clock::{self, Moment};
 use crate::telemetry;
@@ -46,18 +45,15 @@ pub(super) enum Message {
         sent: Moment,
     },
     /// Wait for the reply to a request that a caller sent over its own connection. The caller was dropped.
-    Listen {
+    AwaitReply {
         acquisition: Arc<Acquisition>,
         route: Arc<dyn CallerRoute>,
         sent: Moment,
-        reply: BoxFuture<(Input, Option<Handoff>)>,
+        reply: BoxFuture<Input>,
     },
     Notification(Notification),
-    RenewReply {
-        acquisition: Arc<Acquisition>,
-        sent: Moment,
-        reply: Result<Renewed, BackendError>,
-    },
+    /// The reply to a request, and when the request was sent.
+    Reply(Arc<Acquisition>, Input, Moment),
     HeartbeatReply {
         record: Arc<str>,
         sent: Moment,
@@ -66,18 +62,11 @@ pub(super) enum Message {
     /// Something is due earlier than the thread's next check.
     CheckTimers,
     Call(BackendCall),
+    BackendFinished,
     Shutdown {
         budget: Duration,
         done: oneshot::Sender<()>,
     },
-}
-
-/// A finished request.
-enum Completion {
-    /// The event of a reply, the ticket of this process that got the lock, and when the request was sent.
-    Reply(Arc<Acquisition>, Input, Option<Handoff>, Moment),
-    BackendFinished,
-    Nothing,
 }
 
 /// Whether the backend has finished its background work at the end.
@@ -103,19 +92,12 @@ pub(super) struct Thread {
     outbox: mpsc::WeakUnboundedSender<Message>,
     /// Whether there are handles left.
     open: bool,
-    requests: FuturesUnordered<BoxFuture<Completion>>,
+    requests: FuturesUnordered<BoxFuture<Option<Message>>>,
     /// The renewals of this loop iteration, which are sent together at its end.
     renewals: Vec<(Arc<Acquisition>, Moment, RenewRequest)>,
     shutdown: Option<Shutdown>,
     backend_end: BackendEnd,
     next_stuck_check: Moment,
-}
-
-/// Why the thread woke up.
-enum Woken {
-    Messages,
-    Done(Completion),
-    Time,
 }
 
 impl Thread {
@@ -153,11 +135,8 @@ impl Thread {
         let mut messages = Vec::with_capacity(MESSAGES);
         while self.open || !self.shared.table.is_empty() || self.backend_end != BackendEnd::Finished
         {
-            match self.next(&mut backend, &mut messages).await {
-                Woken::Messages => messages.drain(..).for_each(|message| self.receive(message)),
-                Woken::Done(done) => self.done(done),
-                Woken::Time => {}
-            }
+            self.wait(&mut backend, &mut messages).await;
+            messages.drain(..).for_each(|message| self.receive(message));
             self.run_timers();
             self.check_stuck();
             self.send_renewals();
@@ -166,11 +145,8 @@ impl Thread {
         }
     }
 
-    async fn next(
-        &mut self,
-        backend: &mut Option<BoxFuture<()>>,
-        messages: &mut Vec<Message>,
-    ) -> Woken {
+    /// Waits for messages, finished requests, or the next timer. Takes some of both kinds, so that neither can starve the other.
+    async fn wait(&mut self, backend: &mut Option<BoxFuture<()>>, messages: &mut Vec<Message>) {
         let due = self.next_check();
         let mut sleep = pin!(async {
             if due == Moment::END {
@@ -185,23 +161,21 @@ impl Thread {
             {
                 *backend = None;
             }
-            if self.open {
-                match self.inbox.poll_recv_many(context, messages, MESSAGES) {
-                    Poll::Ready(0) => {
-                        self.open = false;
-                        return Poll::Ready(Woken::Time);
-                    }
-                    Poll::Ready(_) => return Poll::Ready(Woken::Messages),
-                    Poll::Pending => {}
-                }
+            if self.open && self.inbox.poll_recv_many(context, messages, MESSAGES) == Poll::Ready(0)
+            {
+                self.open = false;
+                return Poll::Ready(());
             }
-            if let Poll::Ready(Some(done)) = self.requests.poll_next_unpin(context) {
-                return Poll::Ready(Woken::Done(done));
+            while messages.len() < 2 * MESSAGES
+                && let Poll::Ready(Some(finished)) = self.requests.poll_next_unpin(context)
+            {
+                messages.extend(finished);
             }
-            Pin::new(&mut sleep)
-                .as_mut()
-                .poll(context)
-                .map(|()| Woken::Time)
+            if messages.is_empty() {
+                sleep.as_mut().poll(context)
+            } else {
+                Poll::Ready(())
+            }
         })
         .await
     }
@@ -225,7 +199,7 @@ impl Thread {
                 request,
                 sent,
             } => self.send(&acquisition, request, sent),
-            Message::Listen {
+            Message::AwaitReply {
                 acquisition,
                 route,
                 sent,
@@ -238,10 +212,10 @@ impl Thread {
                     .request(acquisition.spec.lease);
                 self.requests.push(Box::pin(async move {
                     match clock::within(limit, reply).await {
-                        Some((input, next)) => Completion::Reply(acquisition, input, next, sent),
+                        Some(input) => Some(Message::Reply(acquisition, input, sent)),
                         None => {
                             route.timed_out();
-                            Completion::Nothing
+                            None
                         }
                     }
                 }));
@@ -254,16 +228,8 @@ impl Thread {
             Message::Notification(Notification::RoundTrip(time)) => {
                 self.shared.set_round_trip(time);
             }
-            Message::RenewReply {
-                acquisition,
-                sent,
-                reply,
-            } => {
-                if reply.is_ok() {
-                    self.shared.known.store(true, Ordering::Relaxed);
-                }
-                self.step(&acquisition, Input::RenewReply { reply, sent });
-            }
+            Message::Reply(acquisition, input, sent) => self.reply(&acquisition, input, sent),
+            Message::BackendFinished => self.backend_end = BackendEnd::Finished,
             Message::HeartbeatReply {
                 record,
                 sent,
@@ -274,36 +240,33 @@ impl Thread {
                 let called = call(&*self.backend);
                 self.requests.push(Box::pin(async move {
                     called.await;
-                    Completion::Nothing
+                    None
                 }));
             }
             Message::Shutdown { budget, done } => self.begin_shutdown(budget, done),
         }
     }
 
-    fn done(&mut self, done: Completion) {
-        match done {
-            Completion::Reply(acquisition, input, next, sent) => {
-                // first, because another caller waits for it
-                if let Some(next) = next {
-                    self.handoff(next, Some(sent));
-                }
-                self.step(&acquisition, input);
-            }
-            Completion::BackendFinished => self.backend_end = BackendEnd::Finished,
-            Completion::Nothing => {}
+    fn reply(&mut self, acquisition: &Arc<Acquisition>, input: Input, sent: Moment) {
+        if let Input::RenewReply { reply: Ok(_), .. } = input {
+            self.shared.known.store(true, Ordering::Relaxed);
         }
+        // first, because another caller waits for it
+        if let Some(handoff) = input.handoff() {
+            self.handoff(handoff, Some(sent));
+        }
+        self.step(acquisition, input);
     }
 
     fn step(&mut self, acquisition: &Arc<Acquisition>, input: Input) {
         let now = clock::now();
-        let effects = acquisition.step(input, now, &self.shared.timing(acquisition));
+        let mut effects = acquisition.step(input, now, &self.shared.timing(acquisition));
         // no need to wake the thread: this is the thread
-        let Next { request, table } = self.shared.apply(acquisition, effects, now);
+        let table = self.shared.apply(acquisition, &mut effects, now);
         for (acquisition, input) in table.others {
             self.step(&acquisition, input);
         }
-        if let Some(request) = request {
+        if let Some(request) = effects.request {
             self.send(acquisition, request, now);
         }
     }
@@ -329,7 +292,7 @@ impl Thread {
             backend.part(&acquisition.spec.record),
             acquisition.spec.lease,
         );
-        let done: BoxFuture<Completion> = match request {
+        let done: BoxFuture<Option<Message>> = match request {
             Request::Renew { token, lease } => {
                 let timing = shared.timing(&acquisition);
                 let renew = RenewRequest {
@@ -345,10 +308,15 @@ impl Thread {
             }
             Request::Acquire => Box::pin(async move {
                 let valid = acquisition.valid(&shared.timing(&acquisition));
-                let place = shared.acquiring.of(part).enter(valid, lease).await;
-                let begun = if place.is_ok() { clock::now() } else { sent };
-                let outcome = match place {
-                    Ok(_place) if acquisition.waits() => {
+                let windows = if acquisition.may_have_lock() {
+                    &shared.claiming
+                } else {
+                    &shared.acquiring
+                };
+                let permit = windows.of(part).enter(valid, lease).await;
+                let begun = if permit.is_ok() { clock::now() } else { sent };
+                let outcome = match permit {
+                    Ok(_permit) if acquisition.waits() => {
                         let request =
                             shared.acquire_request(&acquisition, &shared.timing(&acquisition));
                         Ok(backend.acquire(request).await)
@@ -370,7 +338,7 @@ impl Thread {
                     sent: begun,
                     known,
                 };
-                Completion::Reply(acquisition, input, None, sent)
+                Some(Message::Reply(acquisition, input, sent))
             }),
             Request::Release { keep } => Box::pin(async move {
                 let timing = shared.timing(&acquisition);
@@ -378,8 +346,11 @@ impl Thread {
                 let call = || backend.release(shared.release_request(&acquisition, keep, &timing));
                 let limits = (timing.request(lease), lease);
                 let (begun, reply) = window.send(sent, limits, call).await;
-                let next = reply.as_ref().ok().copied().and_then(next_here);
-                Completion::Reply(acquisition, Input::ReleaseReply(reply), next, begun)
+                Some(Message::Reply(
+                    acquisition,
+                    Input::ReleaseReply(reply),
+                    begun,
+                ))
             }),
             Request::Withdraw => Box::pin(async move {
                 let timing = shared.timing(&acquisition);
@@ -387,9 +358,11 @@ impl Thread {
                 let call = || backend.withdraw(shared.withdraw_request(&acquisition, &timing));
                 let limits = (timing.request(lease), lease);
                 let (begun, reply) = window.send(sent, limits, call).await;
-                let released = reply.as_ref().ok().map(|withdrawn| withdrawn.released);
-                let next = released.and_then(next_here);
-                Completion::Reply(acquisition, Input::WithdrawReply(reply), next, begun)
+                Some(Message::Reply(
+                    acquisition,
+                    Input::WithdrawReply(reply),
+                    begun,
+                ))
             }),
         };
         self.requests.push(done);
@@ -400,17 +373,19 @@ impl Thread {
         let mut due = std::mem::take(&mut self.renewals);
         while !due.is_empty() {
             let rest = due.split_off(due.len().min(BATCH));
-            let (acquisition, batch): (Vec<_>, Vec<_>) = due
+            let (subjects, batch): (Vec<_>, Vec<_>) = due
                 .into_iter()
                 .map(|(acquisition, sent, renew)| ((acquisition, sent), renew))
                 .unzip();
             self.send_batch(
-                acquisition,
+                subjects,
                 |backend, replies| backend.renew(batch, replies),
-                |(acquisition, sent), reply| Message::RenewReply {
-                    acquisition: Arc::clone(acquisition),
-                    sent: *sent,
-                    reply,
+                |&(ref acquisition, sent), reply| {
+                    Message::Reply(
+                        Arc::clone(acquisition),
+                        Input::RenewReply { reply, sent },
+                        sent,
+                    )
                 },
             );
             due = rest;
@@ -449,7 +424,7 @@ impl Thread {
     /// Sends a batch of requests. Each reply becomes a message, and so does each missing one.
     fn send_batch<K: Send + Sync + 'static, T: Send + 'static>(
         &mut self,
-        acquisition: Vec<K>,
+        subjects: Vec<K>,
         send: impl FnOnce(&dyn Backend, Replies<T>) -> BoxFuture<()>,
         message: impl Fn(&K, Result<T, BackendError>) -> Message + Send + Sync + 'static,
     ) {
@@ -457,10 +432,13 @@ impl Thread {
         let Some(outbox) = self.outbox.upgrade() else {
             return;
         };
-        let count = acquisition.len();
+        let unanswered = |subject| (subject, AtomicBool::new(true));
+        let subjects: Arc<[_]> = subjects.into_iter().map(unanswered).collect();
+        let all = Arc::clone(&subjects);
         let report = Arc::new(move |index: usize, reply| {
-            if let Some(acquisition) = acquisition.get(index) {
-                drop(outbox.send(message(acquisition, reply)));
+            if let Some((subject, unanswered)) = subjects.get(index) {
+                unanswered.store(false, Ordering::Relaxed);
+                drop(outbox.send(message(subject, reply)));
             }
         });
         let reported = Arc::clone(&report);
@@ -468,13 +446,16 @@ impl Thread {
         let sent = send(&*self.backend, replies);
         self.requests.push(Box::pin(async move {
             sent.await;
-            // this has no effect on requests that already have a reply
-            for index in 0..count {
-                let message = "there was no reply in time";
-                let missing = BackendError::new(BackendErrorKind::Timeout, message);
-                report(index, Err(missing));
+            for (index, (_, unanswered)) in all.iter().enumerate() {
+                if unanswered.load(Ordering::Relaxed) {
+                    let message = "there was no reply in time";
+                    report(
+                        index,
+                        Err(BackendError::new(BackendErrorKind::Timeout, message)),
+                    );
+                }
             }
-            Completion::Nothing
+            None
         }));
     }
 
@@ -555,17 +536,9 @@ impl Thread {
             self.requests.push(Box::pin(async move {
                 // if this takes longer, leases end what is left
                 let _ended = clock::within(FINISH, finish).await;
-                Completion::BackendFinished
+                Some(Message::BackendFinished)
             }));
         }
-    }
-}
-
-/// The ticket of this process that got the lock.
-pub(super) fn next_here(released: Released) -> Option<Handoff> {
-    match released {
-        Released::HandedOffHere(handoff) => Some(handoff),
-        Released::Free | Released::HandedOff | Released::Kept | Released::NotHeld => None,
     }
 }
 
@@ -576,9 +549,9 @@ impl Drop for Thread {
         self.inbox.close();
         let now = clock::now();
         for acquisition in self.shared.table.all() {
-            let effects =
+            let mut effects =
                 acquisition.step(Input::WatchdogEnded, now, &self.shared.timing(&acquisition));
-            drop(self.shared.apply(&acquisition, effects, now));
+            drop(self.shared.apply(&acquisition, &mut effects, now));
         }
     }
 }

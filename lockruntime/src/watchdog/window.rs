@@ -2,81 +2,134 @@
 //!
 //! With thousands of callers, a busy server would reply to all of their requests too late, and each request would be sent again. So each late
 //! reply makes the window smaller by one request, until the server keeps up. Replies in time make it larger again.
+//!
+//! Requests get their permits in the order of their calls. A caller with a connection of its own bypasses the window, but only while the
+//! window has room. Otherwise new calls would overtake the waiting ones for as long as the server is busy.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::task::coop::unconstrained;
 
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture};
 use crate::clock::{self, Moment};
+use crate::options::SLOW_ROUND_TRIP;
 
 const SMALLEST: usize = 32;
-const LARGEST: usize = 500;
+/// The largest window on a fast network. It keeps the server busy. More requests would only delay the releases behind them, so that more
+/// locks would be held, and more calls would have to queue, which costs the server three times as much as a free lock.
+const LARGEST: usize = 128;
+/// The same on a slow network, where most requests are on their way.
+const LARGEST_IF_SLOW: usize = 500;
 /// The window grows by one request after this many replies in time.
 const GROWS_AFTER: usize = 8;
 /// The number of windows for one kind of request.
 const PARTS: usize = 16;
+/// How many requests may bypass the window at the same time. They don't count in it, because the thread repeats them if they get no reply.
+const DIRECT: usize = 128;
 
 /// A window for each part of the storage, so that a part that doesn't reply can't hold up the others.
-pub(super) struct Windows([Arc<Window>; PARTS]);
+pub(super) struct Windows {
+    parts: [Window; PARTS],
+    /// The number of [`DirectPermit`]s.
+    direct: AtomicUsize,
+}
 
 impl Windows {
     pub(super) fn new() -> Self {
-        Self(std::array::from_fn(|_| Window::new()))
+        Self {
+            parts: std::array::from_fn(|_| Window::new()),
+            direct: AtomicUsize::new(0),
+        }
     }
 
-    pub(super) fn of(&self, part: usize) -> Arc<Window> {
-        let [first, ..] = &self.0;
-        Arc::clone(self.0.get(part % PARTS).unwrap_or(first))
+    pub(super) fn of(&self, part: usize) -> &Window {
+        let [first, ..] = &self.parts;
+        self.parts.get(part % PARTS).unwrap_or(first)
+    }
+
+    /// Adapts the windows to the network. They grow at once, and shrink with the next replies.
+    pub(super) fn set_round_trip(&self, time: Duration) {
+        let largest = if time < SLOW_ROUND_TRIP {
+            LARGEST
+        } else {
+            LARGEST_IF_SLOW
+        };
+        for window in &self.parts {
+            let more = largest.saturating_sub(window.largest.swap(largest, Ordering::Relaxed));
+            window.size.fetch_add(more, Ordering::Relaxed);
+            window.permits.add_permits(more);
+        }
+    }
+
+    /// Whether a caller may send its request itself. Only storages with a single part have connections for that.
+    pub(super) fn try_bypass(&self) -> Option<DirectPermit<'_>> {
+        let others = self.direct.fetch_add(1, Ordering::Relaxed);
+        let permit = DirectPermit(&self.direct);
+        (others < DIRECT && self.of(0).permits.available_permits() > 0).then_some(permit)
+    }
+}
+
+/// A permit for one request that bypasses the window.
+pub(super) struct DirectPermit<'a>(&'a AtomicUsize);
+
+impl Drop for DirectPermit<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 pub(super) struct Window {
-    places: Semaphore,
+    permits: Semaphore,
     size: AtomicUsize,
-    /// Counts the replies in time while the window is smaller than [`LARGEST`].
+    largest: AtomicUsize,
+    /// Counts the replies in time while the window is smaller than `largest`.
     in_time: AtomicUsize,
     /// When the latest reply in time came, by the boot-time clock in nanoseconds.
     last_in_time: AtomicU64,
 }
 
-/// A place for one request. Drop it when the reply is there, or no longer awaited.
-pub(super) struct Permit {
-    window: Arc<Window>,
+/// A permit for one request. Drop it when the reply is there, or no longer awaited.
+pub(super) struct Permit<'a> {
+    window: &'a Window,
     /// From then on a reply is late.
     late: Moment,
 }
 
 impl Window {
-    pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self {
-            places: Semaphore::new(LARGEST),
+    fn new() -> Self {
+        Self {
+            permits: Semaphore::new(LARGEST),
             size: AtomicUsize::new(LARGEST),
+            largest: AtomicUsize::new(LARGEST),
             in_time: AtomicUsize::new(0),
             last_in_time: AtomicU64::new(0),
-        })
+        }
     }
 
-    /// A place for a request that is sent now, or `None` if all are taken. After `limit` the reply is late.
-    pub(super) fn try_enter(self: &Arc<Self>, now: Moment, limit: Duration) -> Option<Permit> {
-        self.places.try_acquire().ok()?.forget();
-        Some(self.place(now + limit))
+    /// A permit for a request that is sent now, or `None` if all are taken. After `limit` the reply is late.
+    fn try_enter(&self, now: Moment, limit: Duration) -> Option<Permit<'_>> {
+        self.permits.try_acquire().ok()?.forget();
+        Some(self.permit(now + limit))
     }
 
-    /// Waits for a place, in the order of the calls. Fails if no request got a reply in time for as long as the lease.
+    /// Waits for a permit, in the order of the calls. Fails if no request got a reply in time for as long as the lease.
     pub(super) async fn enter(
-        self: &Arc<Self>,
+        &self,
         limit: Duration,
         lease: Duration,
-    ) -> Result<Permit, BackendError> {
-        let mut permit = pin!(self.places.acquire());
+    ) -> Result<Permit<'_>, BackendError> {
+        if let Some(permit) = self.try_enter(clock::now(), limit) {
+            return Ok(permit);
+        }
+        // unconstrained, because a future that has used up tokio's budget would join the semaphore's queue later, and in another order
+        let mut permit = pin!(unconstrained(self.permits.acquire()));
         loop {
             if let Some(Ok(permit)) = clock::within(lease, &mut permit).await {
                 permit.forget();
-                return Ok(self.place(clock::now() + limit));
+                return Ok(self.permit(clock::now() + limit));
             }
             let last = Moment::from_nanos(self.last_in_time.load(Ordering::Relaxed));
             if clock::now().since(last) >= lease {
@@ -86,22 +139,21 @@ impl Window {
         }
     }
 
-    /// Sends a request when there is a place, see [`enter`](Self::enter). Returns when it was sent, or `due` if it wasn't, and the reply.
+    /// Sends a request when there is a permit, see [`enter`](Self::enter). Returns when it was sent, or `due` if it wasn't, and the reply.
     pub(super) async fn send<T>(
-        self: &Arc<Self>,
+        &self,
         due: Moment,
         (limit, lease): (Duration, Duration),
         call: impl FnOnce() -> BoxFuture<Result<T, BackendError>>,
     ) -> (Moment, Result<T, BackendError>) {
         match self.enter(limit, lease).await {
-            Ok(_place) => (clock::now(), call().await),
+            Ok(_permit) => (clock::now(), call().await),
             Err(error) => (due, Err(error)),
         }
     }
 
-    fn place(self: &Arc<Self>, late: Moment) -> Permit {
-        let window = Arc::clone(self);
-        Permit { window, late }
+    fn permit(&self, late: Moment) -> Permit<'_> {
+        Permit { window: self, late }
     }
 
     fn resize(&self, size: impl Fn(usize) -> Option<usize>) -> bool {
@@ -110,20 +162,24 @@ impl Window {
     }
 }
 
-impl Drop for Permit {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        let (window, now) = (&*self.window, clock::now());
-        if now >= self.late {
+        let (window, now) = (self.window, clock::now());
+        let size = window.size.load(Ordering::Relaxed);
+        let largest = window.largest.load(Ordering::Relaxed);
+        if now < self.late {
+            window.last_in_time.store(now.as_nanos(), Ordering::Relaxed);
+        }
+        if now >= self.late || size > largest {
             if !window.resize(|size| (size > SMALLEST).then(|| size - 1)) {
-                window.places.add_permits(1);
+                window.permits.add_permits(1);
             }
             return;
         }
-        window.last_in_time.store(now.as_nanos(), Ordering::Relaxed);
-        let grows = window.size.load(Ordering::Relaxed) < LARGEST
+        let grows = size < largest
             && window.in_time.fetch_add(1, Ordering::Relaxed) % GROWS_AFTER == 0
-            && window.resize(|size| (size < LARGEST).then(|| size + 1));
-        window.places.add_permits(if grows { 2 } else { 1 });
+            && window.resize(|size| (size < largest).then(|| size + 1));
+        window.permits.add_permits(if grows { 2 } else { 1 });
     }
 }
 
@@ -133,12 +189,12 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(10);
 
-    /// Takes all places, and returns them late or in time. Returns how many there were.
-    fn round(window: &Arc<Window>, late: bool) -> usize {
+    /// Takes all permits, and returns them late or in time. Returns how many there were.
+    fn round(window: &Window, late: bool) -> usize {
         let now = clock::now();
         let limit = if late { Duration::ZERO } else { LIMIT };
-        let places: Vec<_> = std::iter::from_fn(|| window.try_enter(now, limit)).collect();
-        places.len()
+        let permits: Vec<_> = std::iter::from_fn(|| window.try_enter(now, limit)).collect();
+        permits.len()
     }
 
     #[test]
@@ -153,24 +209,47 @@ mod tests {
     }
 
     #[test]
-    fn a_part_without_places_leaves_the_others_theirs() {
+    fn a_part_without_permits_leaves_the_others_theirs() {
         let windows = Windows::new();
         let silent = windows.of(0);
         let now = clock::now();
-        let _places: Vec<_> = std::iter::from_fn(|| silent.try_enter(now, LIMIT)).collect();
+        let _permits: Vec<_> = std::iter::from_fn(|| silent.try_enter(now, LIMIT)).collect();
         assert!(windows.of(0).try_enter(now, LIMIT).is_none());
         assert!(windows.of(1).try_enter(now, LIMIT).is_some());
     }
 
-    /// With a silent server, callers get an error even if there is never a place for their request.
+    #[test]
+    fn it_is_larger_while_the_network_is_slow() {
+        let windows = Windows::new();
+        windows.set_round_trip(SLOW_ROUND_TRIP);
+        windows.set_round_trip(SLOW_ROUND_TRIP * 2);
+        assert_eq!(round(windows.of(0), false), LARGEST_IF_SLOW);
+        windows.set_round_trip(Duration::ZERO);
+        round(windows.of(0), false);
+        assert_eq!(round(windows.of(0), false), LARGEST);
+    }
+
+    #[test]
+    fn nobody_bypasses_a_full_window() {
+        let (windows, now) = (Windows::new(), clock::now());
+        let direct: Vec<_> = std::iter::from_fn(|| windows.try_bypass()).collect();
+        assert_eq!(direct.len(), DIRECT);
+        drop(direct);
+        let all: Vec<_> = std::iter::from_fn(|| windows.of(0).try_enter(now, LIMIT)).collect();
+        assert!(windows.try_bypass().is_none());
+        drop(all);
+        assert!(windows.try_bypass().is_some());
+    }
+
+    /// With a silent server, callers get an error even if there is never a permit for their request.
     #[tokio::test(start_paused = true)]
-    async fn nobody_waits_for_a_place_for_longer_than_a_lease_without_replies() {
+    async fn nobody_waits_for_a_permit_for_longer_than_a_lease_without_replies() {
         let window = Window::new();
         let now = clock::now();
-        let places: Vec<_> = std::iter::from_fn(|| window.try_enter(now, LIMIT)).collect();
+        let permits: Vec<_> = std::iter::from_fn(|| window.try_enter(now, LIMIT)).collect();
         let error = window.enter(LIMIT, LIMIT).await.err().unwrap();
         assert_eq!(error.kind(), BackendErrorKind::Timeout);
-        drop(places);
+        drop(permits);
         assert!(window.enter(LIMIT, LIMIT).await.is_ok());
     }
 }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 pub struct FaultyBackend<B> {
     inner: B,
     cut: watch::Sender<bool>,
+    congested: Option<&'static str>,
 }
 
 impl<B: Backend + Clone> FaultyBackend<B> {
@@ -22,7 +23,15 @@ impl<B: Backend + Clone> FaultyBackend<B> {
         Self {
             inner,
             cut: watch::Sender::new(false),
+            congested: None,
         }
+    }
+
+    /// Acquire requests for keys that contain this text never get a reply, and all handoff messages are lost.
+    #[must_use]
+    pub fn congested_by(mut self, keys: &'static str) -> Self {
+        self.congested = Some(keys);
+        self
     }
 
     /// Makes the storage unreachable.
@@ -60,10 +69,17 @@ impl<B: Backend + Clone> Backend for FaultyBackend<B> {
     }
 
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
+        let channel = self.congested.map_or(channel, |_| "another channel");
         self.inner.run(channel, notifier)
     }
 
     fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
+        if self
+            .congested
+            .is_some_and(|keys| request.record.contains(keys))
+        {
+            return Box::pin(std::future::pending());
+        }
         let (reach, inner) = (self.reach(request.valid), self.inner.clone());
         Box::pin(async move {
             match reach.await {

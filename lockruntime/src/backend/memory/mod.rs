@@ -1,5 +1,6 @@
 //! Locks within one process: the contract's reference implementation.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::future::ready;
@@ -31,10 +32,16 @@ pub struct MemoryBackend {
 #[derive(Default)]
 pub(crate) struct Store {
     locks: HashMap<Arc<str>, Lock>,
+    results: Results,
+    granter: Granter,
+}
+
+/// Gives locks to tickets.
+#[derive(Default)]
+struct Granter {
     channels: HashMap<Arc<str>, Notifier>,
     /// The last number, of places and tokens alike.
     last: u64,
-    results: Results,
 }
 
 /// The stored results of calls with `once`, each with its end.
@@ -130,7 +137,7 @@ impl MemoryBackend {
 #[cfg(test)]
 impl Store {
     pub(crate) fn listen(&mut self, channel: &Arc<str>, notifier: Notifier) {
-        self.channels.insert(Arc::clone(channel), notifier);
+        self.granter.channels.insert(Arc::clone(channel), notifier);
     }
 
     pub(crate) fn owners(&self, record: &str, now: Moment) -> Vec<(OwnerToken, FencingToken)> {
@@ -144,11 +151,6 @@ impl Store {
 }
 
 impl Store {
-    fn number(&mut self) -> u64 {
-        self.last = (self.last + 1).max(clock::wall_micros());
-        self.last
-    }
-
     pub(crate) fn acquire(&mut self, request: &AcquireRequest, now: Moment) -> Acquired {
         if request.once
             && let Some((result, _)) = self.results.get(&request.record, now)
@@ -156,13 +158,148 @@ impl Store {
             let result = Arc::clone(result);
             return Acquired::Done { result };
         }
-        let mut lock = self.locks.remove(&request.record).unwrap_or_default();
-        let acquired = self.acquire_of(&mut lock, request, now);
-        self.put_back(&request.record, lock);
-        acquired
+        self.change(&request.record, |granter, lock| {
+            granter.acquire(lock, request, now)
+        })
     }
 
-    fn acquire_of(&mut self, lock: &mut Lock, request: &AcquireRequest, now: Moment) -> Acquired {
+    /// Changes one lock. The store only keeps it if somebody holds it or waits for it afterwards.
+    fn change<T>(
+        &mut self,
+        record: &Arc<str>,
+        change: impl FnOnce(&mut Granter, &mut Lock) -> T,
+    ) -> T {
+        let mut entry = match self.locks.entry(Arc::clone(record)) {
+            Entry::Occupied(entry) => entry,
+            Entry::Vacant(entry) => entry.insert_entry(Lock::default()),
+        };
+        let lock = entry.get_mut();
+        let result = change(&mut self.granter, lock);
+        if lock.owners.is_empty() && lock.queue.is_empty() {
+            entry.remove();
+        }
+        result
+    }
+
+    pub(crate) fn heartbeat(&mut self, request: &HeartbeatRequest, now: Moment) -> HeartbeatReply {
+        self.change(&request.record, |granter, lock| {
+            lock.expire(now);
+            let mut more = false;
+            if !lock.queue.is_empty() {
+                lock.extend_presence(request.process, request.presence, now);
+                let (_, head) = granter.advance(lock, now, None, None);
+                more = matches!(head, Head::More);
+            }
+            let first = lock.queue.first_key_value().map(|(number, _)| *number);
+            let ends = lock.owners.iter().map(|owner| owner.until).min();
+            let left = ends.map_or(Duration::ZERO, |until| until.since(now));
+            HeartbeatReply::new(first, left, more)
+        })
+    }
+
+    pub(crate) fn renew(&mut self, request: &RenewRequest, now: Moment) -> Renewed {
+        let Some(lock) = self.locks.get_mut(&request.record) else {
+            return Renewed::Lost;
+        };
+        lock.expire(now);
+        match lock.owner(request.ticket) {
+            Some(owner) if owner.token == request.token => {
+                owner.until = owner.until.max(now + request.lease);
+                Renewed::Renewed
+            }
+            _ => Renewed::Lost,
+        }
+    }
+
+    pub(crate) fn release(&mut self, request: &ReleaseRequest, now: Moment) -> Released {
+        let ReleaseRequest {
+            record,
+            ticket,
+            sharing,
+            keep,
+            result,
+            ..
+        } = request;
+        if let Some(result) = result {
+            self.store_result(record, *ticket, result, now);
+        }
+        self.release_ticket(record, *ticket, *sharing, *keep, now)
+    }
+
+    /// Stores the result of `ticket`, unless somebody else has the lock by now. Waiting tickets with `once` leave the queue.
+    fn store_result(
+        &mut self,
+        record: &Arc<str>,
+        ticket: OwnerToken,
+        result: &StoredResult,
+        now: Moment,
+    ) {
+        let mut nobody = Lock::default();
+        let lock = self.locks.get_mut(record).unwrap_or(&mut nobody);
+        lock.expire(now);
+        let others = !lock.owners.is_empty() && lock.owner(ticket).is_none();
+        if others || self.results.get(record, now).is_some() {
+            return;
+        }
+        self.results.insert(record, result, now);
+        let mut informed = HashSet::new();
+        let once = |(number, waiting): (&u64, &Ticket)| waiting.once.then_some(*number);
+        for number in lock.queue.iter().filter_map(once).collect::<Vec<_>>() {
+            let Some(waiting) = lock.queue.remove(&number) else {
+                continue;
+            };
+            lock.numbers.remove(&waiting.ticket);
+            if let Some(channel) = self.granter.channels.get(&waiting.channel)
+                && informed.insert(waiting.channel)
+            {
+                let nothing = FencingToken::new(0);
+                channel.handoff(Handoff::new(waiting.ticket, number, nothing));
+            }
+        }
+    }
+
+    pub(crate) fn withdraw(&mut self, request: &WithdrawRequest, now: Moment) -> Released {
+        if let Some(lock) = self.locks.get_mut(&request.record) {
+            lock.remove(request.ticket);
+        }
+        self.release_ticket(&request.record, request.ticket, request.sharing, None, now)
+    }
+
+    fn release_ticket(
+        &mut self,
+        record: &Arc<str>,
+        ticket: OwnerToken,
+        sharing: Sharing,
+        keep: Option<Duration>,
+        now: Moment,
+    ) -> Released {
+        self.change(record, |granter, lock| {
+            lock.expire(now);
+            match (lock.owner(ticket), keep) {
+                (Some(owner), Some(keep)) => {
+                    owner.until = now + keep;
+                    Released::Kept
+                }
+                (held, _) => {
+                    let held = held.is_some();
+                    lock.owners.retain(|owner| owner.ticket != ticket);
+                    // even if there was nothing to release: the ticket may have been in front of others
+                    let by = (held && sharing.is_alone()).then_some(ticket.process());
+                    let (released, _) = granter.advance(lock, now, None, by);
+                    if held { released } else { Released::NotHeld }
+                }
+            }
+        })
+    }
+}
+
+impl Granter {
+    fn number(&mut self) -> u64 {
+        self.last = (self.last + 1).max(clock::wall_micros());
+        self.last
+    }
+
+    fn acquire(&mut self, lock: &mut Lock, request: &AcquireRequest, now: Moment) -> Acquired {
         let (ticket, lease) = (request.ticket, request.lease);
         lock.expire(now);
         if let Some(owner) = lock.owner(ticket) {
@@ -233,24 +370,6 @@ impl Store {
         }
     }
 
-    pub(crate) fn heartbeat(&mut self, request: &HeartbeatRequest, now: Moment) -> HeartbeatReply {
-        let Some(mut lock) = self.locks.remove(&request.record) else {
-            return HeartbeatReply::new(None, Duration::ZERO, false);
-        };
-        lock.expire(now);
-        let mut more = false;
-        if !lock.queue.is_empty() {
-            lock.extend_presence(request.process, request.presence, now);
-            let (_, head) = self.advance(&mut lock, now, None, None);
-            more = matches!(head, Head::More);
-        }
-        let first = lock.queue.first_key_value().map(|(number, _)| *number);
-        let ends = lock.owners.iter().map(|owner| owner.until).min();
-        let left = ends.map_or(Duration::ZERO, |until| until.since(now));
-        self.put_back(&request.record, lock);
-        HeartbeatReply::new(first, left, more)
-    }
-
     /// Gives the lock to the next tickets, as many as may share it, up to a limit a call. Stops at the ticket with the number `but`. `by`:
     /// the process that releases the lock. Returns what happened to the lock, and the first ticket after that.
     fn advance(
@@ -311,110 +430,6 @@ impl Store {
             channel.handoff(handoff);
         }
         Some(Released::HandedOff)
-    }
-
-    pub(crate) fn renew(&mut self, request: &RenewRequest, now: Moment) -> Renewed {
-        let Some(lock) = self.locks.get_mut(&request.record) else {
-            return Renewed::Lost;
-        };
-        lock.expire(now);
-        match lock.owner(request.ticket) {
-            Some(owner) if owner.token == request.token => {
-                owner.until = owner.until.max(now + request.lease);
-                Renewed::Renewed
-            }
-            _ => Renewed::Lost,
-        }
-    }
-
-    pub(crate) fn release(&mut self, request: &ReleaseRequest, now: Moment) -> Released {
-        let ReleaseRequest {
-            record,
-            ticket,
-            sharing,
-            keep,
-            result,
-            ..
-        } = request;
-        if let Some(result) = result {
-            self.store_result(record, *ticket, result, now);
-        }
-        self.release_ticket(record, *ticket, *sharing, *keep, now)
-    }
-
-    /// Stores the result of `ticket`, unless somebody else has the lock by now. Waiting tickets with `once` leave the queue.
-    fn store_result(
-        &mut self,
-        record: &Arc<str>,
-        ticket: OwnerToken,
-        result: &StoredResult,
-        now: Moment,
-    ) {
-        let mut nobody = Lock::default();
-        let lock = self.locks.get_mut(record).unwrap_or(&mut nobody);
-        lock.expire(now);
-        let others = !lock.owners.is_empty() && lock.owner(ticket).is_none();
-        if others || self.results.get(record, now).is_some() {
-            return;
-        }
-        self.results.insert(record, result, now);
-        let mut informed = HashSet::new();
-        let once = |(number, waiting): (&u64, &Ticket)| waiting.once.then_some(*number);
-        for number in lock.queue.iter().filter_map(once).collect::<Vec<_>>() {
-            let Some(waiting) = lock.queue.remove(&number) else {
-                continue;
-            };
-            lock.numbers.remove(&waiting.ticket);
-            if let Some(channel) = self.channels.get(&waiting.channel)
-                && informed.insert(waiting.channel)
-            {
-                let nothing = FencingToken::new(0);
-                channel.handoff(Handoff::new(waiting.ticket, number, nothing));
-            }
-        }
-    }
-
-    pub(crate) fn withdraw(&mut self, request: &WithdrawRequest, now: Moment) -> Released {
-        if let Some(lock) = self.locks.get_mut(&request.record) {
-            lock.remove(request.ticket);
-        }
-        self.release_ticket(&request.record, request.ticket, request.sharing, None, now)
-    }
-
-    fn release_ticket(
-        &mut self,
-        record: &Arc<str>,
-        ticket: OwnerToken,
-        sharing: Sharing,
-        keep: Option<Duration>,
-        now: Moment,
-    ) -> Released {
-        let Some(mut lock) = self.locks.remove(record) else {
-            return Released::NotHeld;
-        };
-        lock.expire(now);
-        let released = match (lock.owner(ticket), keep) {
-            (Some(owner), Some(keep)) => {
-                owner.until = now + keep;
-                Released::Kept
-            }
-            (held, _) => {
-                let held = held.is_some();
-                lock.owners.retain(|owner| owner.ticket != ticket);
-                // even if there was nothing to release: the ticket may have been in front of others
-                let by = (held && sharing.is_alone()).then_some(ticket.process());
-                let (released, _) = self.advance(&mut lock, now, None, by);
-                if held { released } else { Released::NotHeld }
-            }
-        };
-        self.put_back(record, lock);
-        released
-    }
-
-    fn put_back(&mut self, record: &Arc<str>, lock: Lock) {
-        if !lock.owners.is_empty() || !lock.queue.is_empty() {
-            self.locks.insert(Arc::clone(record), lock);
-        }
     }
 }
 
@@ -532,6 +547,7 @@ impl Backend for MemoryBackend {
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
         let channel: Arc<str> = channel.into();
         lock(&self.store)
+            .granter
             .channels
             .insert(Arc::clone(&channel), notifier);
         let subscription = Subscription {
@@ -667,17 +683,17 @@ impl Backend for MemoryBackend {
 impl FindRoute for MemoryBackend {
     fn here(&self) -> Option<Arc<dyn CallerRoute>> {
         // with virtual time all requests must go through the watchdog's task
-        (!clock::is_virtual()).then(|| Arc::new(self.clone()) as _)
+        (!clock::is_virtual()).then(|| Arc::clone(&self.store) as _)
     }
 }
 
-impl CallerRoute for MemoryBackend {
+impl CallerRoute for Mutex<Store> {
     fn last_execution(&self, _valid: Duration) -> u64 {
         0
     }
 
     fn acquire(self: Arc<Self>, request: AcquireRequest, _last: u64) -> Pending<AcquireReply> {
-        let acquired = lock(&self.store).acquire(&request, clock::now());
+        let acquired = lock(&self).acquire(&request, clock::now());
         Pending::Now(AcquireReply::new(Ok(acquired), 0))
     }
 
@@ -685,7 +701,7 @@ impl CallerRoute for MemoryBackend {
         self: Arc<Self>,
         request: ReleaseRequest,
     ) -> Pending<Result<Released, BackendError>> {
-        Pending::Now(Ok(lock(&self.store).release(&request, clock::now())))
+        Pending::Now(Ok(lock(&self).release(&request, clock::now())))
     }
 
     fn timed_out(&self) {}
@@ -701,7 +717,7 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         if let Some(store) = self.store.upgrade() {
             let mut store = lock(&store);
-            store.channels.remove(&self.channel);
+            store.granter.channels.remove(&self.channel);
         }
     }
 }

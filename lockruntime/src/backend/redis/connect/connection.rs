@@ -28,13 +28,12 @@ use super::wait_connection::WaitConnection;
 use crate::clock::{self, Moment, millis_up};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Finding;
+use crate::options::SLOW_ROUND_TRIP;
 
 /// A connection becomes suspect after this many timeouts in a row.
 const SUSPECT_TIMEOUTS: u32 = 2;
 /// It must also have been silent for this long: on a busy machine, short requests time out while others are answered.
 const SUSPECT_SILENCE: Duration = Duration::from_millis(200);
-/// From this round trip on, timeouts may have to be longer: those of the shortest lease, 100 ms, are twice as long.
-pub(super) const SLOW: Duration = Duration::from_millis(10);
 /// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection.
 const IDLE: Duration = Duration::from_secs(1);
 /// An idle connection becomes suspect after this time without an answer. Shorter pauses happen on a busy machine.
@@ -336,12 +335,12 @@ impl Connection {
 
     /// Whether the network takes so long that a thread less saves nothing.
     pub(super) fn is_far(&self) -> bool {
-        self.round_trip() >= SLOW * 10
+        self.round_trip() >= SLOW_ROUND_TRIP * 10
     }
 
     /// Whether timeouts may have to be longer.
     pub(super) fn is_slow(&self) -> bool {
-        self.round_trip() >= SLOW
+        self.round_trip() >= SLOW_ROUND_TRIP
     }
 
     fn round_trip(&self) -> Duration {

@@ -30,7 +30,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, FromRedisValue, RedisError, Value};
 use tokio::sync::{Notify, watch};
 
-use super::connection::{Connection, Liveness, SLOW, Transport};
+use super::connection::{Connection, Liveness, Transport};
 use super::endpoint::{self, Endpoint};
 use super::failure::Failure;
 use super::health_check;
@@ -41,6 +41,7 @@ use crate::backend::redis::{info, reply, rights, server_error};
 use crate::backend::{BackendError, Notifier};
 use crate::clock::{self, Moment, millis_up};
 use crate::health::Finding;
+use crate::options::SLOW_ROUND_TRIP;
 use crate::telemetry::{self, Event};
 
 /// After this time without a connection, the next attempt begins.
@@ -416,7 +417,7 @@ impl Supervisor {
 
     /// Reports a round trip if the network is slow, or no longer is, so that timeouts follow it.
     fn report_round_trip(&self, round_trip: Duration, notifier: &Notifier) {
-        let slow = round_trip >= SLOW;
+        let slow = round_trip >= SLOW_ROUND_TRIP;
         if self.slow.swap(slow, Ordering::Relaxed) || slow {
             notifier.round_trip(round_trip);
         }

@@ -1,0 +1,298 @@
+//! The caller's side of an acquisition: it waits for the lock, and later for the release.
+//!
+//! If the caller's runtime has a connection of its own, the caller sends its first acquire request and its release itself. All other
+//! requests go through the watchdog's thread, and so does each repetition.
+//!
+//! Both futures can be dropped at any point: [`WaitingCaller`] leaves the queue, and [`DirectRequest`] leaves its reply to the thread.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_util::future::{self, Either};
+
+use super::Watchdog;
+use super::table::{Admission, TableState};
+use super::thread::Message;
+use super::window::DirectPermit;
+use crate::acquisition::{
+    AcquirePoll, Acquisition, CallSpec, Input, ReleaseOutcome, Request, watchdog_ended,
+};
+use crate::backend::{AcquireReply, BackendError, CallerRoute, Pending};
+use crate::clock::{self, Moment};
+use crate::error::LockError;
+use crate::options::Mode;
+use crate::telemetry::Event;
+use crate::token::FencingToken;
+
+impl Watchdog {
+    /// Waits for a lock. Dropping the future releases the lock, or leaves the queue.
+    pub(crate) async fn acquire(
+        &self,
+        mut spec: Box<CallSpec>,
+    ) -> Result<(Arc<Acquisition>, FencingToken), LockError> {
+        let mut now = clock::now();
+        let mut since = now;
+        loop {
+            if self.is_inherited() {
+                return Err(spec.failed(BackendError::inherited()));
+            }
+            let mut caller = self.start_acquisition(*spec, since, now)?;
+            let polled;
+            (polled, now) = poll_fn(|context| caller.poll(context)).await?;
+            let (acquisition, waited) = (&caller.acquisition, now.since(since));
+            let error = match polled {
+                AcquirePoll::Held(token) => {
+                    let lock = acquisition.subject();
+                    acquisition.emit(&Event::Acquired {
+                        lock,
+                        token,
+                        waited,
+                    });
+                    return Ok((Arc::clone(acquisition), token));
+                }
+                AcquirePoll::Refused(error) => error,
+                // this runtime was blocked until the wait was over
+                AcquirePoll::Missed if acquisition.spec.wait.is_some_and(|wait| waited >= wait) => {
+                    acquisition.spec.wait_timed_out(waited, None)
+                }
+                // invariant 4 of `acquisition`: try again with a new ticket
+                AcquirePoll::Missed => {
+                    spec = Box::new(acquisition.spec.clone());
+                    if spec.mode != Mode::Queue {
+                        // a single attempt gets its full time again
+                        since = now;
+                    }
+                    continue;
+                }
+            };
+            return Err(refused(acquisition, error));
+        }
+    }
+
+    /// Adds an acquisition to the table, and sends its first request.
+    fn start_acquisition(
+        &self,
+        spec: CallSpec,
+        since: Moment,
+        now: Moment,
+    ) -> Result<WaitingCaller<'_>, LockError> {
+        let shared = &self.0.shared;
+        let direct =
+            (shared.route(&spec)).and_then(|route| Some((route, shared.acquiring.try_bypass()?)));
+        let mut acquisition = shared.acquisition(spec, since);
+        let timing = shared.timing(&acquisition);
+        let valid = acquisition.valid(&timing);
+        let timer = direct
+            .is_some()
+            .then(|| acquisition.expect_reply(now, valid));
+        let acquisition = Arc::new(acquisition);
+        let (admission, changed) = shared.table.enter(&acquisition, timer);
+        self.follow(changed);
+        let mut request = None;
+        match admission {
+            Admission::Starts => {
+                let last = direct
+                    .as_ref()
+                    .map(|(route, _)| route.last_execution(valid));
+                let mut effects = acquisition.step(Input::Started { last }, now, &timing);
+                let own = effects
+                    .request
+                    .take_if(|request| direct.is_some() && *request == Request::Acquire);
+                self.apply(&acquisition, &mut effects, now);
+                if let (Some(_), Some((route, permit)), Some(last)) = (own, direct, last) {
+                    let acquire = shared.acquire_request(&acquisition, &timing);
+                    request = Some(DirectRequest {
+                        watchdog: self,
+                        acquisition: Arc::clone(&acquisition),
+                        reply: Some(Arc::clone(&route).acquire(acquire, last)),
+                        route,
+                        sent: now,
+                        to_input: acquire_reply,
+                        permit: Some(permit),
+                    });
+                }
+            }
+            Admission::Waits => {}
+            Admission::Refused(TableState::Ended) => {
+                return Err(refused(
+                    &acquisition,
+                    acquisition.spec.failed(watchdog_ended()),
+                ));
+            }
+            Admission::Refused(_) => {
+                return Err(refused(&acquisition, acquisition.spec.shutting_down()));
+            }
+        }
+        Ok(WaitingCaller {
+            watchdog: self,
+            acquisition,
+            request,
+            waits: true,
+        })
+    }
+
+    /// Releases a lock, and waits until that is confirmed or timed out. This also works if the release has already begun in the background.
+    /// If the future is dropped, the thread continues.
+    pub(crate) async fn release(&self, acquisition: &Arc<Acquisition>) -> ReleaseOutcome {
+        let outcome = || acquisition.changed(|| acquisition.outcome());
+        if self.is_inherited() {
+            return outcome().await;
+        }
+        let shared = &self.0.shared;
+        let route = shared.route(&acquisition.spec);
+        let (now, timing) = (clock::now(), shared.timing(acquisition));
+        let (awaited, direct) = (true, route.is_some());
+        // in a block, so that the future doesn't contain the effects
+        let own = {
+            let mut effects = acquisition.step(Input::Left { awaited, direct }, now, &timing);
+            let plain = Request::Release { keep: None };
+            let own = effects
+                .request
+                .take_if(|request| direct && *request == plain);
+            self.apply(acquisition, &mut effects, now);
+            own
+        };
+        if let (Some(_), Some(route)) = (own, route) {
+            let release = shared.release_request(acquisition, None, &timing);
+            let mut request = DirectRequest {
+                watchdog: self,
+                acquisition: Arc::clone(acquisition),
+                reply: Some(Arc::clone(&route).release(release)),
+                route,
+                sent: now,
+                to_input: |reply, _sent| Input::ReleaseReply(reply),
+                permit: None,
+            };
+            let reply = poll_fn(|context| request.poll(context));
+            let reply = match future::select(reply, pin!(outcome())).await {
+                Either::Left((reply, _)) => reply,
+                // this runtime's connection gave no reply, so the thread has used its own
+                Either::Right((outcome, _)) => return outcome,
+            };
+            // only now, because the step wakes all tasks that wait for a change, and this one is running
+            self.step(acquisition, reply);
+        }
+        outcome().await
+    }
+}
+
+/// Emits the event for a call that doesn't get its lock.
+fn refused(acquisition: &Acquisition, error: LockError) -> LockError {
+    acquisition.emit(&Event::refused(acquisition.subject(), &error));
+    error
+}
+
+fn acquire_reply(reply: AcquireReply, sent: Moment) -> Input {
+    Input::AcquireReply {
+        reply,
+        step: sent,
+        sent,
+        // a caller's connection is only opened after the storage has replied
+        known: true,
+    }
+}
+
+/// A caller that waits for its lock. Dropping it withdraws the ticket in the background.
+struct WaitingCaller<'a> {
+    watchdog: &'a Watchdog,
+    acquisition: Arc<Acquisition>,
+    /// The first request, if the caller has sent it itself. Must be dropped after [`Input::Left`].
+    request: Option<DirectRequest<'a, AcquireReply>>,
+    waits: bool,
+}
+
+impl WaitingCaller<'_> {
+    /// Returns how the wait has ended, and when.
+    fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(AcquirePoll, Moment), LockError>> {
+        let (shared, acquisition) = (&self.watchdog.0.shared, &self.acquisition);
+        if self.watchdog.is_inherited() {
+            return Poll::Ready(Err(acquisition.spec.failed(BackendError::inherited())));
+        }
+        shared.table.runs(acquisition.runtime);
+        let mut reply = None;
+        if let Some(request) = &mut self.request
+            && let Poll::Ready(input) = request.poll(context)
+        {
+            (reply, self.request) = (Some(input), None);
+        }
+        let (now, timing) = (clock::now(), shared.timing(acquisition));
+        let (polled, mut effects) = acquisition.poll_acquire(reply, now, &timing, context.waker());
+        self.watchdog.apply(acquisition, &mut effects, now);
+        self.waits = polled.is_pending();
+        polled.map(|polled| Ok((polled, now)))
+    }
+}
+
+impl Drop for WaitingCaller<'_> {
+    fn drop(&mut self) {
+        if self.waits {
+            self.watchdog.leave(&self.acquisition);
+        }
+    }
+}
+
+/// A request that the caller sends over a connection of its own runtime. Dropping it leaves the reply to the thread.
+struct DirectRequest<'a, T: 'static> {
+    watchdog: &'a Watchdog,
+    acquisition: Arc<Acquisition>,
+    route: Arc<dyn CallerRoute>,
+    sent: Moment,
+    /// `None` after the reply.
+    reply: Option<Pending<T>>,
+    to_input: fn(T, Moment) -> Input,
+    /// `None` for a release, which needs none.
+    permit: Option<DirectPermit<'a>>,
+}
+
+impl<T> DirectRequest<'_, T> {
+    /// Waits for the reply. If another ticket of this process got the lock, wakes its caller.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Input> {
+        let reply = match &mut self.reply {
+            Some(Pending::Later(later)) => ready!(later.as_mut().poll(context)),
+            Some(Pending::Now(_)) | None => None,
+        };
+        let sent = self.sent;
+        let input = match (self.reply.take(), reply) {
+            (Some(Pending::Now(reply)), _) | (_, Some(reply)) => (self.to_input)(reply, sent),
+            _ => Input::NoReply { sent },
+        };
+        if let Some(handoff) = input.handoff()
+            && let Some((next, input)) = self.watchdog.0.shared.handoff(handoff, Some(sent))
+        {
+            self.watchdog.step(&next, input);
+        }
+        Poll::Ready(input)
+    }
+}
+
+impl<T> Drop for DirectRequest<'_, T> {
+    fn drop(&mut self) {
+        let Some(Pending::Later(reply)) = self.reply.take() else {
+            return;
+        };
+        let (route, sent, to_input) = (Arc::clone(&self.route), self.sent, self.to_input);
+        if self.watchdog.is_inherited() {
+            // leak them in a forked process, because the connection belongs to the other process
+            return std::mem::forget((reply, route));
+        }
+        if self.permit.is_none() {
+            // nobody waits for this release any more, so the next calls for its key have to
+            self.watchdog.leave(&self.acquisition);
+        }
+        let reply = Box::pin(async move {
+            (reply.await).map_or(Input::NoReply { sent }, |reply| to_input(reply, sent))
+        });
+        // fails if the thread has ended; then there is nothing to release
+        drop(self.watchdog.0.inbox.send(Message::AwaitReply {
+            acquisition: Arc::clone(&self.acquisition),
+            route,
+            sent,
+            reply,
+        }));
+    }
+}
