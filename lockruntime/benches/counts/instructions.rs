@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use futures_util::future::join_all;
 use tests::server::Raw;
 
-use crate::{Caller, runtime};
+use crate::{CONTENDED, Caller, runtime};
 
 const FEW: u32 = 640;
 const MANY: u32 = 2_560;
@@ -20,13 +20,14 @@ pub(crate) fn make_calls(arguments: &[String]) {
         calls.parse().expect("a number"),
         tasks.parse().expect("a number"),
     );
+    let contended = side == CONTENDED;
     runtime().block_on(async {
         let caller = Caller::new(side, address).await;
         let each = (0..tasks).map(|task| {
             let caller = caller.clone();
             tokio::spawn(async move {
                 for _ in 0..calls / tasks {
-                    caller.call(task).await;
+                    caller.call(if contended { 0 } else { task }).await;
                 }
             })
         });
@@ -50,7 +51,7 @@ pub(crate) fn of_client(side: &str, tasks: usize, address: &str) -> Option<f64> 
 }
 
 /// The server's instructions for one call.
-pub(crate) fn of_server(side: &str) -> Option<f64> {
+pub(crate) fn of_server(side: &str, tasks: usize) -> Option<f64> {
     let count = |calls| {
         let free = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
         let address = free.expect("a free port").to_string();
@@ -73,7 +74,7 @@ pub(crate) fn of_server(side: &str) -> Option<f64> {
         };
         let program = std::env::current_exe().ok()?;
         let calls = Command::new(program)
-            .args(calls_of(side, calls, 1, &address))
+            .args(calls_of(side, calls, tasks, &address))
             .status();
         assert!(
             calls.is_ok_and(|status| status.success()),

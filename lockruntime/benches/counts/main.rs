@@ -22,6 +22,8 @@ use floor::Floor;
 const CALLS: u32 = 2_000;
 /// What is counted.
 const SIDES: [&str; 4] = ["raw commands", "guard", "attribute", "in memory"];
+/// The attribute, with the same key for all tasks.
+const CONTENDED: &str = "16 waiters";
 
 #[distributed_lock(key = "boleto:<id>", lease = "30s", manager = manager)]
 async fn pay(manager: &LockManager, id: usize) -> Result<(), LockError> {
@@ -45,7 +47,7 @@ impl Caller {
         match side {
             "raw commands" => Self::Raw(Floor::connect(address).await),
             "guard" => Self::Guard(manager()),
-            "attribute" => Self::Attribute(manager()),
+            "attribute" | CONTENDED => Self::Attribute(manager()),
             _ => Self::Attribute(LockManager::memory()),
         }
     }
@@ -89,8 +91,8 @@ fn main() {
             numbers.push((format!("instructions, {side}, {tasks}"), count));
         }
     }
-    for side in ["raw commands", "attribute"] {
-        let count = instructions::of_server(side);
+    for (side, tasks) in [("raw commands", 1), ("attribute", 1), (CONTENDED, 16)] {
+        let count = instructions::of_server(side, tasks);
         numbers.push((format!("instructions of the server, {side}"), count));
     }
     show(numbers);

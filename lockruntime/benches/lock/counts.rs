@@ -31,31 +31,42 @@ pub(crate) fn run(bench: &mut Bench) {
         say("the program that counts didn't run: its rows are left out");
         return;
     };
-    let sides = ["raw commands", "guard", "attribute"];
-    for (what, end, goal) in [
-        ("allocations", "", Goal::at_most(31.0, 33.0)),
-        ("instructions", ", 1", Goal::at_most(46_000.0, 46_000.0)),
-        ("instructions", ", 64", Goal::at_most(38_000.0, 41_000.0)),
+    let allocations = "allocations of an uncontended call";
+    let one = "instructions of an uncontended call, one task";
+    let many = "instructions of an uncontended call, 64 tasks";
+    let server = "instructions of the server for a call";
+    let limit = |goal, gate| Some(Goal::at_most(goal, gate));
+    for (row, name, goal) in [
+        (allocations, "allocations, raw commands", None),
+        (allocations, "allocations, guard", None),
+        (allocations, "allocations, attribute", limit(31.0, 31.0)),
+        (allocations, "allocations, in memory", limit(14.0, 14.0)),
+        (one, "instructions, raw commands, 1", None),
+        (one, "instructions, guard, 1", None),
+        (one, "instructions, attribute, 1", limit(46e3, 46e3)),
+        (one, "instructions, in memory, 1", limit(17e3, 17e3)),
+        (many, "instructions, raw commands, 64", None),
+        (many, "instructions, guard, 64", None),
+        (many, "instructions, attribute, 64", limit(38e3, 38e3)),
+        (server, "instructions of the server, raw commands", None),
         (
-            "instructions of the server",
-            "",
-            Goal::at_most(100_000.0, 122_000.0),
+            server,
+            "instructions of the server, attribute",
+            limit(100e3, 115e3),
+        ),
+        (
+            server,
+            "instructions of the server, 16 waiters",
+            limit(370e3, 370e3),
         ),
     ] {
-        for side in sides {
-            let count = number(&format!("{what}, {side}{end}"))(&answer);
-            // without valgrind there are no instructions, and the server's aren't counted for a guard
-            if count.is_nan() {
-                continue;
-            }
-            let tasks = if end == ", 64" {
-                "64 tasks"
-            } else {
-                "one task"
-            };
-            let goal = (side == "attribute").then_some(goal);
-            let row = format!("{what} of an uncontended call, {tasks}");
-            (bench.report).row(&row, side, count, "", String::new(), goal);
+        let (count, side) = (
+            number(name)(&answer),
+            name.split(", ").nth(1).unwrap_or(name),
+        );
+        // without valgrind there are no instructions
+        if !count.is_nan() {
+            (bench.report).row(row, side, count, "", String::new(), goal);
         }
     }
 }
