@@ -33,6 +33,8 @@ use crate::mutex::lock;
 const INPUT: usize = 4_096;
 /// Up to this many callers send their own requests. If more wait, the driver sends several with one system call.
 const SENDERS: usize = 8;
+/// A caller also sends if this many bytes are waiting, so that the server has work while other callers still write their requests.
+const BATCH: usize = 4_096;
 
 pub(super) struct PlainConnection(Arc<Mutex<Pipeline>>);
 
@@ -86,7 +88,7 @@ impl PlainConnection {
             }
             command.write_packed_command(&mut pipeline.output);
             pipeline.waiting.push_back(reply);
-            if pipeline.waiting.len() <= SENDERS {
+            if pipeline.waiting.len() <= SENDERS || pipeline.output.len() >= BATCH {
                 pipeline.write_now();
             }
             let unsent = !pipeline.output.is_empty();
@@ -157,12 +159,13 @@ impl Driver {
                 }
             }
         });
-        let sending = pin!(poll_fn(|context| self.poll_send(context)));
+        let mut has_yielded = false;
+        let sending = pin!(poll_fn(|context| self.poll_send(&mut has_yielded, context)));
         future::select(receiving, sending).await;
     }
 
     /// Sends all requests that callers have left. Completes when the connection is closed.
-    fn poll_send(&self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_send(&self, has_yielded: &mut bool, context: &mut Context<'_>) -> Poll<()> {
         let mut pipeline = lock(&self.0);
         let Pipeline {
             writer: Some(writer),
@@ -173,6 +176,12 @@ impl Driver {
         else {
             return Poll::Ready(());
         };
+        // tokio runs a task right after the task that woke it. Waking itself puts the driver behind the other callers that are ready.
+        if !output.is_empty() && !std::mem::replace(has_yielded, true) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        *has_yielded = false;
         *driver = Some(context.waker().clone());
         while !output.is_empty() {
             match Pin::new(&mut *writer).poll_write(context, output) {
