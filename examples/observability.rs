@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Buckets for the histograms of waits and holds, in seconds.
-const SECONDS: [f64; 6] = [0.001, 0.01, 0.1, 1.0, 10.0, 60.0];
+const SECONDS: [f64; 7] = [0.001, 0.01, 0.1, 1.0, 10.0, 60.0, 300.0];
 /// Buckets for the histogram of queues, in callers.
 const CALLERS: [f64; 6] = [0.0, 1.0, 3.0, 10.0, 30.0, 100.0];
 
