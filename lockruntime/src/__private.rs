@@ -24,7 +24,7 @@ pub use crate::refusal::{FromLockError, FromRefusal, FromSkipped};
 
 /// The value of a placeholder in a key: anything with [`Display`].
 ///
-/// This trait exists for its compiler error, which names the value and says what to do.
+/// The trait only exists so that the compiler can show a helpful error that names the value.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be part of a lock's key: it has no `Display`",
     label = "a placeholder of this key is a `{Self}`",

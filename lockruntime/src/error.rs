@@ -29,8 +29,8 @@ use crate::stored::StoredValue;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LockError {
-    /// The lock is held, or others wait for it, and the mode is [`Mode::Reject`] or [`Mode::Skip`]. Or as many callers wait already as
-    /// `max_waiters` allows.
+    /// The call can't get the lock now, and doesn't wait. With [`Mode::Reject`] or [`Mode::Skip`], somebody holds the lock or waits for it.
+    /// In queue mode, the queue has reached `max_waiters`.
     #[non_exhaustive]
     Busy {
         /// The key that is held.
@@ -54,8 +54,8 @@ pub enum LockError {
         /// How many callers were in the queue before this one, if known.
         rank: Option<u64>,
     },
-    /// The lock was lost while it was held. Its function was stopped; only a function of [`blocking_run`](crate::LockRequest::blocking_run) has
-    /// run to its end.
+    /// The lock was lost while it was held. Its function was stopped. The exception is [`blocking_run`](crate::LockRequest::blocking_run):
+    /// it can't stop its function, and returns this error after the function has ended.
     #[non_exhaustive]
     Lost {
         /// The key that was held.
@@ -66,9 +66,10 @@ pub enum LockError {
         reason: LossReason,
     },
     /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed (`watchdog = false`). Its
-    /// function was stopped; only a function of `blocking_run` has run to its end. The lock was held until the limit, so it doesn't count
-    /// as lost. With `blocking_run` and `watchdog(false)` you get this error too. But there the function runs on after its lease has ended,
-    /// so another call may run at the same time.
+    /// function was stopped. The lock was held until the limit, so it doesn't count as lost.
+    ///
+    /// `blocking_run` can't stop its function, and returns this error after the function has ended. With `watchdog(false)`, the function
+    /// runs on even after its lease has ended, so another call may run at the same time.
     #[non_exhaustive]
     HoldCapReached {
         /// The key that was held.
@@ -119,8 +120,8 @@ pub enum LockError {
         /// What is wrong, and what to do.
         reason: String,
     },
-    /// A call with `once`: the function has succeeded before, and this is its stored value. The call returns the value and not this error, so
-    /// you only see it in events and spans.
+    /// A call with `once`: the function has succeeded before, and this is its stored value. The call returns the value and not this error,
+    /// so you only see it in events and spans.
     #[non_exhaustive]
     AlreadyDone {
         /// The key of the call.
@@ -179,8 +180,8 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// The storage couldn't be reached, or returned an error. If a call may have got the lock anyway, the lock is released in the
-    /// background. A failed release is tried again until the lease ends.
+    /// The storage couldn't be reached, or returned an error. The storage may have granted the lock despite the error. In that case, the
+    /// manager releases the lock in the background. A failed release is tried again until the lease ends.
     #[non_exhaustive]
     Backend {
         /// The key of the call.
@@ -242,8 +243,8 @@ pub enum LossReason {
     Taken,
     /// The manager was shut down, and the time for running functions was over.
     ShutDown,
-    /// The watchdog, the thread that renews leases, ended unexpectedly. Or this process was forked from the one that has the lock, and has no
-    /// such thread.
+    /// The watchdog, the thread that renews leases, ended unexpectedly. Or this process was forked from the one that has the lock, and has
+    /// no such thread.
     WatchdogEnded,
     /// It was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed. Calls return
     /// [`LockError::HoldCapReached`] then.
@@ -558,7 +559,7 @@ pub enum BackendErrorKind {
 }
 
 impl BackendErrorKind {
-    /// Whether the error may pass by itself.
+    /// Whether the error may be temporary.
     #[must_use]
     pub fn is_transient(self) -> bool {
         match self {

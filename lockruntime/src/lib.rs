@@ -21,8 +21,8 @@
 //! (A boleto is a Brazilian payment slip.)
 //!
 //! - The function runs under a lock in Redis. The lock is renewed while the function runs, and released on every way out.
-//! - `mode = "queue"` waits in a queue that all processes share, first in, first out. `mode = "reject"` returns an error at once if the lock
-//!   is held. `mode = "skip"` doesn't run the function then; use it for jobs that many processes start.
+//! - `mode = "queue"` waits in a queue that all processes share, first in, first out. `mode = "reject"` returns an error at once if the
+//!   lock is held. `mode = "skip"` doesn't run the function then; use it for jobs that many processes start.
 //! - `permits = 3` and `access = "read"` let several calls share a lock.
 //! - A function that loses its lock is **stopped at its next `.await`**.
 //! - Each holder gets a [`FencingToken`], so that your database can reject late writes. A function gets its own from [`current`].
@@ -51,8 +51,8 @@
 //! - `?protocol=2` uses RESP2, for proxies that don't support RESP3.
 //! - `?subscribe=no` is for proxies that close the connection upon `SUBSCRIBE`. Waiting calls then notice a free lock up to 500 ms later.
 //!
-//! In a user, a password or a parameter, write `#` as `%23`, `/` as `%2F`, `?` as `%3F` and `@` as `%40`. A URL in which they aren't
-//! escaped is refused, but a file path in a parameter can keep its `/`. A parameter without a value counts as not given.
+//! In a user, a password or a parameter, write `#` as `%23`, `/` as `%2F`, `?` as `%3F` and `@` as `%40`. Otherwise the manager refuses the
+//! URL. Only a file path in a parameter can keep its `/`. A parameter without a value counts as not given.
 //!
 //! # Features
 //!

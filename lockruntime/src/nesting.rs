@@ -163,8 +163,8 @@ fn innermost() -> Option<Arc<ChainEntry>> {
     CHAIN.try_with(Arc::clone).ok()
 }
 
-/// The lock of the running function, the innermost if calls are nested. `None` outside of a locked function, and in a task that the function
-/// spawned.
+/// The lock of the running function, the innermost if calls are nested. `None` outside of a locked function, and in a task that the
+/// function spawned.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-/// Controls which part of a key appears in logs, spans, error messages and HTTP responses. Keys can contain personal data, such as a tax number.
+/// Controls which part of a key appears in logs, spans, error messages and HTTP responses. Keys can contain personal data, such as a tax
+/// number.
 ///
 /// These always show the whole key: the server, `lockctl`, the dashboard, [`LockError::key`] and the `Display` of a
 /// [`LockKey`](crate::LockKey).
@@ -36,8 +37,8 @@ impl Redact {
     /// Shows the template instead of the key: `boleto:<id>`. For a lock without a
     /// [template](crate::LockRequest::template), shows nothing.
     pub const VALUES: Self = Self::of(Show::Template);
-    /// Shows the template and twelve digits of the key's SHA-256, so that you can find all log lines about one key. Somebody can find out short
-    /// numbers by trying them all.
+    /// Shows the template and twelve digits of the key's SHA-256, so that you can find all log lines about one key. The hash doesn't
+    /// protect short values: an attacker can hash all possible values and compare the results.
     pub const HASH: Self = Self::of(Show::TemplateAndHash);
 
     const fn of(show: Show) -> Self {

@@ -20,8 +20,8 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
     }
 }
 
-/// The error type of an annotated function, which must implement `From<LockError>`. This trait exists for its compiler error, which says
-/// what to do.
+/// The error type of an annotated function, which must implement `From<LockError>`. The trait only exists so that the compiler can show a
+/// helpful error.
 #[diagnostic::on_unimplemented(
     message = "a locked function needs an error type with `From<LockError>`, and `{Self}` has none",
     label = "`{Self}` has no `From<LockError>`",

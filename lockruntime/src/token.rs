@@ -161,7 +161,8 @@ impl FencingToken {
         self.0
     }
 
-    /// The number for a signed column. Numbers beyond its range, which no backend of this crate returns, become its greatest value.
+    /// The number for a signed column. A number that doesn't fit becomes `i64::MAX`. The backends of this crate never return a number that
+    /// large.
     #[must_use]
     pub const fn as_i64(self) -> i64 {
         if self.0 > i64::MAX as u64 {

@@ -8,19 +8,19 @@
 //! * **acquire** gives the ticket the lock if the lock is free and no living ticket waits before it. Otherwise, in queue mode, the ticket
 //!   joins the queue, or keeps its place. It doesn't join if [`AcquireRequest::max_waiters`] living tickets wait already (dead tickets may
 //!   still be counted, until the next few requests have removed them). In reject mode the ticket is refused, and the storage keeps nothing
-//!   of it. If the ticket holds the lock already, its lease is lengthened, never shortened. A request that is executed later than
-//!   [`AcquireRequest::valid`] after it was sent changes nothing.
+//!   of it. If the ticket holds the lock already, its lease is lengthened, never shortened. [`AcquireRequest::valid`] says how long the
+//!   request is valid after it was sent. An expired request changes nothing.
 //! * **heartbeat** keeps all tickets of one process alive in one queue. It gives a free lock to the first living ticket.
 //! * **renew** lengthens the lease of a ticket that holds the lock under this fencing token. It never creates a lock.
 //! * **release** gives the lock of this ticket to the first living ticket, or frees it. Somebody else's lock is untouched. With
 //!   [`ReleaseRequest::keep`] it only sets when the lock ends.
 //! * **withdraw** removes the ticket from the queue, then releases.
 //!
-//! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the result
-//! expires, no ticket with [`AcquireRequest::once`] waits for this lock or gets it.
+//! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the
+//! result expires, no ticket with [`AcquireRequest::once`] waits for this lock or gets it.
 //!
-//! A ticket is alive as long as its process is present on the lock. A process is present for [`AcquireRequest::presence`] after each
-//! acquire request in queue mode and each heartbeat, by the storage's clock.
+//! A ticket is *alive* while its process counts as alive on that lock. After each heartbeat and each acquire request in queue mode, the
+//! process counts as alive for [`AcquireRequest::presence`], by the storage's clock.
 //!
 //! A lock may be shared, depending on [`AcquireRequest::sharing`]: by any number of readers, or by as many holders as there are permits.
 //! All tickets wait in one queue. With each release, withdrawal, heartbeat and acquire request, the storage goes through the queue from the
@@ -32,10 +32,12 @@
 //! lock that nobody renews ends with its lease, and all other data expires too.
 //!
 //! If another process's request gives a ticket the lock, the storage sends a handoff message to the channel in the ticket's acquire
-//! request, and the backend reports it through the [`Notifier`]. The message can be lost. Whether it arrives or not, the lock at first only
-//! lasts as long as the new holder's process counts as present at that moment, or until the lease ends if that is earlier. A renewal or an
-//! acquire request makes it last longer; a heartbeat doesn't. If the message is lost, the next heartbeat shows that the ticket has left the
-//! queue, and the manager repeats the acquire request.
+//! request, and the backend reports it through the [`Notifier`]. If the message is lost, the next heartbeat shows that the ticket has left
+//! the queue, and the manager repeats the acquire request.
+//!
+//! After this handoff the first lease is short, whether the message arrives or not. Its length is the time for which the new holder's
+//! process still counts as alive, or the requested lease if that is shorter. A renewal or an acquire request extends the lease; a heartbeat
+//! doesn't.
 //!
 //! Every call returns within its request's timeout, plus the time to connect if there is no connection. After an error the outcome is
 //! unknown, so the manager repeats the request or undoes it. For an acquire request, an [`AcquireReply::last`] of 0 says that it wasn't
@@ -85,7 +87,7 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 ///
 /// All methods are called on the thread of the manager's watchdog, inside its tokio runtime (with time and I/O), and their futures are
 /// polled and dropped there. A future that is dropped before it is ready counts as one that ended with an error: its outcome is unknown.
-/// The example `custom_backend` of the repository is a backend around another one.
+/// The example `custom_backend` of the repository shows a backend that wraps another backend.
 pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// What this backend can do.
     fn capabilities(&self) -> Capabilities;
@@ -99,8 +101,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// watchdog polls the future until the manager ends, and then drops it.
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()>;
 
-    /// A number from 0 to 15 for the part of the storage that has this lock. The number of requests to each part is limited, so a part that
-    /// doesn't reply can't hold up the others. By default, there is only one part.
+    /// Returns which part of the storage has this lock, as a number from 0 to 15. The manager limits the pending requests for each part
+    /// separately, so a part that doesn't reply can't delay the others. By default, there is only one part.
     fn part(&self, record: &str) -> usize {
         let _ = record;
         0

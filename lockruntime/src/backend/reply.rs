@@ -35,7 +35,7 @@ pub enum Acquired {
     Held {
         /// The fencing token.
         token: FencingToken,
-        /// How long the lock lasts from the execution on, without a renewal. The request's lease, or less.
+        /// How long the lock lasts without a renewal, counted from when the storage executed the request. The request's lease, or less.
         lease: Duration,
     },
     /// The ticket waits.
@@ -75,7 +75,7 @@ pub struct HeartbeatReply {
     pub first: Option<u64>,
     /// How long the holder's lease still lasts.
     pub left: Duration,
-    /// There were so many dead tickets before the first living one that the next heartbeat has to remove the rest.
+    /// Dead tickets are still at the front of the queue, because one request only removes a limited number. The next heartbeat continues.
     pub more: bool,
 }
 
@@ -91,9 +91,9 @@ impl HeartbeatReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Renewed {
-    /// The lock lasts at least for the requested lease from the execution on.
+    /// The lock lasts at least for the requested lease, counted from when the storage executed the request.
     Renewed,
-    /// The lock is gone, or somebody else has it, or the same ticket under another token.
+    /// The lock is gone, another ticket holds it, or this ticket holds it with another fencing token.
     Lost,
 }
 

@@ -92,8 +92,10 @@ pub struct ReleaseRequest {
     /// Keeps the key locked for exactly this time, because the lock was held for less than `min_hold`.
     pub keep: Option<Duration>,
     /// The result of a call with `once`. It is stored even if this ticket's lease has ended, but not if another ticket has the lock by now.
-    /// All waiting tickets with `once` leave the queue. Send one handoff with the token 0 to each channel of these tickets. It can name any
-    /// of the tickets that use this channel. The ticket's manager then gets the result, and passes it to its other waiting calls.
+    ///
+    /// When you store the result, remove all tickets with `once` from the queue. Then send one handoff message with the token 0 to each
+    /// manager that had a ticket removed, on its channel. The message can name any of that manager's removed tickets. The manager then gets
+    /// the result, and passes it to its other waiting calls.
     pub result: Option<StoredResult>,
     /// How long the reply may take.
     pub timeout: Duration,

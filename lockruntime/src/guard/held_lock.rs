@@ -16,8 +16,8 @@ use crate::options::SHORTEST_LEASE;
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::{Watchdog, WeakWatchdog};
 
-/// The lock of a running function, as [`current`](crate::current) returns it. Cheap to clone. It doesn't keep the lock: a clone that outlives
-/// the function says that the lock isn't held.
+/// The lock of a running function, as [`current`](crate::current) returns it. Cheap to clone. A clone doesn't keep the key locked: after
+/// the release, [`is_held`](Self::is_held) returns `false`.
 ///
 /// If a call locks several keys, this stands for all of them: it is held while all are, and lost when one is. [`each`](Self::each) and
 /// [`of`](Self::of) give the lock of one key.
@@ -88,7 +88,7 @@ impl HeldLock {
     }
 
     /// The lock of this key; `None` if the call doesn't lock it. Write the key as for [`LockManager::lock`](crate::LockManager::lock), or
-    /// as [`LockKey::as_str`] returns it. If it has more than 512 bytes, only the second way works.
+    /// as [`LockKey::as_str`] returns it. If the key was shortened (by default, above 512 bytes), you must use the text from `as_str`.
     ///
     /// ```
     /// # async fn body() -> Result<(), lockruntime::LockError> {
@@ -109,8 +109,8 @@ impl HeldLock {
         self.keys().find(matches).map(|key| self.one(key))
     }
 
-    /// The fencing token. It is greater than those of all earlier holders of the key. With several keys it is that of the first; each key has
-    /// its own, see [`each`](Self::each).
+    /// The fencing token. It is greater than those of all earlier holders of the key. With several keys it is that of the first; each key
+    /// has its own, see [`each`](Self::each).
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.first.token
@@ -192,8 +192,10 @@ impl HeldLock {
     }
 
     /// Releases the lock early and waits for the reply, at most for the manager's `release_timeout`. The function runs on without the lock;
-    /// nested calls that run under it are stopped. Calling `release` again does nothing. If an outer function holds the key, this does
-    /// nothing in a nested call: the outer function releases the lock. Dropping the future releases the lock all the same.
+    /// nested calls that run under it are stopped. Calling `release` again does nothing. Dropping the future still releases the lock.
+    ///
+    /// If a nested call runs under the lock of an outer function, `release` does nothing in the nested call. The outer function releases
+    /// that lock.
     ///
     /// # Errors
     ///

@@ -19,12 +19,12 @@ use crate::watchdog::Watchdog;
 
 /// A held lock, or several that were taken together. The watchdog renews their leases until the guard is dropped.
 ///
-/// Dropping the guard releases the lock in the background. That never blocks, and works during a panic, in an aborted task and outside of any
-/// runtime. [`release`](Self::release) waits for the reply.
+/// Dropping the guard releases the lock in the background. That never blocks, and works during a panic, in an aborted task and outside of
+/// any runtime. [`release`](Self::release) waits for the reply.
 ///
-/// A guard can't stop the code around it when the lock is lost, or when `max_hold` is over. Watch [`lost`](Self::lost), or run the work with
-/// [`LockRequest::run`](crate::LockRequest::run) or the attribute, which stop it. A guard that is never dropped (`mem::forget`, a reference
-/// cycle) holds its lock until the process ends.
+/// A guard can't stop the code around it when the lock is lost, or when `max_hold` is over. Watch [`lost`](Self::lost), or run the work
+/// with [`LockRequest::run`](crate::LockRequest::run) or the attribute, which stop it. A guard that is never dropped (`mem::forget`, a
+/// reference cycle) holds its lock until the process ends.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {

@@ -80,8 +80,10 @@ impl<'a> LockRequest<'a> {
     }
 
     /// How long to wait for the lock; with several keys, for all of them together. Zero means one attempt. The default is the manager's,
-    /// which is unlimited unless you set it. If the storage can't be reached, a call without a limit returns [`LockError::Backend`] after
-    /// the length of its lease, or at once if this process has never reached the storage. The methods `try_…` and `…_or_skip` never wait.
+    /// which is unlimited unless you set it. The methods `try_…` and `…_or_skip` never wait.
+    ///
+    /// Even without a limit, a call doesn't wait forever for a storage that it can't reach. It tries for the length of its lease, and then
+    /// returns [`LockError::Backend`]. If this process has never reached the storage, the call returns that error at once.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.options.wait = Some(wait);
         self
@@ -104,7 +106,7 @@ impl<'a> LockRequest<'a> {
 
     /// Keeps the key locked for at least this time from the start of the work, even if the work is shorter. You can set up to 24 h, on a
     /// quorum up to 60 s. With more, the call returns [`LockError::InvalidLease`]. Your call doesn't wait for that time: the server frees
-    /// the key when it is over, also if this process has died. A lock that was lost isn't kept.
+    /// the key when it is over, even if this process has died. A lock that was lost isn't kept.
     pub fn min_hold(mut self, least: Duration) -> Self {
         self.options.min_hold = Some(least);
         self
@@ -136,11 +138,16 @@ impl<'a> LockRequest<'a> {
         self
     }
 
-    /// Lets up to this many callers hold the lock at the same time, across all processes. All calls with `permits` on one key must use the
-    /// same number. If the holders use another one, or are readers, the call returns [`LockError::PermitsDiffer`]. With 0, it returns
-    /// [`LockError::InvalidPermits`]. Calls without `permits` and `read` can lock the same key too, and wait until all holders have
-    /// released it. On a quorum, calls with `permits` return [`LockError::Unsupported`]. If you use several of the methods `permits`,
-    /// [`read`](Self::read) and [`write`](Self::write), only the last one applies.
+    /// Lets up to this many callers hold the lock at the same time, across all processes. A call with neither `permits` nor `read` can lock
+    /// the same key too. It waits until all holders have released the key.
+    ///
+    /// All calls with `permits` on one key must use the same number. The call returns:
+    ///
+    /// * [`LockError::PermitsDiffer`] if the holders use another number, or are readers.
+    /// * [`LockError::InvalidPermits`] if `permits` is 0.
+    /// * [`LockError::Unsupported`] on a quorum.
+    ///
+    /// If you use several of the methods `permits`, [`read`](Self::read) and [`write`](Self::write), only the last one applies.
     pub fn permits(mut self, permits: u32) -> Self {
         self.options.sharing = Sharing::Permits(permits);
         self
@@ -255,10 +262,11 @@ impl<'a> LockRequest<'a> {
     /// [`run`](Self::run) for code that isn't async: waits for the lock, runs `function` on this thread, and releases the lock. Works where
     /// [`blocking_acquire`](Self::blocking_acquire) does. The watchdog renews the lock while `function` blocks.
     ///
-    /// **If the lock is lost, nothing can stop `function`.** It runs to its end, and somebody else may have the lock meanwhile. The call then
-    /// returns [`LockError::Lost`] and drops the function's value; with [`OnLost::Continue`] it returns the value. Only fencing tokens protect
-    /// your data in this case: send the token with every write, and have the database reject older ones, see
-    /// [`fencing`](crate::guide::fencing). In a long function, also check [`HeldLock::is_held`](crate::HeldLock::is_held) between the steps.
+    /// **If the lock is lost, nothing can stop `function`.** It runs to its end, and somebody else may have the lock meanwhile. The call
+    /// then returns [`LockError::Lost`] and drops the function's value; with [`OnLost::Continue`] it returns the value. Only fencing tokens
+    /// protect your data in this case: send the token with every write, and have the database reject older ones, see
+    /// [`fencing`](crate::guide::fencing). In a long function, also check [`HeldLock::is_held`](crate::HeldLock::is_held) between the
+    /// steps.
     ///
     /// ```
     /// use lockruntime::{FencingToken, LockError, LockManager};

@@ -113,15 +113,15 @@ impl LockManagerBuilder {
     }
 
     /// The name of your system, which is part of every key. All programs that exclude each other must use the same name. It can have
-    /// letters, digits, `.`, `_` and `-`. If you don't set it, the URL's `app` applies, then
-    /// `LOCK_APP`, then `app`.
+    /// letters, digits, `.`, `_` and `-`. If you don't set it, the manager uses the URL's parameter `app`, or else `LOCK_APP`. Without
+    /// either, the name is `"app"`.
     pub fn app(mut self, app: &str) -> Self {
         self.app = set(app);
         self
     }
 
     /// The environment of your system, which is part of every key, with the same characters as [`app`](Self::app). If you don't set it, the
-    /// URL's `env` applies, then `LOCK_ENV`, then `prod`.
+    /// manager uses the URL's parameter `env`, or else `LOCK_ENV`. Without either, the environment is `"prod"`.
     pub fn environment(mut self, environment: &str) -> Self {
         self.environment = set(environment);
         self
@@ -147,10 +147,10 @@ impl LockManagerBuilder {
         self
     }
 
-    /// While calls wait for a key, the manager regularly reports to the storage that they are still there. This is the time between two such
-    /// heartbeats: at least 20 ms, 500 ms by default. If a waiting call has a short lease, heartbeats are sent more often: at least every
-    /// two fifths of its lease. When a call gets the lock, the storage sends it a message. If the message is lost, the call notices with
-    /// the next heartbeat.
+    /// The time between two heartbeats: at least 20 ms, 500 ms by default. A heartbeat reports to the storage that this process still waits
+    /// for a key. If 40 % of a waiting call's lease is shorter than this time, the manager uses the shorter interval.
+    ///
+    /// When a call gets the lock, the storage sends it a message. If the message is lost, the call notices with the next heartbeat.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
         self.defaults.timing.heartbeat = heartbeat;
         self
@@ -214,8 +214,8 @@ impl LockManagerBuilder {
         self
     }
 
-    /// How much of a key is shown in logs, spans, error messages and HTTP responses. By default it is the whole key, but HTTP responses
-    /// don't contain the key.
+    /// How much of a key is shown in logs, spans, error messages and HTTP responses. By default, HTTP responses don't show the key, and the
+    /// others show all of it.
     pub fn redact(mut self, redact: Redact) -> Self {
         self.redact = redact;
         self
@@ -228,9 +228,9 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Whether a tokio runtime that often takes locks may open its own connection to Redis. `true` by default. Otherwise requests go
-    /// through the manager's thread. The connection saves two thread switches a call, which is more than half of the time that a lock takes
-    /// if the server is near. This setting only concerns a single Redis.
+    /// Whether a tokio runtime that often takes locks may open its own connection to Redis. `true` by default. With `false`, requests go
+    /// through the manager's thread, which costs two thread switches per call. If the server is near, these switches take more than half of
+    /// the time that locking adds to a call. This setting only concerns a single Redis.
     ///
     /// In both cases the manager's thread renews leases, and releases the locks of callers that were dropped.
     ///

@@ -40,8 +40,8 @@ impl LockManager {
         }
     }
 
-    /// How long the stored result of a function with `once` is still kept. `None` if there is none, so the next call runs its function. This only
-    /// reads.
+    /// How long the stored result of a function with `once` is still kept. `None` if there is none, so the next call runs its function.
+    /// This only reads.
     ///
     /// # Errors
     ///

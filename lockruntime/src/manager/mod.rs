@@ -152,7 +152,7 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// [`InstallError`] if the process already has a default. That one stays.
+    /// [`InstallError`] if the process already has a default. The existing default doesn't change.
     pub fn install(&self) -> Result<(), InstallError> {
         current::install(self.clone())
     }
@@ -172,9 +172,10 @@ impl LockManager {
 
     /// Creates a request for the locks of several keys: all of them or none. `wait` limits the time for all keys together. The keys are
     /// locked in the same order in all processes, so two such calls can't block each other forever. Nested calls still can: one function
-    /// holds A and calls one that locks B, and another function does the reverse. Set `wait` in that case. Each key has its own fencing
-    /// token, see [`HeldLock::each`](crate::HeldLock::each). A key that is given twice is locked once. Without any key, the call returns
-    /// [`LockError::InvalidKey`].
+    /// holds A and calls one that locks B, and another function does the reverse. Set `wait` in that case.
+    ///
+    /// Each key has its own fencing token, see [`HeldLock::each`](crate::HeldLock::each). A key that is given twice is locked once. Without
+    /// any key, the call returns [`LockError::InvalidKey`].
     ///
     /// The keys are locked one after the other. While the call waits for a key, it already holds the earlier ones.
     ///
@@ -224,15 +225,15 @@ impl LockManager {
     /// Ends this manager's work within `budget`:
     ///
     /// * New calls are refused, and waiting calls end at once. Both return [`LockError::ShuttingDown`].
-    /// * Functions that hold a lock can run until the last second of the budget, or for 80 % of it if it is less than 5 s. Then they are
-    ///   stopped, and their calls return [`LockError::Lost`].
-    /// * The locks of all these functions are released. A [`LockGuard`] can't be stopped: its [`lost`](LockGuard::lost) completes, and its key
-    ///   stays locked until you drop the guard or its lease ends. The same is true for functions that aren't async.
+    /// * Functions that hold a lock can run until one second of the budget is left. If the budget is less than 5 s, they get 80 % of it.
+    ///   Then they are stopped, and their calls return [`LockError::Lost`].
+    /// * The locks of all these functions are released. A [`LockGuard`] can't be stopped: its [`lost`](LockGuard::lost) completes, and its
+    ///   key stays locked until you drop the guard or its lease ends. The same is true for functions that aren't async.
     ///
     /// This returns when nothing is left, or when the budget is over, even if the storage doesn't reply.
     ///
-    /// Dropping the future doesn't stop the shutdown. If you call `shutdown` again, it waits for the same shutdown, for at most its own
-    /// budget.
+    /// Dropping the future doesn't stop the shutdown. You can call `shutdown` more than once. Each call waits for at most its own `budget`,
+    /// and functions are stopped at the earliest time that any of the calls sets.
     pub async fn shutdown(&self, budget: Duration) {
         self.inner.watchdog.shutdown(budget).await;
     }

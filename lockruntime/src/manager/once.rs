@@ -74,15 +74,16 @@ impl<'a> OnceRequest<'a> {
         self
     }
 
-    /// Waits for the lock, runs `function`, and stores the function's value and releases the lock in one step. If a value is stored
-    /// already, or another call stores one meanwhile, returns that and drops `function`.
+    /// Waits for the lock and runs `function`. Then it stores the value and releases the lock, in one step. If a value is already stored,
+    /// the call returns that value and drops `function` without running it. The same happens if another call stores a value while this call
+    /// waits.
     ///
     /// Dropping the future drops `function` and releases the lock. Nothing is stored then, unless `function` had already ended.
     ///
     /// # Errors
     ///
-    /// As [`LockRequest::run`]. Also [`LockError::OtherRequest`], and [`LockError::NoResult`] if the stored value can't be read. An error of
-    /// `function` is the inner `Err`. It isn't stored, so the next call runs its function.
+    /// As [`LockRequest::run`]. Also [`LockError::OtherRequest`], and [`LockError::NoResult`] if the stored value can't be read. An error
+    /// of `function` is the inner `Err`. It isn't stored, so the next call runs its function.
     pub async fn run<T: Storable, E, F>(self, function: F) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,

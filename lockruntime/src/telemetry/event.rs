@@ -174,7 +174,7 @@ pub enum Event<'a> {
         /// How many callers are in the queue before it.
         rank: u64,
     },
-    /// A server can't be reached, or can be reached for the first time or again.
+    /// A server became reachable or unreachable. Also emitted when the manager first reaches it.
     #[non_exhaustive]
     Backend {
         /// Its address.
@@ -194,7 +194,8 @@ pub enum Event<'a> {
         /// The problem.
         finding: &'a Finding,
     },
-    /// Requests to one master of a quorum fail, or work again. `Backend` reports its connection.
+    /// Requests to one master of a quorum have started to fail, or work again. For changes of the connection to that master, see
+    /// [`Backend`](Self::Backend).
     #[non_exhaustive]
     Node {
         /// Its address.

@@ -39,7 +39,7 @@ impl TestLocks {
         Self::with(|builder| builder).expect("the default settings can be used")
     }
 
-    /// The same with other settings. All settings of the builder work, except the backend.
+    /// Like [`new`](Self::new), with your own settings. All settings of the builder work, except the backend.
     ///
     /// # Errors
     ///
@@ -61,7 +61,7 @@ impl TestLocks {
             .expect("the default settings can be used")
     }
 
-    /// The same with other settings.
+    /// Like [`another_process`](Self::another_process), with your own settings.
     ///
     /// # Errors
     ///

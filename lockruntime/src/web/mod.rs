@@ -12,7 +12,8 @@
 //! | `impl` of the framework's trait | `impl IntoResponse` | `impl Responder` |
 //! | anything else | with `or_else` | with `or_else` |
 //!
-//! [`IdempotencyKeys`] answers repeated requests with the first answer. [`WithManager`] gives handlers their manager. Without it, they use the process's default.
+//! [`IdempotencyKeys`] answers repeated requests with the first response. [`WithManager`] gives handlers their manager. Without it, they
+//! use the process's default.
 //!
 //! | Error | Status | The handler |
 //! |---|---|---|
@@ -24,15 +25,15 @@
 //! | [`NoResult`](LockError::NoResult) | 500 | ran before, and not again |
 //! | everything else: permission, configuration | 500 | didn't run |
 //!
-//! The content is a problem of RFC 9457 (`application/problem+json`) with a different `type` for each error. It contains nothing about the
-//! storage, and the key only with [`Redact::in_problems`](crate::Redact::in_problems). Your middleware finds the error itself in the
-//! response: in axum as an `Arc<LockError>` in its extensions, in actix-web with `HttpResponse::error`.
+//! The response body follows RFC 9457 (`application/problem+json`), with a different `type` for each error. It contains nothing about the
+//! storage. It contains the key only if you use [`Redact::in_problems`](crate::Redact::in_problems). Your middleware finds the error itself
+//! in the response: in axum as an `Arc<LockError>` in its extensions, in actix-web with `HttpResponse::error`.
 //!
 //! # When the client disconnects
 //!
 //! A handler that is dropped leaves the queue, or releases its lock, at once. axum drops the handler when the client closes the connection.
-//! **actix-web keeps it running**, because the client may still read the response. The handler then waits for a lock, or holds it, for
-//! nobody. Turn this off with `HttpServer::new(…).h1_allow_half_closed(false)`.
+//! **actix-web keeps it running**, because the client may still read the response. The handler then waits for a lock, or holds it, even if
+//! the client has gone. Turn this off with `HttpServer::new(…).h1_allow_half_closed(false)`.
 
 #[cfg(feature = "actix")]
 mod actix;

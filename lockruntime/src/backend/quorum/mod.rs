@@ -1,14 +1,14 @@
 //! Locks on a quorum of independent masters (Redlock). A ticket holds a lock if a majority of the masters has granted it.
 //!
-//! Each node stores locks in the same format as a single Redis does. These things are different:
+//! Each master, called a node here, stores locks in the same format as a single Redis does. These things are different:
 //!
 //! 1. **The caller chooses the token.** It is greater than all tokens that the caller knows, and the same on all nodes. A node refuses a
 //!    token that isn't greater than its last one. Two majorities always share a node, so each holder's token is greater than the previous
 //!    holder's, even if clocks are wrong.
 //! 2. **Every node has the whole queue**, sorted by the time at which the calls began. A node never hands a lock off. When the lock is
 //!    free, each node sends a message to the first ticket. The ticket tries to acquire the lock once it has messages from a majority.
-//! 3. **Without a majority a ticket releases the lock at once** on the nodes that granted it. If it can't, or its process dies, these nodes
-//!    end the lock after the presence timeout: the first lease is no longer than that. The first renewal sets the full lease.
+//! 3. **If only a minority grants the lock, the ticket releases it at once** on those nodes. If the release fails or the process dies, the
+//!    lock soon expires there, because the first lease is at most the presence timeout. The first renewal sets the full lease.
 //! 4. **A node that lost its data doesn't count** for the time of the longest lease, because it may have lost a lock. Together with the
 //!    nodes that never had that lock, it could form a second majority. The time begins with the first request that finds the node without
 //!    data.
@@ -51,9 +51,9 @@ use watch::Watch;
 
 /// The longest lease on a quorum.
 pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(60);
-/// For how long a node that lost its data doesn't count. After that, all locks that it may have forgotten have ended. This is two seconds longer
-/// than the longest lease, because after a restart the time begins up to two seconds early: see `quarantine_left` in `scripts/quorum/prelude.lua`, and
-/// servers report whole seconds.
+/// For how long a node that lost its data doesn't count. After that, all locks that it may have forgotten have ended. This is two seconds
+/// longer than the longest lease, because after a restart the time begins up to two seconds early: see `quarantine_left` in
+/// `scripts/quorum/prelude.lua`, and servers report whole seconds.
 const FORGETS: Duration = Duration::from_secs(62);
 
 /// How long an operator's request may take.
@@ -238,8 +238,8 @@ impl Quorum {
         })
     }
 
-    /// Sends a batch to all nodes. `read` counts a node's reply to one request, and returns the result of the request once it is clear. What
-    /// `read` needs of the earlier replies is in its `Vec`.
+    /// Sends a batch to all nodes. `read` counts a node's reply to one request, and returns the result of the request once it is clear.
+    /// What `read` needs of the earlier replies is in its `Vec`.
     async fn batch<T: Send + 'static, S>(
         self: &Arc<Self>,
         count: usize,

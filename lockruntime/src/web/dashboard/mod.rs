@@ -32,7 +32,8 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 /// A live web page that shows who holds locks and who waits, with problems first.
 ///
 /// The page has no login and shows whole keys, so protect it like your other pages for operators. It only reads, unless you call
-/// [`allow_release`](Self::allow_release). While pages are open, they read the storage once a second, however many there are.
+/// [`allow_release`](Self::allow_release). While the page is open, your server reads the storage once a second, no matter how many browsers
+/// show the page.
 ///
 /// Have your server check the `Host` header, as `lockctl serve` does. Otherwise another website could resolve its own name to your address,
 /// and read this page through its visitor's browser.

@@ -30,36 +30,39 @@ const HEADER: &str = "idempotency-key";
 /// In answers that are repeated.
 const REPLAYED: &str = "idempotency-replayed";
 
-/// Answers repeated requests with the first answer, by their header `Idempotency-Key`: a layer for axum, a middleware for actix-web. It follows
-/// the IETF draft *The Idempotency-Key HTTP Header Field*.
+/// Answers a repeated request with the first response: a layer for axum, a middleware for actix-web. It recognizes repeated requests by
+/// their header `Idempotency-Key`, and follows the IETF draft *The Idempotency-Key HTTP Header Field*.
 ///
-/// A client that gets no answer sends its request again with the same key. The handler runs once, and its answer is stored for as long as you
-/// say, with status, headers and content.
+/// A client that gets no response sends its request again with the same key. The handler runs once. The layer stores the status, headers
+/// and body of its response for the time that you set.
 ///
-/// | Request | Answer |
+/// | Request | Response |
 /// |---|---|
 /// | the first with this key | from the handler |
-/// | the same again | the first answer, with the header `Idempotency-Replayed: true` |
+/// | the same again | the first response, with the header `Idempotency-Replayed: true` |
 /// | the same while the handler still runs | 409 |
-/// | the same key with other content, or for another address | 422 |
-/// | with a key, and more than 1 MiB of content | 413 |
+/// | the same key with another body, method, path or query | 422 |
+/// | with a key, and a body of more than 1 MiB | 413 |
 /// | a `POST` or `PATCH` without a key | from the handler, or 400 after [`required`](Self::required) |
 /// | a `POST` or `PATCH` with an invalid key | 400 |
 /// | another method | from the handler |
 ///
-/// A handler runs to its end, even if its client closes the connection. So the client gets the answer when it sends the request again. If
-/// you have a layer that limits the handler's time, add it after this one, so that it is outside; inside, it would stop the handler
-/// half-way. After the client has left, the handler no longer finds values that outer layers keep in task-local variables, except for its
-/// lock manager.
+/// A handler runs to its end, even if its client closes the connection. So the client gets the response when it sends the request again. If
+/// you have a timeout layer, add it after this layer, so that it is the outer layer. Otherwise the timeout stops the handler half-way. When
+/// the client leaves, the handler moves to a new task. It keeps its lock manager, but loses the other task-local values of outer layers.
 ///
-/// These answers aren't stored, and the handler runs again for the next request: status 401, 408, 409, 423, 425 and 429; every status from
-/// 500 on; any other status from 400 on that has the header `Retry-After`; and streams (content without a length). An answer with more than
-/// about 125 KB isn't repeated either, but its handler doesn't run again: later requests get status 500.
+/// The layer doesn't store these responses, so the handler runs again for the next request:
 ///
-/// The last argument of [`new`](Self::new) is your function that returns the name of the user who sends the request. It keeps users from
-/// getting each other's answers. Take it from what your authentication has checked. For that, add your authentication after this layer, so
-/// that it runs first. If several tenants or host names share the storage, make them a part of the name. In axum, put the layer on the
-/// outermost router, since nested ones don't see the whole address.
+/// * Status 401, 408, 409, 423, 425, 429, and 5xx.
+/// * Any other 4xx status with the header `Retry-After`.
+/// * Streams, whose length isn't known in advance. But a stream with a `Content-Encoding` is stored, unless it is `text/event-stream`.
+///
+/// A response of more than about 125 KB is too large to store. Its handler doesn't run again, and later requests get status 500.
+///
+/// The last argument of [`new`](Self::new) is a function that returns the user's name for a request. The name keeps users from getting each
+/// other's responses, so use the name that your authentication has checked. Add the authentication layer after this layer, so that
+/// authentication runs first. If several tenants or hosts share the storage, include the tenant or host in the name. In axum, put this
+/// layer on the outermost router, because nested routers don't see the whole path.
 ///
 /// [`LockManager::shutdown`] stops handlers like all locked functions. The server's own shutdown only waits for those whose client is still
 /// there, so call both.
@@ -117,9 +120,9 @@ pub struct IdempotencyKeys<U> {
 }
 
 impl<U> IdempotencyKeys<U> {
-    /// Stores answers with these locks, for the time `keep`: 1 ms to a year. With another time, or with a quorum, which can't store
-    /// results, requests with a key get status 500. If the storage can't be reached, the handler doesn't run, and the client gets status
-    /// 503.
+    /// Stores responses in the storage of `locks` for the time `keep`: 1 ms to a year. If `keep` is outside this range, requests with a key
+    /// get status 500. They also get status 500 on a quorum, which can't store results. If the storage can't be reached, the handler
+    /// doesn't run, and the client gets status 503.
     #[must_use]
     pub fn new(locks: LockManager, keep: Duration, user: U) -> Self {
         Self {
@@ -182,8 +185,8 @@ const TOO_LARGE: Refusal = Refusal {
     detail: "A request with an Idempotency-Key can't be that large, or it ended early. Nothing was done.",
 };
 
-/// A handler that runs to its end, even if its client closes the connection: dropping this spawns the rest of it. The client will repeat its
-/// request, and must get this answer.
+/// A handler that runs to its end, even if its client closes the connection: dropping this spawns the rest of it. The client will repeat
+/// its request, and must get this answer.
 struct RunToCompletion<F> {
     handler: Option<Pin<Box<F>>>,
     /// The manager of this task.
