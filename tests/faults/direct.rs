@@ -686,3 +686,64 @@ async fn a_connection_that_stalls_is_noticed_by_callers_with_short_timeouts() {
     assert!(failed > 0, "it stood still");
     tidy::end(&server, "boleto:direct-silent", timing::lease(), 0).await;
 }
+
+/// Readers have taken a lock that its holder has lost. The release needs a second script then, which isn't a repetition of the first.
+#[tokio::test]
+async fn a_release_reports_a_loss_to_readers() {
+    let (server, threads) = (RedisServer::start(), Threads::default());
+    let (locks, key) = (
+        threads.manager(&server.url(), true),
+        "boleto:direct-readers",
+    );
+    warm(&locks, &threads).await;
+    let guard = locks
+        .lock(key)
+        .lease(timing::long_lease())
+        .acquire()
+        .await
+        .unwrap();
+    server.raw().run::<()>(&["DEL", &wire::record(key)]);
+    let reader = locks.lock(key).read().acquire().await.unwrap();
+    assert!(guard.release().await.unwrap_err().is_lost());
+    reader.release().await.unwrap();
+    tidy::end(&server, key, timing::lease(), 0).await;
+}
+
+/// A cancelled call couldn't withdraw its ticket, and the heartbeats for another call keep it alive. It must not keep the lock.
+#[tokio::test]
+async fn an_abandoned_ticket_passes_its_lock_on() {
+    for direct in [false, true] {
+        let (server, threads) = (RedisServer::start(), Threads::default());
+        let (proxy, raw) = (Proxy::before(&server.address()), server.raw());
+        let locks = threads.manager(&server.url_at(&proxy.address()), direct);
+        let (key, lease) = ("boleto:direct-abandoned", timing::millis(1_000));
+        let holder = locks.lock(key).acquire().await.unwrap();
+        let mut calls = Vec::new();
+        for length in [1, 2] {
+            let locks = locks.clone();
+            calls.push(tokio::spawn(async move {
+                locks.lock(key).lease(lease).run(async {}).await
+            }));
+            let queued = || raw.run::<u32>(&["ZCARD", &wire::queue(key)]) == length;
+            timing::until("it waits", timing::timeout(), queued).await;
+        }
+        let _trap =
+            proxy.refuse_requests(|request| wire::Verb::of(request) == Some(wire::Verb::Withdraw));
+        calls.remove(0).abort();
+        // the watchdog gives up after a lease and one request
+        timing::pass(lease.max(timing::presence()) * 2).await;
+        proxy.heal();
+        if direct {
+            warm(&locks, &threads).await;
+        }
+        assert_eq!(raw.run::<u32>(&["ZCARD", &wire::queue(key)]), 2);
+
+        let monitor = server.monitor();
+        let start = monitor.mark();
+        holder.release().await.unwrap();
+        calls.remove(0).await.unwrap().unwrap();
+        let withdrawals = wire::executed(&monitor.since(start), wire::Verb::Withdraw);
+        assert!(withdrawals > 0, "the lock was unused until its lease ended");
+        tidy::end(&server, key, lease, 0).await;
+    }
+}

@@ -62,6 +62,8 @@ pub(crate) enum Input {
         awaited: bool,
         direct: bool,
     },
+    /// The first input of an acquisition without a caller. Its ticket got the lock after its call had ended, and has to pass it on.
+    Abandoned,
     ReleaseReply(Result<Released, BackendError>),
     WithdrawReply(Result<Withdrawn, BackendError>),
     /// The storage can be reached again, and may have lost data.

@@ -31,7 +31,7 @@
 //!    Otherwise a late copy of that release could free the lock while the function runs. The caller gets a new ticket when it is polled
 //!    again.
 //! 5. **Renewals never create.** The server compares owner and token, so a late renewal has no effect, and a release needn't wait for it.
-//! 6. **A living waiter keeps its place** even if two heartbeats in a row are lost.
+//! 6. **A living waiter keeps its place** even if two heartbeats in a row are lost. Heartbeats are in `watchdog/key_queue.rs`.
 //! 7. **A lost message costs one heartbeat**: if a ticket's number is smaller than the first in the queue, the ticket sends another acquire
 //!    request.
 //!
@@ -170,8 +170,8 @@ impl Acquisition {
         if let Some(reply) = reply {
             step.take(reply);
         }
-        let turn = step.poll_acquire(waker);
-        (turn, step.end())
+        let polled = step.poll_acquire(waker);
+        (polled, step.end())
     }
 
     /// Whether the lock is held at `now`, judged by the local deadline (invariant 1).
@@ -242,11 +242,19 @@ impl Acquisition {
         self.changed(|| self.ended(clock::now())).await
     }
 
-    /// The result of a renewal that was sent at `since` or later. `None` while there is none.
-    pub(crate) fn extended(&self, since: Moment, now: Moment) -> Option<Result<(), LossReason>> {
+    /// The number of the latest [`Input::Extended`].
+    pub(crate) fn latest_extension(&self) -> u64 {
+        if self.is_inherited() {
+            return 0;
+        }
+        (lock(&self.state).extensions()).map_or(0, |extensions| extensions.requested)
+    }
+
+    /// The result of the extension with this number. `None` while there is none.
+    pub(crate) fn extended(&self, number: u64, now: Moment) -> Option<Result<(), LossReason>> {
         match self.ended(now) {
             Some(reason) => Some(Err(reason)),
-            None => lock(&self.state).is_confirmed(since).then_some(Ok(())),
+            None => (lock(&self.state).extensions()?.confirmed >= number).then_some(Ok(())),
         }
     }
 

@@ -1,4 +1,4 @@
-//! When to renew a held lock.
+//! The renewals of a held lock. Their interval is in [`Lease::renew_at`].
 
 use std::time::Duration;
 
@@ -14,6 +14,16 @@ pub(super) fn retry_pause(tries: u8, lease: Duration) -> Duration {
     pause.min(LAST_RETRY).min((lease / 6).max(FIRST_RETRY))
 }
 
+/// Counts how often the function has extended the lock. Times can't say which renewal belongs to an extension, because threads read the
+/// clock before they lock the state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Extensions {
+    pub(super) requested: u64,
+    /// How many of them the latest renewal covers.
+    sent: u64,
+    pub(super) confirmed: u64,
+}
+
 /// The lease of a held lock, and its next renewal. One renewal is under way at a time.
 #[derive(Debug)]
 pub(super) struct Renewals {
@@ -24,16 +34,15 @@ pub(super) struct Renewals {
     requested: Duration,
     /// When the renewal under way was sent.
     sent: Option<Moment>,
-    /// When the latest renewal without a reply was sent, and what it requested. Its reply counts even if it comes late.
-    unanswered: Option<(Moment, Duration)>,
+    /// When the latest renewal without a reply was sent, its length, and the extensions that it covers. A late reply counts.
+    unanswered: Option<Box<(Moment, Duration, u64)>>,
     due: Moment,
     tries: u8,
     /// Whether the lease is renewed again and again. Otherwise a renewal is only sent once, if a handoff gave the lock a shorter lease.
     watchdog: bool,
     /// A renewal was confirmed.
     renewed: bool,
-    /// The function has extended the lock.
-    extended: bool,
+    pub(super) extensions: Extensions,
     /// The storage came back while a renewal was under way, so its reply may come from a server that was replaced.
     doubtful: bool,
 }
@@ -50,7 +59,7 @@ impl Renewals {
             tries: 0,
             watchdog,
             renewed: false,
-            extended: false,
+            extensions: Extensions::default(),
             doubtful: false,
         };
         renewals.plan();
@@ -58,7 +67,7 @@ impl Renewals {
     }
 
     fn plan(&mut self) {
-        self.due = if self.extended {
+        self.due = if self.extensions.requested > self.extensions.sent {
             Moment::ZERO
         } else if self.renews() {
             self.lease.renew_at()
@@ -96,7 +105,7 @@ impl Renewals {
         }
         self.sent = Some(now);
         self.requested = self.full;
-        self.extended = false;
+        self.extensions.sent = self.extensions.requested;
         Some(self.full)
     }
 
@@ -107,7 +116,7 @@ impl Renewals {
         } else {
             length
         };
-        self.extended = true;
+        self.extensions.requested += 1;
         self.plan();
     }
 
@@ -123,6 +132,7 @@ impl Renewals {
     /// The renewal that was sent at `sent` succeeded. Returns false if it is too old to be known.
     pub(super) fn confirmed(&mut self, sent: Moment, now: Moment) -> bool {
         if self.sent == Some(sent) {
+            self.extensions.confirmed = self.extensions.sent;
             self.sent = None;
             self.tries = 0;
             self.renewed = true;
@@ -133,9 +143,11 @@ impl Renewals {
             }
             return true;
         }
-        let Some((_, requested)) = self.unanswered.take_if(|(at, _)| *at == sent) else {
+        let Some(late) = self.unanswered.take_if(|late| late.0 == sent) else {
             return false;
         };
+        let (_, requested, extensions) = *late;
+        self.extensions.confirmed = self.extensions.confirmed.max(extensions);
         self.lease.renewed(sent, requested);
         if self.sent.is_none() {
             self.plan();
@@ -149,7 +161,7 @@ impl Renewals {
             return false;
         }
         self.sent = None;
-        self.unanswered = Some((sent, self.requested));
+        self.unanswered = Some(Box::new((sent, self.requested, self.extensions.sent)));
         self.due = now + retry_pause(self.tries, self.full);
         self.tries = self.tries.saturating_add(1);
         true

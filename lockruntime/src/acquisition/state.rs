@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::effects::PendingEvent;
 use super::leaving::{Cleanup, InDoubt, Leaving};
-use super::renewals::Renewals;
+use super::renewals::{Extensions, Renewals};
 use super::{
     AcquirePoll, Acquisition, CallSpec, Effects, Input, QueueChange, ReleaseOutcome, Request,
 };
@@ -100,8 +100,8 @@ pub(super) struct State {
     /// When the lock was acquired, and when the work under it started. Zero before that.
     held_since: Moment,
     works_since: Moment,
-    /// When the latest confirmed renewal was sent.
-    confirmed: Moment,
+    /// Until when a renewal may have made the lock last. After an extension that is more than a lease away.
+    renewed_until: Moment,
     release_error: Option<Box<BackendError>>,
     /// Calls for the same key wait until this one has released its lock.
     blocks_key: bool,
@@ -129,7 +129,7 @@ impl State {
             timer: Moment::END,
             held_since: Moment::ZERO,
             works_since: Moment::ZERO,
-            confirmed: Moment::ZERO,
+            renewed_until: Moment::ZERO,
             release_error: None,
             blocks_key: false,
             shutting_down: false,
@@ -189,8 +189,11 @@ impl State {
         self.stored && self.failures.is_none()
     }
 
-    pub(super) fn is_confirmed(&self, since: Moment) -> bool {
-        self.confirmed >= since
+    pub(super) fn extensions(&self) -> Option<Extensions> {
+        let Phase::Held { renewals, .. } = &self.phase else {
+            return None;
+        };
+        Some(renewals.extensions)
     }
 
     pub(super) fn outcome(&self) -> Option<ReleaseOutcome> {
@@ -286,6 +289,10 @@ impl<'a> Step<'a> {
             Input::Left { awaited, direct } => {
                 self.leave(awaited);
                 return self.advance(direct);
+            }
+            Input::Abandoned => {
+                self.state.stored = true;
+                self.leave(false);
             }
             Input::ReleaseReply(reply) => self.release_reply(reply),
             Input::WithdrawReply(reply) => self.withdraw_reply(reply),
@@ -517,6 +524,7 @@ impl<'a> Step<'a> {
         }
         let claim = (self.now + self.timing.claim_timeout).min(lease.deadline());
         self.state.phase = Phase::Granted { lease, claim };
+        self.state.failures = None;
         self.state.acquire_again = false;
         self.wake();
     }
@@ -677,7 +685,6 @@ impl<'a> Step<'a> {
         match reply {
             Ok(Renewed::Renewed) => {
                 if renewals.confirmed(sent, self.now) {
-                    self.state.confirmed = self.state.confirmed.max(sent);
                     self.raise_deadline();
                     self.effects.changed = true;
                     self.effects.event = Some(PendingEvent::Renewed);
@@ -834,7 +841,9 @@ impl<'a> Step<'a> {
         }
         let lease = self.acquisition.spec.lease;
         let expires = self.now + lease.max(self.timing.presence()) + self.timing.request(lease);
-        let expires = expires.max(kept_until.unwrap_or_default());
+        let expires = expires
+            .max(self.state.renewed_until)
+            .max(kept_until.unwrap_or_default());
         self.state.phase = Phase::Leaving(Leaving::new(cleanup, self.now, expires));
     }
 
@@ -865,7 +874,7 @@ impl<'a> Step<'a> {
                 self.effects.changed = true;
                 self.block_key(false);
                 if self.state.shutting_down {
-                    self.settled(ReleaseOutcome::Released);
+                    self.shut_down();
                 }
             }
             Ok(released) => {
@@ -949,8 +958,8 @@ impl<'a> Step<'a> {
             Phase::Acquiring { .. } | Phase::Queued { .. } | Phase::Granted { .. } => {
                 self.refuse(self.acquisition.spec.shutting_down());
             }
-            // the server ends this lock by itself
-            Phase::Leaving(leaving) if leaving.keeps() => self.settled(ReleaseOutcome::Released),
+            // the server ends this lock by itself; a withdrawal for requests in doubt would end it before `min_hold`
+            Phase::Leaving(leaving) if leaving.keeps() => self.finish(ReleaseOutcome::Released),
             Phase::Held { .. } | Phase::Lost { .. } | Phase::Leaving(_) | Phase::Done(_) => {}
         }
     }
@@ -1040,6 +1049,7 @@ impl<'a> Step<'a> {
                     self.stop_function(LossReason::CapReached);
                 } else if let Some(lease) = renewals.send(now) {
                     let token = renewals.lease.token;
+                    self.state.renewed_until = self.state.renewed_until.max(now + lease);
                     self.effects.request = Some(Request::Renew { token, lease });
                 }
             }

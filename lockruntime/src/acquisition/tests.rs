@@ -792,6 +792,45 @@ fn a_shutdown_does_not_wait_for_a_minimum() {
 }
 
 #[test]
+fn a_shutdown_keeps_a_minimum_after_a_request_in_doubt() {
+    let mut bench = Bench::new(capped(None, 60_000));
+    bench.no_reply(BackendErrorKind::Timeout, 5_400, 0, 400);
+    assert_eq!(bench.tick(500), Some(Request::Acquire));
+    bench.reply(held(9), 500, 501);
+    assert!(bench.poll(502).is_ready());
+    bench.step(Input::WorkStarts, 502);
+    assert_eq!(bench.leave(512), keep(59_990));
+    bench.released(Released::Kept, 513);
+    assert_eq!(bench.step(Input::ShuttingDown, 514), None);
+    assert!(bench.done);
+}
+
+#[test]
+fn a_release_is_repeated_until_an_extended_lease_is_over() {
+    let mut bench = Bench::held(spec(Mode::Queue, None));
+    bench.step(Input::Extended(ms(600_000)), 10);
+    bench.renewed(Renewed::Renewed, 10, 11);
+    assert_eq!(bench.leave(12), RELEASE);
+    bench.step(Input::ReleaseReply(Err(timeout())), 500_000);
+    assert_eq!(bench.tick(501_000), RELEASE);
+    bench.step(Input::ReleaseReply(Err(timeout())), 601_000);
+    assert!(bench.done);
+}
+
+/// Threads read the clock before they lock the state, so a later step can have an earlier time.
+#[test]
+fn an_extension_is_confirmed_by_its_own_renewal() {
+    let mut bench = Bench::held(spec(Mode::Queue, None));
+    assert_eq!(bench.tick(10_001), RENEW);
+    bench.step(Input::Extended(ms(90_000)), 10_000);
+    let extended = |bench: &Bench| bench.acquisition.extended(1, at(10_005));
+    bench.renewed(Renewed::Renewed, 10_001, 10_002);
+    assert_eq!(extended(&bench), None);
+    bench.renewed(Renewed::Renewed, 10_002, 10_003);
+    assert_eq!(extended(&bench), Some(Ok(())));
+}
+
+#[test]
 fn a_function_runs_on_after_a_loss_only_if_that_is_wanted() {
     for (on_lost, stops) in [(OnLost::Cancel, true), (OnLost::Continue, false)] {
         let spec = CallSpec {
@@ -855,7 +894,7 @@ fn an_extension_counts_from_a_renewal_that_was_sent_after_it() {
         None,
         "one at a time"
     );
-    let extended = |bench: &Bench, now| bench.acquisition.extended(at(10_001), at(now));
+    let extended = |bench: &Bench, now| bench.acquisition.extended(1, at(now));
     let renew = bench.renewed(Renewed::Renewed, 10_000, 10_002);
     assert!(matches!(renew, Some(Request::Renew { lease, .. }) if lease == ms(90_000)));
     assert_eq!(

@@ -176,15 +176,17 @@ impl HeldLock {
             });
         }
         // only renewals from this step on request the new length
-        let step = |key: &KeyHold| match &watchdog {
-            Some(watchdog) => watchdog.step(&key.acquisition, Input::Extended(length)),
-            None => clock::now(),
+        let step = |key: &KeyHold| {
+            if let Some(watchdog) = &watchdog {
+                watchdog.step(&key.acquisition, Input::Extended(length));
+            }
+            key.acquisition.latest_extension()
         };
         let steps: Vec<_> = self.keys().map(step).collect();
-        for (key, since) in self.keys().zip(steps) {
+        for (key, number) in self.keys().zip(steps) {
             let acquisition = &key.acquisition;
             let extended = acquisition
-                .changed(|| acquisition.extended(since, clock::now()))
+                .changed(|| acquisition.extended(number, clock::now()))
                 .await;
             extended.map_err(|reason| key.ended(reason))?;
         }

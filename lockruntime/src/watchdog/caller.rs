@@ -59,7 +59,7 @@ impl Watchdog {
                 }
                 // invariant 4 of `acquisition`: try again with a new ticket
                 AcquirePoll::Missed => {
-                    spec = Box::new(acquisition.spec.clone());
+                    *spec = acquisition.spec.clone();
                     if spec.mode != Mode::Queue {
                         // a single attempt gets its full time again
                         since = now;
@@ -261,9 +261,8 @@ impl<T> DirectRequest<'_, T> {
             (Some(Pending::Now(reply)), _) | (_, Some(reply)) => (self.to_input)(reply, sent),
             _ => Input::NoReply { sent },
         };
-        if let Some(handoff) = input.handoff()
-            && let Some((next, input)) = self.watchdog.0.shared.handoff(handoff, Some(sent))
-        {
+        let shared = &self.watchdog.0.shared;
+        if let Some((next, input)) = shared.next_holder(&self.acquisition, &input, sent) {
             self.watchdog.step(&next, input);
         }
         Poll::Ready(input)

@@ -172,7 +172,13 @@ mod tests {
     fn waiting() -> Arc<Acquisition> {
         let (process, since) = (ProcessId::random(), Moment::ZERO);
         let spec = spec(Mode::Queue, None);
-        Arc::new(Acquisition::new(spec, process, since, None, Arc::default()))
+        Arc::new(Acquisition::new(
+            spec,
+            OwnerToken::new(process),
+            since,
+            None,
+            Arc::default(),
+        ))
     }
 
     /// The reply to the first ticket's request comes late. Its lock must not count from the second one's request, which was sent later.

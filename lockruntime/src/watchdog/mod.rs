@@ -149,15 +149,14 @@ impl Watchdog {
         WeakWatchdog(Arc::downgrade(&self.0))
     }
 
-    /// Takes a step for an acquisition, and performs its effects. Requests go through the thread. Returns the step's time.
-    pub(crate) fn step(&self, acquisition: &Arc<Acquisition>, input: Input) -> Moment {
+    /// Takes a step for an acquisition, and performs its effects. Requests go through the thread.
+    pub(crate) fn step(&self, acquisition: &Arc<Acquisition>, input: Input) {
         let now = clock::now();
         if self.is_inherited() {
-            return now;
+            return;
         }
         let mut effects = acquisition.step(input, now, &self.0.shared.timing(acquisition));
         self.apply(acquisition, &mut effects, now);
-        now
     }
 
     /// Performs the effects of a step. Its request goes through the thread.

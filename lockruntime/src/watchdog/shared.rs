@@ -120,13 +120,30 @@ impl Shared {
         changed
     }
 
-    /// The acquisition that got its lock, with the event for it.
-    pub(super) fn handoff(
+    /// The acquisition that a handoff message names, with the input for it.
+    pub(super) fn handoff(&self, handoff: Handoff) -> Option<(Arc<Acquisition>, Input)> {
+        self.table.handoff(handoff, None, &self.general_timing())
+    }
+
+    /// The same if the reply to a request of `holder` names the next holder. The request was sent at `sent`.
+    pub(super) fn next_holder(
         &self,
-        handoff: Handoff,
-        whole: Option<Moment>,
+        holder: &Acquisition,
+        reply: &Input,
+        sent: Moment,
     ) -> Option<(Arc<Acquisition>, Input)> {
-        self.table.handoff(handoff, whole, &self.general_timing())
+        let handoff = reply.handoff()?;
+        let known = (self.table).handoff(handoff, Some(sent), &self.general_timing());
+        // A ticket that couldn't be withdrawn lives on with the heartbeats for other calls. Nobody would use its lock for a whole lease.
+        known.or_else(|| {
+            let spec = CallSpec {
+                once: None,
+                ..holder.spec.clone()
+            };
+            let observer = Arc::clone(&self.settings.observer);
+            let abandoned = Arc::new(Acquisition::new(spec, handoff.ticket, sent, None, observer));
+            (self.table.adopt(&abandoned)).then_some((abandoned, Input::Abandoned))
+        })
     }
 
     // --- requests

@@ -189,6 +189,17 @@ impl Table {
         (Admission::Starts, changed)
     }
 
+    /// Adds an acquisition that only cleans up. Returns false during a shutdown, because then the table also forgets tickets whose locks
+    /// have to stay for `min_hold`.
+    pub(super) fn adopt(&self, acquisition: &Arc<Acquisition>) -> bool {
+        let mut inner = lock(&self.inner);
+        let open = inner.state == TableState::Open;
+        if open {
+            (inner.acquisitions).insert(acquisition.ticket, Arc::clone(acquisition));
+        }
+        open
+    }
+
     /// Applies the effects of a step.
     pub(super) fn apply(
         &self,
@@ -263,7 +274,7 @@ impl Table {
         }
     }
 
-    /// The acquisition that got its lock, and the event for it. `whole`: when the release was sent, if the ticket got the lock for its full
+    /// The acquisition that got its lock, and the input for it. `whole`: when the release was sent, if the ticket got the lock for its full
     /// lease. Otherwise the lock lasts as long as the presence of this process.
     pub(super) fn handoff(
         &self,

@@ -220,7 +220,7 @@ impl Thread {
                     }
                 }));
             }
-            Message::Notification(Notification::Handoff(handoff)) => self.handoff(handoff, None),
+            Message::Notification(Notification::Handoff(handoff)) => self.handoff(handoff),
             Message::Notification(Notification::Reconnected) => {
                 self.shared.table.hurry_heartbeats(clock::now());
                 self.step_all(|| Input::Reconnected);
@@ -252,8 +252,8 @@ impl Thread {
             self.shared.known.store(true, Ordering::Relaxed);
         }
         // first, because another caller waits for it
-        if let Some(handoff) = input.handoff() {
-            self.handoff(handoff, Some(sent));
+        if let Some((next, input)) = self.shared.next_holder(acquisition, &input, sent) {
+            self.step(&next, input);
         }
         self.step(acquisition, input);
     }
@@ -277,8 +277,8 @@ impl Thread {
         }
     }
 
-    fn handoff(&mut self, handoff: Handoff, whole: Option<Moment>) {
-        if let Some((acquisition, input)) = self.shared.handoff(handoff, whole) {
+    fn handoff(&mut self, handoff: Handoff) {
+        if let Some((acquisition, input)) = self.shared.handoff(handoff) {
             self.step(&acquisition, input);
         }
     }

@@ -58,7 +58,8 @@ impl Windows {
             LARGEST_IF_SLOW
         };
         for window in &self.parts {
-            let more = largest.saturating_sub(window.largest.swap(largest, Ordering::Relaxed));
+            let raised = largest.saturating_sub(window.largest.swap(largest, Ordering::Relaxed));
+            let more = raised.min(largest.saturating_sub(window.size.load(Ordering::Relaxed)));
             window.size.fetch_add(more, Ordering::Relaxed);
             window.permits.add_permits(more);
         }
@@ -222,6 +223,7 @@ mod tests {
     fn it_is_larger_while_the_network_is_slow() {
         let windows = Windows::new();
         windows.set_round_trip(SLOW_ROUND_TRIP);
+        windows.set_round_trip(Duration::ZERO);
         windows.set_round_trip(SLOW_ROUND_TRIP * 2);
         assert_eq!(round(windows.of(0), false), LARGEST_IF_SLOW);
         windows.set_round_trip(Duration::ZERO);

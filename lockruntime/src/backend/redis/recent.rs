@@ -50,12 +50,12 @@ impl RecentRelease {
 pub(super) struct Recent(Mutex<VecDeque<(Moment, RecentRelease)>>);
 
 impl Recent {
-    pub(super) fn add(&self, returned: RecentRelease) {
+    pub(super) fn add(&self, request: RecentRelease) {
         let now = clock::now();
         let mut recent = lock(&self.0);
-        if returned.result_size() > 0 {
-            let results = recent.iter().map(|(_, returned)| returned.result_size());
-            let mut results = results.sum::<usize>() + returned.result_size();
+        if request.result_size() > 0 {
+            let results = recent.iter().map(|(_, request)| request.result_size());
+            let mut results = results.sum::<usize>() + request.result_size();
             while results > RESULTS
                 && let Some((_, oldest)) = recent.pop_front()
             {
@@ -67,7 +67,7 @@ impl Recent {
         {
             recent.pop_front();
         }
-        recent.push_back((now, returned));
+        recent.push_back((now, request));
     }
 
     /// All that one server confirmed in its last moments, however long ago those were.
@@ -75,8 +75,8 @@ impl Recent {
         let mut recent = std::mem::take(&mut *lock(&self.0));
         let last = recent.back().map_or(Moment::ZERO, |(at, _)| *at);
         recent.retain(|(at, _)| last.since(*at) <= WINDOW);
-        let since = |(at, mut returned)| {
-            if let RecentRelease::Lock(release) = &mut returned
+        let since = |(at, mut request)| {
+            if let RecentRelease::Lock(release) = &mut request
                 && let Some(result) = &mut release.result
             {
                 let passed = now.since(at);
@@ -85,7 +85,7 @@ impl Recent {
                     release.result = None;
                 }
             }
-            returned
+            request
         };
         recent.into_iter().map(since).collect()
     }
@@ -108,9 +108,9 @@ impl RedisShared {
             .recent
             .take(clock::now())
             .into_iter()
-            .map(|returned| async move {
+            .map(|request| async move {
                 // what fails ends with its lease
-                match returned {
+                match request {
                     RecentRelease::Lock(release) => drop(self.release(&release).await),
                     RecentRelease::Ticket(withdraw) => drop(self.withdraw(&withdraw).await),
                 }
@@ -169,7 +169,7 @@ mod tests {
             let keep = second * keep;
             recent.add(release(Some(StoredResult { text, keep })));
             let taken = recent.take(clock::now() + second * passed);
-            let result = taken.into_iter().find_map(|returned| match returned {
+            let result = taken.into_iter().find_map(|request| match request {
                 RecentRelease::Lock(release) => release.result,
                 RecentRelease::Ticket(_) => None,
             });

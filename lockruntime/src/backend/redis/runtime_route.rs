@@ -126,13 +126,22 @@ impl CallerRoute for RedisRoute {
         request: ReleaseRequest,
     ) -> Pending<Result<Released, BackendError>> {
         Pending::Later(Box::pin(async move {
-            let (script, connection) = (&self.shared.scripts.release.alone, &*self.connection);
-            let write = |command: &mut Cmd| {
-                keys::write(&request.record, keys::ALONE, command);
-                arguments::release(&request, command);
+            let scripts = &self.shared.scripts.release;
+            let (mut script, mut count) = (&scripts.alone, keys::ALONE);
+            let value = loop {
+                let write = |command: &mut Cmd| {
+                    keys::write(&request.record, count, command);
+                    arguments::release(&request, command);
+                };
+                match script.call(&self.connection, false, count, write).await {
+                    // not by the watchdog, which assumes that the request before its own may have released the lock
+                    Ok(value) if count == keys::ALONE && reply::is_shared(&value) => {
+                        (script, count) = (&scripts.shared, keys::SHARED);
+                    }
+                    value => break value,
+                }
             };
-            let value = script.call(connection, false, keys::ALONE, write);
-            let released = match value.await {
+            let released = match value {
                 Ok(value) => match reply::released(&value) {
                     Some(released) => released,
                     None => return self.not_for_us(&value),

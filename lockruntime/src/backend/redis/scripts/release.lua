@@ -1,11 +1,11 @@
 -- Releases a lock: gives it to the next ticket, or frees it.
 -- ARGV: 1 ticket, 2 (optional) for how many ms the lock stays locked, because of its min_hold
--- Returns: 'FREE' or {'FREE'}                the lock is free
---          {'HANDOFF'}                        a ticket of another process has the lock
---          {'HANDOFF_HERE', ticket, number, token}   this ticket of the same process has the lock, for its full lease
---          {'KEPT'}                          the lock stays locked, see argument 2
---          {'ABSENT'} or {'OTHER'}           the ticket didn't hold the lock; nothing was changed
---          {'SHARED'}                        see the prelude
+-- Returns: 'FREE' or {'FREE'}                       the lock is free
+--          {'HANDOFF'}                              a ticket of another process has the lock
+--          {'HANDOFF_HERE', ticket, number, token}  this ticket of the same process has the lock, for its full lease
+--          {'KEPT'}                                 the lock stays locked, see argument 2
+--          {'ABSENT'} or {'OTHER'}                  the ticket didn't hold the lock; nothing was changed
+--          {'SHARED'}                               see the prelude
 if ARGV[2] then
   local no = not_held(ARGV[1])
   if no then return no end

@@ -5,20 +5,20 @@
 -- Returns: {'STALE', now}                         the request came too late; nothing was changed
 --          {'HELD', now}                          the ticket has the lock here, under this token
 --          {'OLD', now, last}                     the token isn't greater than `last`, the node's last one
---          {'EMPTY', now, left}                 the node has no data, and may have lost a lock; it counts again after `left` ms
+--          {'EMPTY', now, left}                   the node has no data, and may have lost a lock; it counts again after `left` ms
 --          {'TAKEN', now, left, owner, rank}      another ticket has the lock, or waits before this one; owner: '' if the lock is free
 --          {'FULL', now, left, waiting}           the queue is full
 local token, arrival = ARGV[5], ARGV[6]
 clock()
 if now > tonumber(latest) then return { 'STALE', now } end
-local quarantined = quarantine_left(ARGV[7], ARGV[8], ARGV[9])
+local quarantine_ms = quarantine_left(ARGV[7], ARGV[8], ARGV[9])
 local record, left, owner = redis.call('GET', L), 0, ''
 if record then
   if not is_ours(record) then return redis.error_reply('FOREIGN ' .. L .. ' holds something that is not ours') end
   owner, left = owner_of(record), redis.call('PTTL', L)
   -- from an earlier attempt of this ticket
   if owner == ticket then
-    if quarantined > 0 then return { 'EMPTY', now, quarantined } end
+    if quarantine_ms > 0 then return { 'EMPTY', now, quarantine_ms } end
     if string.sub(record, 60, 75) >= token then return { 'OLD', now, string.sub(record, 60, 75) } end
     keep_number(token)
     put(ticket, token, rest, math.max(left, lease))
@@ -40,7 +40,7 @@ if record or more or (first and first ~= own_name) then
   return { 'TAKEN', now, left, owner, redis.call('ZRANK', Q, own_name) or redis.call('ZCARD', Q) }
 end
 -- a node without data only matters if the lock seems to be free
-if quarantined > 0 then return { 'EMPTY', now, quarantined } end
+if quarantine_ms > 0 then return { 'EMPTY', now, quarantine_ms } end
 
 local last = redis.call('GET', N)
 if last and last >= token then return { 'OLD', now, last } end

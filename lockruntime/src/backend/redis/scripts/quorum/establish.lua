@@ -5,7 +5,7 @@
 -- Returns: {'STALE', now}, {'DONE', now} or {'OLD', now}
 clock()
 if now > tonumber(ARGV[1]) then return { 'STALE', now } end
-local quarantined = quarantine_left(ARGV[2], ARGV[4], ARGV[5])
-if quarantined > 0 and ARGV[2] - quarantined >= tonumber(ARGV[3]) then return { 'OLD', now } end
+local quarantine_ms = quarantine_left(ARGV[2], ARGV[4], ARGV[5])
+if quarantine_ms > 0 and ARGV[2] - quarantine_ms >= tonumber(ARGV[3]) then return { 'OLD', now } end
 mark(0, ARGV[4])
 return { 'DONE', now }

@@ -95,11 +95,11 @@ local function advance(own_name)
   for _ = 1, DROPS do
     local first, arrival, entry, ends, more = head()
     if not first then return given, nil, nil, more end
-    local own_limit = limit_of(string.match(entry, ',.*$'))
-    if first ~= own_name and owner == ALL and own_limit and own_limit ~= limit then
+    local first_limit = limit_of(string.match(entry, ',.*$'))
+    if first ~= own_name and owner == ALL and first_limit and first_limit ~= limit then
       -- it wants to share the lock in another way: its next heartbeat shows that it left the queue, and its next request returns the reason
       drop(first)
-    elseif first == own_name or not fits(own_limit) then
+    elseif first == own_name or not fits(first_limit) then
       return given, first, arrival
     else
       grant(first, arrival, entry, ends)
