@@ -150,6 +150,8 @@ async fn losses_caps_and_outages_emit_events() {
         let call = locks.lock("events:lost").on_lost(on_lost).run(async {
             raw.run::<()>(&["DEL", &wire::record("events:lost")]);
             events.soon(word).await;
+            // the loss may have come during this poll, and a function is only stopped before its next one
+            tokio::task::yield_now().await;
         });
         assert_eq!(
             timing::soon("it ends", call).await.is_err(),
@@ -213,6 +215,8 @@ async fn what_is_stuck_is_reported_once() {
     let observe = async {
         for word in ["StuckHold", "StuckWait", "LongQueue"] {
             events.soon(word).await;
+            // the loss may have come during this poll, and a function is only stopped before its next one
+            tokio::task::yield_now().await;
         }
         // time for more of it
         timing::pass(after * 3).await;
