@@ -23,7 +23,7 @@ impl Listing {
         }
     }
 
-    /// The lock's key from its record's key; `None` if the lock isn't selected.
+    /// Removes `prefix` from a record's full key, and returns the rest. `None` if the prefix differs, or the rest doesn't match `pattern`.
     #[must_use]
     pub fn key_of<'a>(&self, record: &'a str) -> Option<&'a str> {
         let key = record.strip_prefix(&*self.prefix)?;

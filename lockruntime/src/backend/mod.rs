@@ -13,7 +13,7 @@
 //! * **heartbeat** keeps all tickets of one process alive in one queue. It gives a free lock to the first living ticket.
 //! * **renew** lengthens the lease of a ticket that holds the lock under this fencing token. It never creates a lock.
 //! * **release** gives the lock of this ticket to the first living ticket, or frees it. Somebody else's lock is untouched. With
-//!   [`ReleaseRequest::keep`] it only sets when the lock ends.
+//!   [`ReleaseRequest::keep`], the key stays locked instead, and the lock expires after that time.
 //! * **withdraw** removes the ticket from the queue, then releases.
 //!
 //! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the

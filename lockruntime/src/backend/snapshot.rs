@@ -101,7 +101,8 @@ pub struct Held {
 const SETTLED: Duration = Duration::from_secs(10);
 
 impl Held {
-    /// When the lock was granted, by the storage's clock: RFC 3339 in UTC. Tokens are moments of that clock, in microseconds.
+    /// When the lock was granted, by the storage's clock: RFC 3339 in UTC. This is computed from the fencing token, which is roughly the
+    /// storage's time in microseconds.
     #[must_use]
     pub fn since(&self) -> String {
         let since = std::time::UNIX_EPOCH + Duration::from_micros(self.token.get());

@@ -392,7 +392,7 @@ impl LockManager {
 }
 
 impl fmt::Debug for LockManager {
-    /// With the prefix of its keys, which names application and environment.
+    /// Shows the prefix of the manager's keys, which contains the names of the application and the environment.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = self.inner.naming.prefix();
         f.debug_tuple("LockManager").field(&prefix).finish()

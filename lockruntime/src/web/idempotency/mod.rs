@@ -43,7 +43,7 @@ const REPLAYED: &str = "idempotency-replayed";
 /// | the same while the handler still runs | 409 |
 /// | the same key with another body, method, path or query | 422 |
 /// | with a key, and a body of more than 1 MiB | 413 |
-/// | a `POST` or `PATCH` without a key | from the handler, or 400 after [`required`](Self::required) |
+/// | a `POST` or `PATCH` without a key | from the handler, or 400 if you have called [`required`](Self::required) |
 /// | a `POST` or `PATCH` with an invalid key | 400 |
 /// | another method | from the handler |
 ///
