@@ -68,8 +68,8 @@ pub enum LockError {
     /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed (`watchdog = false`). Its
     /// function was stopped. The lock was held until the limit, so it doesn't count as lost.
     ///
-    /// `blocking_run` can't stop its function, and returns this error after the function has ended. With `watchdog(false)`, the function
-    /// runs on even after its lease has ended, so another call may run at the same time.
+    /// `blocking_run` can't stop its function, and returns this error after the function has ended. If you use `blocking_run` with
+    /// `watchdog(false)`, the function runs on even after its lease has ended, so another call may run at the same time.
     #[non_exhaustive]
     HoldCapReached {
         /// The key that was held.

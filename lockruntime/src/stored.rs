@@ -37,7 +37,7 @@ struct Kept {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredResult {
-    /// The result. Its content only concerns the manager.
+    /// The result. A backend stores these bytes and returns them unchanged. Only the manager parses them.
     pub text: Arc<[u8]>,
     /// How long it has to be kept from now on.
     pub keep: Duration,

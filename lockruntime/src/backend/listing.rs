@@ -139,7 +139,7 @@ pub enum CheckState {
     Warning,
     /// Locks can't be acquired, or get lost.
     Bad,
-    /// The check failed.
+    /// The check couldn't be run, for example because the user lacks a right.
     Unknown,
 }
 

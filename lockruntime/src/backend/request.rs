@@ -87,7 +87,8 @@ pub struct ReleaseRequest {
     pub record: Arc<str>,
     /// The holder's ticket.
     pub ticket: OwnerToken,
-    /// As in its acquire request. If an operator releases the lock, it is [`Sharing::Read`], because the real value isn't known.
+    /// As in its acquire request. If an operator releases the lock, the real value isn't known, and this field is [`Sharing::Read`]. So a
+    /// request with `Read` must release the ticket's lock even if the ticket isn't a reader.
     pub sharing: Sharing,
     /// Keeps the key locked for exactly this time, because the lock was held for less than `min_hold`.
     pub keep: Option<Duration>,

@@ -148,7 +148,8 @@ impl LockManagerBuilder {
     }
 
     /// The time between two heartbeats: at least 20 ms, 500 ms by default. A heartbeat reports to the storage that this process still waits
-    /// for a key. If 40 % of a waiting call's lease is shorter than this time, the manager uses the shorter interval.
+    /// for a key. If a waiting call has a short lease, the manager sends heartbeats more often: the time between them is at most 40 % of
+    /// that lease.
     ///
     /// When a call gets the lock, the storage sends it a message. If the message is lost, the call notices with the next heartbeat.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
