@@ -101,8 +101,11 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// watchdog polls the future until the manager ends, and then drops it.
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()>;
 
-    /// Returns which part of the storage has this lock, as a number from 0 to 15. The manager limits the pending requests for each part
-    /// separately, so a part that doesn't reply can't delay the others. By default, there is only one part.
+    /// Returns which part of the storage has this lock, as a number from 0 to 15.
+    ///
+    /// If your storage spreads its locks over several servers, you can divide the locks into up to 16 parts. For example, in a Redis
+    /// Cluster each part is a range of 1,024 slots. The manager limits the pending requests for each part separately, so a part that
+    /// doesn't reply can't delay the others. By default, there is only one part.
     fn part(&self, record: &str) -> usize {
         let _ = record;
         0
