@@ -40,11 +40,12 @@ pub(crate) fn run(bench: &mut Bench) {
     (bench.report).row(what, "attribute", busy, "cores", String::new(), None);
 
     let proxy = Proxy::before(&server.address());
+    // tokio's timers count in milliseconds, so a round trip takes about 3.5 ms
     proxy.delay(Duration::from_micros(500));
     let mut field = Field::new(&bench.runtime, &proxy.address(), bench.peers.as_ref());
     let far = field.job(Work::Alone, "bench-alone", 1, length);
     let windows = field.windows(rounds, |name| plain(name).then(|| far.clone()));
-    let what = "the same over 0.5 ms of delay";
+    let what = "one task through a slow proxy";
     rows(bench, what, &windows, one, Some(Goal::at_least(0.98, 0.95)));
 }
 

@@ -11,7 +11,7 @@ use super::table::{Scale, figure};
 const SHOWN: [&str; 7] = [
     "uncontended, one task, p50",
     "64 tasks, own keys, pairs a second",
-    "the same over 0.5 ms of delay",
+    "one task through a slow proxy",
     "burst of 16",
     "handoff, 16 waiters, p50",
     "longest / mean wait, 16 waiters",
