@@ -1,4 +1,4 @@
-//! Managers over the application's own client, and several in one process.
+//! Managers built from the application's Redis client, and several managers in one process.
 
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::server::{Settings, manager_builder};
@@ -16,13 +16,13 @@ fn over(client: &redis::Client) -> LockManager {
         .lease(timing::lease())
         .heartbeat(timing::heartbeat())
         .presence_timeout(timing::presence()).claim_timeout(timing::presence())
-        // its own connections are counted
+        // no direct connections, because the test counts connections
         .direct(false)
         .build()
         .unwrap()
 }
 
-/// User, database and protocol are the client's; its connections stay its own.
+/// The manager uses the client's user, database and protocol, but opens its own connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_is_taken_as_it_is() {
     let settings = Settings::default().line("user worker on >word ~* &* +@all");
@@ -59,7 +59,7 @@ async fn whose(id: &str) -> Result<u64, LockError> {
     Ok(lockruntime::current().map_or(0, |hold| hold.fencing_token().get()))
 }
 
-/// Managers of two servers in one process: each call finds its own by task, and they don't exclude each other.
+/// One process has managers for two servers. Each call uses the manager of its task's scope, and the managers don't exclude each other.
 #[tokio::test(flavor = "multi_thread")]
 async fn several_managers_in_one_process() {
     let servers = [RedisServer::start(), RedisServer::start()];
@@ -71,14 +71,14 @@ async fn several_managers_in_one_process() {
     let raw = servers[1].raw();
     let counter: u64 = raw.run(&["GET", &format!("{}:n", wire::queue("boleto:shared"))]);
     assert_eq!(token, counter, "the other server gave it");
-    // the innermost scope counts, and ends with its future
+    // the innermost scope applies until its future ends
     let inner = orders.scope(async {
         let inner = payments.scope(whose("shared")).await;
         (inner, whose("shared").await)
     });
     let (inner, outer) = inner.await;
     assert!(inner.is_ok() && outer.is_err());
-    // a task that is spawned inside is outside of it, and nothing is installed here
+    // a spawned task doesn't inherit the scope, and no global manager is installed
     let spawned = payments
         .scope(async { tokio::spawn(whose("shared")).await.unwrap() })
         .await;
@@ -92,7 +92,7 @@ async fn several_managers_in_one_process() {
     }
 }
 
-/// Two managers of one server exclude each other as two processes do, also where one call runs inside the other's body.
+/// Two managers of one server exclude each other like two processes, even if one call runs inside the other's body.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_managers_of_one_server_are_rivals() {
     let server = RedisServer::start();

@@ -8,13 +8,13 @@ use tests::fault::{Close, Proxy, Request};
 use tests::server::{ClientCertificate, Raw, Settings, manager_builder};
 use tests::{RedisServer, logs, tidy, timing};
 
-/// A manager with the timings that users get.
+/// A manager with the default timings.
 fn as_users_have_it(url: &str) -> LockManager {
     logs::listen();
     LockManager::from_url(url).unwrap()
 }
 
-/// A load balancer forgets an idle connection: the next call of each mode takes a new one, and notices nothing.
+/// A load balancer drops an idle connection. In every mode, the next call reconnects and succeeds.
 async fn idle(protocol: u32, close: Option<Close>) {
     let what = format!("protocol {protocol}, {close:?}");
     let server = RedisServer::start();
@@ -24,7 +24,7 @@ async fn idle(protocol: u32, close: Option<Close>) {
     let key = &*format!("boleto:d01-{protocol}-{}", close.is_some());
     let first = locks.lock(key).acquire().await.unwrap();
     first.release().await.unwrap();
-    // so long that a connection counts as idle
+    // long enough for a connection to count as idle
     let idle = Duration::from_millis(1_100);
     for mode in ["queue", "reject", "skip"] {
         timing::pass(idle).await;
@@ -57,7 +57,7 @@ async fn d01_idle_connections_are_forgotten() {
     futures_util::future::join_all(each).await;
 }
 
-/// A managed service moves the name to the new master; the old one lives on as its replica and keeps its connections.
+/// A managed service points the host name to the new master. The old master becomes a replica and keeps its connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn d02_a_name_moves_to_another_master() {
     let mut servers = [RedisServer::start(), RedisServer::start()];
@@ -97,7 +97,7 @@ async fn d02_a_name_moves_to_another_master() {
     tidy::end(&servers[0], key, timing::lease(), 0).await;
 }
 
-/// What a server refuses for a while doesn't end a call that has time left.
+/// If the server refuses requests temporarily, a call that has time left keeps waiting.
 async fn passes(
     what: &str,
     server: &RedisServer,
@@ -194,7 +194,7 @@ async fn d03_a_server_without_a_free_client() {
     }
 }
 
-/// Round trips from another continent, and longer: with the default lease nothing fails. A lease of five round trips works too.
+/// The default lease works with intercontinental and longer round trips. A lease of five round trips works too.
 #[tokio::test(flavor = "multi_thread")]
 async fn d04_long_round_trips() {
     let server = RedisServer::start();
@@ -214,7 +214,7 @@ async fn d04_long_round_trips() {
                     "ran"
                 );
             }
-            // a wait that is shorter than the network counts from the first answer
+            // even if `wait` is shorter than a round trip, the call waits for the first reply
             let short = lock().wait(Duration::from_millis(10)).acquire().await;
             let guard = short.unwrap_or_else(|error| panic!("{trip} ms: {error}"));
             guard.release().await.unwrap();
@@ -227,7 +227,7 @@ async fn d04_long_round_trips() {
     tidy::end(&server, "boleto:d04", timing::lease(), 0).await;
 }
 
-/// What Envoy passes on of what a lock manager may send.
+/// Whether Envoy forwards this request of a lock manager.
 fn is_known_to_envoy(request: &Request) -> bool {
     [
         "EVAL", "EVALSHA", "PING", "AUTH", "GET", "SET", "DEL", "PTTL",
@@ -274,7 +274,7 @@ async fn d05_a_proxy_that_hangs_up() {
     }
 }
 
-/// No lock is taken if it could not be released.
+/// A manager doesn't acquire a lock if a command that it needs is disabled.
 #[tokio::test(flavor = "multi_thread")]
 async fn d06_a_disabled_command_is_named_before_a_lock_is_taken() {
     for command in ["DEL", "EVALSHA", "ZADD", "PEXPIRE", "HGET", "TIME"] {

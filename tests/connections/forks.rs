@@ -43,7 +43,7 @@ async fn d07_forked_workers_enter_one_at_a_time() {
     tidy::end(&server, "boleto:forked", timing::lease(), 0).await;
 }
 
-/// What a process inherits answers at once, harms nothing of its parent's, and can be replaced.
+/// In a forked child, an inherited manager fails at once and doesn't affect the parent's locks. The child can replace the manager.
 #[tokio::test(flavor = "multi_thread")]
 async fn d07_an_inherited_manager_says_so_and_leaves_the_parent_alone() {
     let server = RedisServer::start();
@@ -56,7 +56,7 @@ fn d07_an_inherited_manager_in_memory_says_so() {
     run("inherited", "memory://");
 }
 
-/// The lock stays with the process that took it, whatever `on_lost` says.
+/// The lock stays with the process that acquired it, regardless of `on_lost`.
 #[test]
 fn d07_a_function_that_forks_goes_on_in_one_process() {
     let server = RedisServer::start();

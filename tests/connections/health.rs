@@ -7,7 +7,7 @@ use tests::masters::Masters;
 use tests::server::{Port, Settings, lock_url, manager_builder};
 use tests::{RedisServer, logs, timing};
 
-/// The findings, and the warnings that were logged of this server.
+/// Returns the findings, and the warnings that were logged about this server.
 async fn check_health(server: &RedisServer, locks: &LockManager) -> (Vec<Finding>, Vec<String>) {
     let health = timing::soon("an answer", locks.health()).await.unwrap();
     assert!(

@@ -1,4 +1,4 @@
-//! How managers reach their server: URLs, TLS, users and their rights, clients of the application's own, versions side by side.
+//! How managers connect to their server: URLs, TLS, users and their rights, the application's own client, and mixed versions.
 
 #![expect(
     clippy::unwrap_used,
@@ -56,13 +56,13 @@ async fn contend(managers: [&LockManager; 2], key: &str) {
     assert_eq!(count.load(Ordering::SeqCst), CALLERS as u64 * ROUNDS);
 }
 
-/// The longest time of a handoff whose message arrives. Without the message it takes half a heartbeat on average, and the tests without
-/// messages set the heartbeat to 2 s.
+/// The time limit for a handoff if its message arrives. Without the message, a handoff takes half a heartbeat on average. Tests that must
+/// detect a missing message set the heartbeat to 2 s.
 fn prompt() -> std::time::Duration {
     timing::millis(250)
 }
 
-/// How many connections the server has, the one of `raw` left out.
+/// The number of connections to the server, excluding `raw`.
 fn connections(raw: &Raw) -> usize {
     let list: String = raw.run(&["CLIENT", "LIST"]);
     list.lines().count() - 1

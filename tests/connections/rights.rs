@@ -1,4 +1,4 @@
-//! A user with exactly the rights that the documentation lists, and with one less.
+//! Tests a user with exactly the documented rights, and users that lack one of them.
 
 use lockruntime::{Finding, LockError, LockManager};
 use tests::server::{Settings, documented_rights, lock_url, manager_builder};
@@ -56,7 +56,8 @@ async fn the_documented_line_is_enough() {
     tidy::end(&server, "boleto:least", timing::lease(), 0).await;
 }
 
-/// One right less: both modes fail with an error that names it, no body runs, the health says so; with the right it works.
+/// If a right is missing, both modes fail with an error that names it, and no body runs. The health check reports it too. Calls succeed
+/// once the user has the right.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_missing_right_is_named_before_a_body_runs() {
     let all = rights();
@@ -123,7 +124,7 @@ async fn missing(server: &RedisServer, right: &str) {
     assert_eq!(tidy::left_behind(&server.raw()), Vec::<String>::new());
 }
 
-/// A user without the right is given it while the manager lives: the next call goes through.
+/// If a missing right is granted while the manager runs, the next call succeeds.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_right_that_is_granted_later_is_enough() {
     let server = server(&rights());
@@ -146,7 +147,7 @@ async fn a_right_that_is_granted_later_is_enough() {
     tidy::gone_within(&server, timing::lease()).await;
 }
 
-/// Without a channel, or without the verbs for it: the queue works by polling, in order; one warning says so.
+/// Without rights to the channel or its commands, waiters get the lock through heartbeats, still in order. Each manager warns once.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_channel_rights_the_queue_polls() {
     let wake = format!("&lib_lock_wake:{APP}:{ENVIRONMENT}:*");

@@ -1,4 +1,4 @@
-//! TLS to real servers, with and without a client's certificate, and everything that may be wrong with one.
+//! TLS connections to real servers, with and without a client certificate, and with invalid certificates.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ fn settings(certificates: &Certificates) -> TlsSettings {
     TlsSettings::new().ca(certificates.text("ca.pem"))
 }
 
-/// Own authority and client certificate, once as files in the URL, once as text in the builder; RESP3 and RESP2.
+/// Uses a private CA and a client certificate: as files in the URL with RESP3, and as text in the builder with RESP2.
 #[tokio::test(flavor = "multi_thread")]
 async fn both_sides_show_certificates() {
     let server = RedisServer::with(Settings::default().tls(ClientCertificate::Required));
@@ -31,7 +31,7 @@ async fn both_sides_show_certificates() {
         certificates.file("client.pem"),
         certificates.file("client.key"),
     );
-    // their own connections are counted
+    // no direct connections, because the test counts connections
     let by_files = manager_builder(&url(&address, &files))
         .direct(false)
         .build()
@@ -70,7 +70,7 @@ async fn a_name_is_as_good_as_an_address() {
     tidy::end(&server, "boleto:tls-name", timing::lease(), 0).await;
 }
 
-/// One call each: an error that names TLS, soon, and never busy.
+/// Makes one call in each mode. Each call must fail quickly with a TLS error, and must not report the lock as busy.
 async fn refused(locks: &LockManager, words: &str) {
     for mode in ["reject", "queue"] {
         let start = Instant::now();
@@ -108,13 +108,13 @@ async fn each_bad_certificate_is_named() {
         )
     };
     let build = |url: &str, tls| manager_builder(url).tls(tls).build().unwrap();
-    // another authority's server
+    // the server's certificate is from another CA
     refused(
         &build(&url(&address, ""), own(settings(&strangers))),
         "UnknownIssuer",
     )
     .await;
-    // the machine's authorities don't know it either
+    // the system's root certificates don't include that CA either
     if let Ok(locks) = manager_builder(&url(&address, "")).build() {
         refused(&locks, "UnknownIssuer").await;
     }
@@ -131,7 +131,7 @@ async fn each_bad_certificate_is_named() {
         "not valid for name",
     )
     .await;
-    // no client certificate, and another authority's
+    // no client certificate, then a client certificate from another CA
     refused(
         &build(&url(&address, ""), settings(certificates)),
         "client certificate",
@@ -140,7 +140,7 @@ async fn each_bad_certificate_is_named() {
     let stranger =
         settings(certificates).client(strangers.text("client.pem"), strangers.text("client.key"));
     refused(&build(&url(&address, ""), stranger), "client certificate").await;
-    // a port that speaks no TLS waits for more: it is silent
+    // a port without TLS waits for more input and never replies
     let plain = build(&url(&server.address(), ""), own(settings(certificates)));
     let start = Instant::now();
     let error = plain.lock("boleto:tls").try_acquire().await.unwrap_err();
@@ -150,7 +150,8 @@ async fn each_bad_certificate_is_named() {
     assert_eq!(logs::panics(), Vec::<String>::new());
 }
 
-/// What `openssl req -x509 -subj /CN=redis` makes: an authority without a name for clients to compare, valid for so many days from today.
+/// Creates a certificate like `openssl req -x509 -subj /CN=redis` does: a CA without a subject alternative name. `days` gives the start and
+/// end of its validity, relative to today.
 fn self_signed(folder: &Folder, days: [i64; 2]) -> (String, String) {
     let mut server = rcgen::CertificateParams::new(Vec::new()).unwrap();
     server.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -173,7 +174,7 @@ fn self_signed(folder: &Folder, days: [i64; 2]) -> (String, String) {
     )
 }
 
-/// It is its own authority; another one of the same kind isn't, nor is one that has expired.
+/// A self-signed certificate is trusted if it is configured as the CA. A different or expired certificate is rejected.
 #[tokio::test(flavor = "multi_thread")]
 async fn d20_a_self_signed_certificate_is_trusted_as_its_own_ca() {
     let (folder, other) = (Folder::new("self-signed"), Folder::new("another"));

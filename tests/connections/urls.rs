@@ -1,4 +1,4 @@
-//! Every part of a URL reaches the server, and no password reaches anybody else.
+//! Every part of a URL takes effect, and passwords never leak.
 
 use std::error::Error;
 
@@ -71,7 +71,7 @@ async fn resp2_and_resp3_side_by_side() {
             .lease(timing::long_lease())
             .heartbeat(timing::millis(2_000))
             .presence_timeout(timing::millis(8_000)).claim_timeout(timing::millis(8_000))
-            // its own connections are counted
+            // no direct connections, because the test counts connections
             .direct(false)
             .build()
             .unwrap()
@@ -85,7 +85,7 @@ async fn resp2_and_resp3_side_by_side() {
     assert_eq!(connections(&raw) - before, 3, "with RESP3 as well");
     let clients: String = raw.run(&["CLIENT", "LIST"]);
     for (words, count) in [(" resp=3", 1), (" sub=1", 2)] {
-        // servers before 7.0 don't say what their clients speak
+        // servers before 7.0 don't report a client's protocol
         if !clients.contains(" resp=") && words == " resp=3" {
             continue;
         }
@@ -101,7 +101,7 @@ async fn resp2_and_resp3_side_by_side() {
     tidy::end(&server, "boleto:resp", timing::lease(), 0).await;
 }
 
-/// The second connection of RESP2 dies alone: both are replaced, and handoffs are fast again.
+/// If only the second RESP2 connection breaks, the manager replaces both, and handoffs are fast again.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_second_connection_of_resp2_comes_back() {
     let server = RedisServer::start();
@@ -111,7 +111,7 @@ async fn the_second_connection_of_resp2_comes_back() {
         .lease(timing::long_lease())
         .heartbeat(timing::millis(2_000))
         .presence_timeout(timing::millis(8_000)).claim_timeout(timing::millis(8_000))
-        // its own connections are counted
+        // no direct connections, because the test counts connections
         .direct(false)
         .build()
         .unwrap();
@@ -133,7 +133,7 @@ async fn the_second_connection_of_resp2_comes_back() {
     tidy::end(&server, "boleto:second", timing::lease(), 0).await;
 }
 
-/// The whole of an error, with all its causes.
+/// Formats an error with all its causes.
 fn error_chain(error: &dyn Error) -> String {
     let mut text = format!("{error} {error:?}");
     let mut source = error.source();
@@ -144,7 +144,7 @@ fn error_chain(error: &dyn Error) -> String {
     text
 }
 
-/// Wherever a manager with a password goes wrong, the password stays out of errors, logs and `Debug`.
+/// The password never appears in errors, logs or `Debug` output, regardless of what fails.
 #[tokio::test(flavor = "multi_thread")]
 async fn passwords_stay_secret() {
     const SECRET: &str = "zqxsecretw";
@@ -187,7 +187,8 @@ async fn passwords_stay_secret() {
     assert!(printed.len() > 30, "{}", printed.len());
 }
 
-/// A password with a `#` would end the host's part of the URL there: "Corp" was looked up, and appeared in errors and logs.
+/// An unescaped `#`, `/` or `?` in a password ends the URL's host part. If the URL were accepted, "Corp" could be resolved as the host and
+/// appear in errors and logs.
 #[test]
 fn d18_a_password_that_ends_the_host_is_refused() {
     for url in [

@@ -1,7 +1,6 @@
 //! Rolling deploys: processes of this version and of a newer one on the same locks.
 //!
-//! The newer one is this one behind a network that writes a newer record: another version number, and fields that this
-//! version doesn't know.
+//! A proxy simulates the newer version by rewriting records: it raises the version number and adds unknown fields.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,12 +11,12 @@ use tests::{RedisServer, tidy, timing, wire};
 
 use super::contend;
 
-/// What a newer version's record has in the place of a name, and after it.
+/// The name in a newer version's record, followed by unknown fields.
 const NEWER_FIELDS: &str = r#"pay","shard":{"zone":[1,2]},"note":""#;
 const OLDER_VERSION: &str = r#""version":1}"#;
 const NEWER_VERSION: &str = r#""version":7}"#;
 
-/// A name of the same length, to be replaced.
+/// A placeholder name that the proxy replaces with `NEWER_FIELDS`. Both have the same length.
 fn name() -> String {
     "=".repeat(NEWER_FIELDS.len())
 }
@@ -58,7 +57,8 @@ impl Scene {
     }
 }
 
-/// It is busy for the older ones, shown to them with its version, renewed as it stands, and given on in order.
+/// The older version sees a newer holder's lock as busy, and reads its version. Renewals don't change the record, and the lock is handed
+/// off in order.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newer_holder_is_respected_and_shown() {
     let scene = Scene::start();
@@ -129,7 +129,7 @@ async fn a_newer_waiter_is_given_its_own_record() {
         tokio::spawn(async move { newer.lock(key).name_of(&name()).acquire().await })
     };
     scene.until_waiting(key, 1).await;
-    // an older one that gives up behind it leaves it where it stands
+    // an older waiter that times out doesn't affect the newer waiter ahead of it
     let timed_out = scene
         .older
         .lock(key)
@@ -152,7 +152,7 @@ async fn a_newer_waiter_is_given_its_own_record() {
     tidy::end(&scene.server, key, timing::lease(), 0).await;
 }
 
-/// A newer holder that is gone for good keeps its lock for its lease, whatever the older ones do: they enter then, not before.
+/// If a newer holder dies, the older version acquires the lock only after the lease has expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newer_record_is_never_deleted() {
     let scene = Scene::start();
@@ -164,7 +164,7 @@ async fn a_newer_record_is_never_deleted() {
         .acquire()
         .await
         .unwrap();
-    // copied under its key again, as a process leaves it that is killed: nobody renews this one
+    // simulate a killed holder: write the record back after the release, so that nothing renews it
     let written = scene.record(key).unwrap();
     guard.release().await.unwrap();
     let lease = timing::lease();
@@ -191,7 +191,7 @@ async fn a_newer_record_is_never_deleted() {
     tidy::end(&scene.server, key, timing::lease(), 0).await;
 }
 
-/// Both versions under load: one at a time, everybody gets in.
+/// Both versions contend for one lock. No bodies overlap, and every caller gets the lock.
 #[tokio::test(flavor = "multi_thread")]
 async fn both_versions_contend() {
     let scene = Scene::start();

@@ -1,4 +1,4 @@
-//! Waiting ends at its limit; nothing that is no longer in use takes room.
+//! A wait ends at its limit, and unused resources are freed.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use super::{long_lived, soon, until_waiting};
 
-/// The wait ends at its limit, not before and hardly later.
+/// The wait ends at its limit or shortly after, never before.
 ///
 /// Taken out, in `acquisition/state.rs`: `wait` in `wait_ends`.
 #[tokio::test]
@@ -33,8 +33,8 @@ fn connections(raw: &Raw) -> usize {
     list.lines().count() - 1
 }
 
-/// Locks taken, refused, waited for, cancelled: once nobody has the manager any more its thread has nothing left to do, and ends
-/// with its connection. It would go on for the sake of a single entry of its map.
+/// Calls succeed, are refused, wait or are cancelled. After the manager is dropped, the watchdog thread exits and closes its connection. A
+/// single entry left in the table would keep the thread running.
 ///
 /// Taken out, in `watchdog/table.rs`: `acquisitions.remove` in `apply`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,8 +69,8 @@ async fn what_is_over_is_forgotten() {
     tidy::end(&server, "boleto:forgotten", timing::lease(), 0).await;
 }
 
-/// However many wait on however many keys, a manager has one connection with one subscription, and one more for each runtime
-/// that locks often, where it may.
+/// A manager has one connection with one subscription, regardless of the number of waiters and keys. If `direct` is on, it has one more
+/// connection for each runtime that locks often.
 ///
 /// Taken out, in `backend/redis/connect/supervisor.rs`: `until_broken`, which keeps a connection until it is broken.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! The same on every backend. The theme `conformance` runs its whole suite over each.
+//! Every backend behaves the same. The `conformance` suite tests each backend in full.
 
 use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::{LockError, LockManager};
@@ -19,7 +19,7 @@ fn outcome<T>(result: Result<T, LockError>) -> String {
     }
 }
 
-/// What two managers of one backend get, call by call.
+/// Makes a series of calls on two managers that share a backend, and returns the results.
 async fn story(one: &LockManager, two: &LockManager) -> Vec<String> {
     let key = "boleto:story";
     let mut results = Vec::new();
@@ -62,7 +62,7 @@ async fn story(one: &LockManager, two: &LockManager) -> Vec<String> {
 
 /// Memory and Redis give the same results.
 ///
-/// Taken out, in `backend/memory/mod.rs`: `request.mode != Mode::Queue`: a refused caller leaves nothing behind.
+/// Taken out, in `backend/memory/mod.rs`: `request.mode != Mode::Queue`, which keeps a refused caller out of the queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_and_redis_give_the_same_results() {
     logs::listen();

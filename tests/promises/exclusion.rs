@@ -8,9 +8,9 @@ use tokio::task::JoinSet;
 
 use super::long_lived;
 
-/// Two managers, both modes, tight loops: no bodies overlap.
+/// Callers of two managers lock in tight loops, in queue mode and in reject mode. No bodies overlap.
 ///
-/// Taken out, in `acquire_fast.lua`: `redis.call('EXISTS', KEYS[1], KEYS[2]) == 0`, the check whether somebody has the lock or waits for it.
+/// Taken out, in `acquire_fast.lua`: `redis.call('EXISTS', KEYS[1], KEYS[2]) == 0`, which checks that there is no holder or waiter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_body_at_a_time() {
     let server = RedisServer::start();

@@ -6,7 +6,7 @@ use super::{long_lived, until_waiting};
 
 /// Covers direct grants and handoffs, two managers, and a server that loses its data in between.
 ///
-/// Taken out, in `acquire_fast.lua`: `micros`, the server's clock as floor; counting alone instead.
+/// Taken out, in `acquire_fast.lua`: `micros`, the server's time, which is the token's lower bound. The mutant uses only a counter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_grow() {
     let server = RedisServer::start();

@@ -1,4 +1,4 @@
-//! How long a lock is held, at the most and at the least.
+//! The maximum and minimum time that a lock is held.
 
 use std::future::pending;
 use std::time::Instant;
@@ -8,7 +8,7 @@ use tests::{RedisServer, tidy, timing};
 
 use super::{long_lived, soon};
 
-/// The body is dropped at the cap, and the next one enters.
+/// The body is dropped at `max_hold`, and the next caller acquires the lock.
 ///
 /// Taken out, in `acquisition/state.rs`: `self.works_since + most` in `cap`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,9 +35,9 @@ async fn locks_end_at_their_cap() {
     assert!(warnings <= 1);
 }
 
-/// A short body's caller goes on at once, and its lock stays for the rest of the time.
+/// A call with a short body returns at once, but the lock stays held until `min_hold` has passed.
 ///
-/// Taken out, in `acquisition/state.rs`: `spec.min_hold`, until when a lock is kept.
+/// Taken out, in `acquisition/state.rs`: `spec.min_hold` in `leave`, which delays the release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_bodies_keep_their_lock() {
     let server = RedisServer::start();

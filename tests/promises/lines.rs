@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-/// Each once in its file, and each for a test of this theme.
+/// Each line must occur exactly once in its source file, and belong to a test in this suite.
 #[test]
 fn every_line_that_is_taken_out_exists_once() {
     let theme = Path::new(env!("CARGO_MANIFEST_DIR")).join("promises");

@@ -1,7 +1,7 @@
-//! One test for each promise of the crate's page "What is guaranteed", in the order of that page. Each is thin: the other themes
-//! show a promise under every fault. What it shows here is that the promise stands or falls with the line that keeps it.
+//! One test for each promise on the crate's page "What is guaranteed". The tests are small, because the other suites cover faults. Each
+//! test shows that its promise depends on a specific line of code.
 //!
-//! The documentation of each test names that line. `mutants/run` takes it out, and shows that the test fails then.
+//! The documentation of each test names that line. `mutants/run` takes the line out, and checks that the test then fails.
 
 #![expect(
     clippy::unwrap_used,
@@ -28,7 +28,7 @@ use std::time::Duration;
 use lockruntime::LockManager;
 use tests::{RedisServer, timing};
 
-/// Far less than what happens without the line, and more than a busy machine takes. How fast it is elsewhere is measured there.
+/// A time limit that a correct run meets even under load, and that a mutant exceeds by far. Other suites measure speed.
 fn soon() -> Duration {
     timing::millis(3_000)
 }
@@ -43,7 +43,7 @@ async fn until_waiting(locks: &LockManager, key: &str, count: usize) {
     .await;
 }
 
-/// A manager whose locks outlive the test: a lock that is gone was released.
+/// A manager whose leases outlast the test, so a lock can't disappear by expiring.
 fn long_lived(server: &RedisServer) -> LockManager {
     server
         .manager_builder()

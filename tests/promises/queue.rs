@@ -1,4 +1,4 @@
-//! First in, first out; nobody barges in; no wake-up is lost for good.
+//! Waiters get the lock in order, no caller jumps the queue, and a lost handoff message only delays a waiter.
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -10,7 +10,7 @@ use super::{long_lived, soon, until_waiting};
 
 /// Ten callers of two managers enter in the order in which they queued.
 ///
-/// Taken out, in `handoff.lua`: `ZRANGE', Q, '0', '0'` in `head`, which finds the first ticket; the last instead.
+/// Taken out, in `handoff.lua`: `'ZRANGE', Q, '0', '0'` in `head`, which finds the first ticket. The mutant finds the last ticket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn first_in_first_out() {
     let server = RedisServer::start();
@@ -35,10 +35,10 @@ async fn first_in_first_out() {
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 
-/// The holder's key is gone (its lease is over, an operator removed it) while one waits: a caller that tries in a tight loop is
-/// refused until the waiter has had its turn.
+/// The holder's key disappears while a caller waits, as when a lease expires or an operator deletes the key. Another caller tries in a
+/// tight loop, and is refused until the waiter has had its turn.
 ///
-/// Taken out, in `acquire_unheld.lua`: `not first or first == own_name`, who may take a lock that is free while a queue exists.
+/// Taken out, in `acquire_unheld.lua`: `not first or first == own_name`, which reserves a free lock for the first waiter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_barges_in() {
     let server = RedisServer::start();
@@ -65,7 +65,7 @@ async fn nobody_barges_in() {
 
 /// If all handoff messages are lost, the next waiter still enters, one heartbeat later.
 ///
-/// Taken out, in `watchdog/key_queue.rs`: `self.interval` in `plan`, when the next heartbeat is due.
+/// Taken out, in `watchdog/key_queue.rs`: `self.interval` in `plan`, which schedules the next heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_wake_up_is_lost_for_good() {
     let server = RedisServer::start();

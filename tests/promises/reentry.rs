@@ -1,12 +1,12 @@
-//! A nested call of the same key goes on under the lock that its chain has.
+//! A nested call with the same key runs under the lock that its call chain already holds.
 
 use tests::{RedisServer, tidy, timing};
 
 use super::{long_lived, soon};
 
-/// Nested, concurrently, and in a task of its own, which is a rival.
+/// Nested calls share the lock, even if they are concurrent. A spawned task must compete for the lock.
 ///
-/// Taken out, in `manager/run.rs`: `nesting::holder` in `enter`, the check whether this call chain has the lock.
+/// Taken out, in `manager/run.rs`: `nesting::holder` in `enter`, which checks whether this call chain holds the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nested_calls_go_on() {
     let server = RedisServer::start();

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{long_lived, soon};
 
-/// An error, a panic, a call that is cancelled inside, a guard that is dropped: the lock is gone at once each time.
+/// The lock is released at once if the body fails or panics, if the call is cancelled, or if the guard is dropped.
 ///
 /// Taken out, in `guard/mod.rs`: `self.lock.leave` in `LockGuard`'s `Drop`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,7 +59,7 @@ async fn every_exit_path() {
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 
-/// The lock is another's by now: the old holder's release leaves it as it is.
+/// If the lock has a new holder, a release by the old holder doesn't change it.
 ///
 /// Taken out, in `handoff.lua`: `owner_of(record) ~= ticket` in `not_held`.
 #[tokio::test]

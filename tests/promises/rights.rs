@@ -1,4 +1,4 @@
-//! No lock is taken that could not be released.
+//! A manager doesn't acquire a lock if it lacks the rights to release it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

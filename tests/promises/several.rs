@@ -1,13 +1,13 @@
-//! Several keys: all or none, in an order that can't deadlock.
+//! A call with several keys acquires all or none of them, in an order that can't deadlock.
 
 use tests::{RedisServer, tidy, timing};
 use tokio::task::JoinSet;
 
 use super::{long_lived, soon};
 
-/// Callers name two accounts in opposite orders. Those who took the first each would wait for each other.
+/// Callers list two accounts in opposite orders. They would deadlock if each locked its first account first.
 ///
-/// Taken out, in `manager/several.rs`: `specs.sort_by`, the one order in which keys are taken.
+/// Taken out, in `manager/several.rs`: `specs.sort_by`, which makes all callers acquire keys in the same order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn opposite_orders_end() {
     let server = RedisServer::start();
@@ -29,7 +29,7 @@ async fn opposite_orders_end() {
         });
     }
     timing::soon("all had their turns", callers.join_all()).await;
-    // one of them is another's: neither is taken
+    // if another caller holds one key, the call keeps neither
     let [one, other] = &managers;
     let held = other.lock(b).acquire().await.unwrap();
     let refused = one.lock_all([a, b]).try_acquire().await.unwrap_err();

@@ -8,9 +8,9 @@ use tokio::task::JoinSet;
 
 use super::{long_lived, until_waiting};
 
-/// Twelve callers of two managers, three permits: three bodies at once, and never more.
+/// Twelve callers of two managers share three permits. Three bodies run at once, and never more.
 ///
-/// Taken out, in `shared/prelude.lua`: `redis.call('ZCARD', H) < limit` in `fits`, how many hold the lock already.
+/// Taken out, in `shared/prelude.lua`: `redis.call('ZCARD', H) < limit` in `fits`, which limits the number of holders.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_more_bodies_than_permits() {
     let server = RedisServer::start();
@@ -35,10 +35,9 @@ async fn no_more_bodies_than_permits() {
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 
-/// Readers hold the lock, one after the other, without an end: a writer that waits enters all the same, since the readers that come
-/// after it wait behind it.
+/// Readers can't starve a writer, because a new reader can't pass a waiting writer.
 ///
-/// Taken out, in `shared/acquire.lua`: `(not first or first == own_name)`, whether it is this caller's turn.
+/// Taken out, in `shared/acquire.lua`: `(not first or first == own_name)`, which checks that it is this caller's turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_writer_is_not_passed() {
     let server = RedisServer::start();

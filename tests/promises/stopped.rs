@@ -1,4 +1,4 @@
-//! A body that loses its lock is stopped before anybody else may enter.
+//! A body that loses its lock is stopped before another caller can acquire the lock.
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use tests::fault::Proxy;
 use tests::{RedisServer, tidy, timing};
 use tokio::sync::oneshot;
 
-/// The holder's network goes silent; its body's last sign of life is earlier than the next one's first.
+/// The network drops all of the holder's traffic. The holder's body stops before the next caller acquires the lock.
 ///
 /// Taken out, in `manager/run.rs`: `key.stops`, the check of the deadline before each poll of the function.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,7 +45,7 @@ async fn stopped_before_replaced() {
     .await
     .unwrap();
     let entered = Instant::now();
-    // a body that was not stopped goes on giving signs
+    // if the body still runs, it updates `last_sign` during this pause
     timing::pass(timing::moment()).await;
     let last = *last_sign.lock().unwrap();
     assert!(last < entered, "it ran on for {:?}", last - entered);

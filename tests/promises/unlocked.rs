@@ -6,7 +6,8 @@ use lockruntime::{LockError, LockManager};
 use tests::server::{Settings, lock_url, manager_builder};
 use tests::{RedisServer, timing, wire};
 
-/// Busy for too long, something foreign at the key, no right, no server, shut down: an error that says which, and no body.
+/// Covers a wait that times out, a foreign value at the key, missing rights, a dead server and a shutdown. Each call returns the matching
+/// error, and the body doesn't run.
 ///
 /// Taken out, in `manager/run.rs`: the `?` after `manager.acquire` in `enter`; the function runs instead.
 #[tokio::test]

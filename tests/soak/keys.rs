@@ -1,4 +1,4 @@
-//! A great many keys, each used once.
+//! Locks many keys, each only once.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::{alone, clients, no_tasks, quiet};
 
 const CALLERS: usize = 48;
 
-/// One key: mostly a call that is alone; one in ten is contended, one in twenty cancelled, one in twenty loses its lock.
+/// Uses one key. Of every twenty keys, two are contended, one has its call cancelled, and one loses its lock.
 async fn use_once(locks: &LockManager, raw: &Raw, number: usize) {
     let key = format!("boleto:key-{number}");
     let lock = || locks.lock(&key);
@@ -67,7 +67,7 @@ async fn keys_that_are_used_once_leave_nothing() {
     let server = RedisServer::start();
     let locks = quiet(&server, 3);
     let raws: Vec<_> = (0..4).map(|_| Arc::new(server.raw())).collect();
-    // what a process needs at its busiest it keeps
+    // warm up before measuring, because the process keeps its peak memory
     use_all(&locks, &raws, 0, count / 5).await;
     let start = memory::resident();
     use_all(&locks, &raws, count / 5, count).await;
@@ -81,7 +81,7 @@ async fn keys_that_are_used_once_leave_nothing() {
         || [(1, 1), (2, 1)].contains(&clients(&raw)),
     )
     .await;
-    // the thread would go on because of a single entry in its table
+    // a single entry left in the table would keep the watchdog thread running
     drop(locks);
     no_tasks(0).await;
     timing::until("the manager's connection ends", timing::timeout(), || {

@@ -1,4 +1,4 @@
-//! The same few keys for a long time, under all that callers do.
+//! Locks the same few keys for a long time, with a mix of calls.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use super::{alone, clients, no_tasks, quiet};
 const CALLERS: usize = 40;
 const KEYS: u64 = 12;
 
-/// Queues, with and without a limit; is refused; gives up midway; outlives its lease; drops a guard.
+/// Makes one random call. It tries once, queues with or without a short limit, is cancelled, outlives its lease, or drops its guard.
 async fn call(locks: &LockManager) {
     let (key, kind, micros) = {
         let mut rng = rand::rng();
@@ -64,7 +64,7 @@ async fn load_leaves_nothing_and_memory_is_flat() {
             calls
         });
     }
-    // what a process needs at its busiest it keeps
+    // warm up before measuring, because the process keeps its peak memory
     timing::pass(time / 4).await;
     let start = memory::resident();
     let calls: u64 = callers.join_all().await.into_iter().sum();
@@ -72,7 +72,7 @@ async fn load_leaves_nothing_and_memory_is_flat() {
     assert!(calls > 1_000, "{calls}");
     no_tasks(managers.len()).await;
     tidy::gone_within(&server, timing::presence() * 2).await;
-    // this runtime has a connection for each of them
+    // this runtime can have one direct connection per manager
     let (connections, channels) = clients(&raw);
     assert!((3..=5).contains(&connections), "{connections}");
     assert_eq!(channels, 2);

@@ -1,7 +1,7 @@
-//! Nothing grows: a process that has locked for long, or a great many keys, is as large as it was, and leaves nothing behind.
+//! Checks that a process leaks no memory, tasks, connections or Redis keys when it locks for a long time or uses many keys.
 //!
-//! Scaled in the short run; ten minutes and a million keys with `LOCK_TEST_LONG=1`. Memory is the process's own, so the tests
-//! run one after the other.
+//! The tests are short by default. With `LOCK_TEST_LONG=1`, they cover ten minutes and a million keys. They run one at a time, because they
+//! measure the memory of the whole process.
 
 #![expect(
     clippy::unwrap_used,
@@ -23,8 +23,8 @@ async fn alone() -> MutexGuard<'static, ()> {
     ALONE.lock().await
 }
 
-/// A manager whose warnings nobody keeps, as the kit's listener does: their list would grow. Its
-/// leases and waits outlast a machine that stands still for a while.
+/// A manager without the test kit's log listener, whose list of warnings would keep growing. Its leases and waits are long enough to
+/// survive a stall of the machine.
 fn quiet(server: &RedisServer, protocol: u32) -> LockManager {
     let names = format!("app={APP}&env={ENVIRONMENT}");
     let url = format!("redis://{}?{names}&protocol={protocol}", server.address());
@@ -39,15 +39,15 @@ fn quiet(server: &RedisServer, protocol: u32) -> LockManager {
         .unwrap()
 }
 
-/// What a server knows of its clients, ours left out: connections, and channels with a subscription.
+/// Returns the number of connections, excluding `raw`, and the number of channels with a subscriber.
 fn clients(raw: &Raw) -> (usize, usize) {
     let list: String = raw.run(&["CLIENT", "LIST"]);
     let channels: Vec<String> = raw.run(&["PUBSUB", "CHANNELS"]);
     (list.lines().count() - 1, channels.len())
 }
 
-/// No task is left in this runtime but the two that keep its connection for each of so many managers; the test itself is none. One that
-/// was joined may still be shutting down.
+/// Waits until this runtime has at most two tasks per manager, which drive the direct connection. The test itself is not a task. The wait
+/// is needed because a joined task may still be shutting down.
 async fn no_tasks(managers: usize) {
     let metrics = tokio::runtime::Handle::current().metrics();
     timing::until("no task is left", timing::timeout(), || {

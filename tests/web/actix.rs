@@ -1,4 +1,4 @@
-//! The cases over actix-web, and what its default does.
+//! Runs the shared cases on actix-web, and tests its default handling of closed connections.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -14,11 +14,11 @@ use crate::cases;
 use crate::client::{Close, Outcome};
 use crate::site::{Fixture, Site};
 
-/// Serves the example's routes; calls find `locks` as their manager.
+/// Serves the example's routes, with `locks` as their manager.
 async fn serve_with(locks: Option<LockManager>, half_closed: bool) -> (SocketAddr, Visits) {
     let (bank, visits) = bank::open();
     let server = HttpServer::new(move || {
-        // the middleware is made either way
+        // `Condition` needs a middleware even if it is disabled
         let with_manager = WithManager::new(locks.clone().unwrap_or_else(LockManager::memory));
         App::new()
             .configure(app(bank.clone()))
@@ -47,7 +47,7 @@ async fn site() -> Site {
 
 cases::over!(site, serve);
 
-/// Why the example sets `h1_allow_half_closed(false)`: left alone, the handler runs for a client that is gone.
+/// By default, a handler keeps running after its client has gone. This is why the example sets `h1_allow_half_closed(false)`.
 #[tokio::test]
 async fn by_default_a_handler_outlives_a_plain_close() {
     let fixture = Fixture::new();
@@ -60,7 +60,7 @@ async fn by_default_a_handler_outlives_a_plain_close() {
     holder.close(Close::Fin);
     waiter.close(Close::Fin);
 
-    // a request that came and went since: the worker has seen both closes
+    // complete another request, to be sure that the worker has seen both connections close
     let other = site.post("/boletos/2/pay").await;
     site.visits.next("boleto 2").await.finish(20).await;
     other.expect(200).await;

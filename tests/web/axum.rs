@@ -1,4 +1,4 @@
-//! The cases over axum.
+//! Runs the shared cases on axum.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -11,7 +11,7 @@ use crate::bank::{self, Visits};
 use crate::cases;
 use crate::site::{Fixture, Site};
 
-/// Serves the example's routes; calls find `locks` as their manager.
+/// Serves the example's routes, with `locks` as their manager.
 async fn serve(locks: Option<LockManager>) -> (SocketAddr, Visits) {
     let (bank, visits) = bank::open();
     let mut router = app(bank);

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 /// The charges that handlers began, in the order in which they began.
 pub(crate) struct Visits(mpsc::UnboundedReceiver<Visit>);
 
-/// One charge: the handler's body runs as long as it does.
+/// One charge. The handler runs until the charge ends.
 pub(crate) struct Visit {
     pub(crate) what: String,
     pub(crate) began: Instant,
@@ -17,12 +17,12 @@ pub(crate) struct Visit {
     ended: oneshot::Receiver<Instant>,
 }
 
-/// Reports when the charge is over, finished or dropped.
+/// Reports when the charge finishes or is dropped.
 struct End(Option<oneshot::Sender<Instant>>);
 
 impl Drop for End {
     fn drop(&mut self) {
-        // the test may not want to know
+        // the test may have dropped the receiver
         self.0.take().map(|ended| ended.send(Instant::now()).ok());
     }
 }
@@ -39,7 +39,7 @@ pub(crate) fn open() -> (Bank, Visits) {
             ended,
         };
         let end = End(Some(end));
-        // a test that is over wants no more visits
+        // the receiver is gone if the test has ended
         began.send(visit).ok();
         Box::pin(async move {
             let _end = end;
@@ -60,14 +60,14 @@ impl Visits {
         visit
     }
 
-    /// Whether nobody began since the last call of `next`.
+    /// Whether `next` has returned every charge that has begun.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
 impl Visit {
-    /// Lets the charge succeed with this receipt; returns when it ended.
+    /// Lets the charge succeed with this receipt. Returns the time at which the charge ended.
     pub(crate) async fn finish(self, receipt: u64) -> Instant {
         self.finish.send(receipt).expect("the handler still runs");
         timing::soon("the charge ends", self.ended)
@@ -75,9 +75,9 @@ impl Visit {
             .expect("sent on drop")
     }
 
-    /// Waits until the handler was dropped; returns when.
+    /// Waits until the handler is dropped. Returns the time of the drop.
     pub(crate) async fn dropped(self) -> Instant {
-        // `finish` stays: what ends now is not finished
+        // `finish` stays alive, so the charge can end only by being dropped
         timing::soon("the handler is dropped", self.ended)
             .await
             .expect("sent on drop")

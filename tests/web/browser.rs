@@ -1,4 +1,4 @@
-//! The page in a real browser, with real locks under load. In the long run only: it needs Chromium.
+//! Tests the dashboard in a real browser, with real locks under load. Only the long run includes this test, because it needs Chromium.
 
 #![expect(
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 use crate::dashboard::{page, serve};
 
-/// Writes down in the page itself what it shows: the keys in their order, at every change; and uses it by keyboard alone.
+/// A script that logs the displayed keys to a hidden element whenever they change. It also focuses and clicks a lock's button.
 const WATCH: &str = "<img src=/slow alt=''><pre id=seen hidden></pre><script>
   const note = text => { $('seen').textContent += text + '\\n'; };
   let before = '';
@@ -32,7 +32,7 @@ const WATCH: &str = "<img src=/slow alt=''><pre id=seen hidden></pre><script>
   }).observe($('locks'), { childList: true, subtree: true });
 </script>";
 
-/// Runs Chromium on a page, without a window, until all of it is loaded.
+/// Runs headless Chromium until the page has fully loaded.
 fn browse(address: &str, words: &[&str]) -> String {
     let folder = std::env::temp_dir().join(format!("lock-test-browser-{}", std::process::id()));
     let mut command = Command::new("chromium");
@@ -53,7 +53,7 @@ fn browse(address: &str, words: &[&str]) -> String {
     dom
 }
 
-/// What the page sees, from the moment when it is open.
+/// Creates the lock activity that the dashboard shows. Starts once the page is open.
 async fn load(locks: LockManager) {
     let calm = locks
         .lock("a:calm")
@@ -61,7 +61,7 @@ async fn load(locks: LockManager) {
     let busy = locks
         .lock("b:busy")
         .run(timing::pass(timing::millis(9_000)));
-    // seen after a while, and gone after another
+    // this lock appears later, then disappears
     let brief = async {
         timing::pass(timing::millis(1_500)).await;
         locks
@@ -69,7 +69,7 @@ async fn load(locks: LockManager) {
             .run(timing::pass(timing::millis(3_000)))
             .await
     };
-    // one of two locks is waited for from some moment on, and moves to the top
+    // one lock gets a waiter later, and moves to the top
     let waits = async {
         timing::pass(timing::millis(3_000)).await;
         locks
@@ -102,7 +102,7 @@ async fn real_locks_appear_move_and_vanish() {
         open.notify_one();
         std::future::ready(Html(watched))
     });
-    // the page counts as loaded when its last picture is
+    // a slow image keeps Chromium open, because the page isn't loaded until all its images are
     let slow = get(|| timing::pass(timing::millis(7_000)));
     let router = axum::Router::new().nest("/d", router);
     let address = serve(router.route("/watched", watching).route("/slow", slow)).await;
@@ -133,7 +133,7 @@ async fn real_locks_appear_move_and_vanish() {
     }
     timing::soon("the load ends", load).await.unwrap();
 
-    // for people: both themes, and something to see
+    // take light and dark screenshots for manual review, with one lock held
     let locks = server.manager();
     let guard = locks
         .lock("boleto:42")

@@ -1,4 +1,4 @@
-//! The cases, the same for both frameworks.
+//! The test cases that both frameworks share.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -108,7 +108,7 @@ pub(crate) async fn a_busy_key_is_answered_409(site: impl AsyncFnOnce() -> Site)
     assert!(!refused.content.contains("2025"), "{refused:?}");
     visit.finish(1).await;
     first.expect(200).await;
-    // and is free again
+    // the key is free again
     let again = site.post("/days/2025-06-30/close").await;
     site.visits.next("close 2025-06-30").await.finish(2).await;
     again.expect(200).await;
@@ -123,7 +123,7 @@ pub(crate) async fn a_wait_over_its_limit_is_answered_503(site: impl AsyncFnOnce
         .await
         .expect_problem(503, "lock-wait-timed-out")
         .await;
-    // the handler says one second
+    // the handler sets `wait` to one second
     let waited = sent.elapsed();
     assert!(
         waited >= Duration::from_secs(1) && waited < Duration::from_secs(1) + timing::moment() * 2,

@@ -1,14 +1,14 @@
-//! The client's side: what tests add to the examples' client.
+//! Test helpers for the examples' HTTP client.
 
 use examples::{Answer, Call};
 use tests::timing;
 
-/// How a client goes away.
+/// How a client disconnects.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Close {
-    /// As a plain close does: no more data, politely.
+    /// A normal close: the client sends no more data.
     Fin,
-    /// As a crash does, or a client with unread data: the connection is void.
+    /// A reset, as when a client crashes or closes with unread data.
     Rst,
 }
 
@@ -16,9 +16,9 @@ pub(crate) enum Close {
 pub(crate) trait Outcome {
     /// Closes the connection.
     fn close(self, how: Close);
-    /// The answer, which must have this status.
+    /// Returns the response, and asserts its status.
     async fn expect(self, status: u16) -> Answer;
-    /// The answer, which must be this refusal.
+    /// Returns the response, and asserts its status and the name of its problem.
     async fn expect_problem(self, status: u16, name: &str) -> Answer;
 }
 

@@ -1,4 +1,4 @@
-//! The page that shows locks and queues live, through its router.
+//! Tests the dashboard, which shows locks and queues live, through its router.
 
 #![expect(
     clippy::unwrap_used,
@@ -22,7 +22,7 @@ pub(crate) async fn serve(router: axum::Router) -> SocketAddr {
     address
 }
 
-/// Status and content of an answer.
+/// Sends a request, and returns the status and text of the response.
 async fn request(address: SocketAddr, head: &str, content: &str) -> (u16, String) {
     request_from("same-origin", address, head, content).await
 }
@@ -67,7 +67,7 @@ impl Live {
     }
 }
 
-/// The page itself.
+/// Fetches the dashboard's HTML.
 pub(crate) async fn page(address: SocketAddr) -> String {
     let (_status, answer) = request(address, "GET /", "").await;
     answer.split_once("\r\n\r\n").unwrap().1.to_owned()
@@ -145,7 +145,7 @@ async fn it_is_read_only_by_default() {
     drop(guard);
 }
 
-/// A site whose name resolves to this machine reads nothing through a visitor's browser.
+/// Another site can't read the dashboard through a visitor's browser by resolving its own name to this machine (DNS rebinding).
 #[test]
 fn the_page_answers_to_its_own_names_alone() {
     use std::io::{BufRead, BufReader, Write};

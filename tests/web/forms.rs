@@ -1,5 +1,5 @@
-//! One handler after the other, each in a form of its own, called over TCP: it answers, and its rival is refused meanwhile; it
-//! answers 409 when the rival has the key.
+//! Calls each form of handler over TCP. While the handler runs, a rival caller is refused. While the rival holds the key, the handler
+//! responds with 409.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use tests::rival::Rival;
 use crate::client::Outcome;
 use crate::site::post;
 
-/// An error type of an application's own.
+/// An application's own error type.
 #[derive(Debug)]
 pub(crate) struct AppError(pub(crate) u16);
 
@@ -25,7 +25,7 @@ impl std::fmt::Display for AppError {
     }
 }
 
-/// Requests the form at `/{key}`, first free, then taken by its rival.
+/// Calls the handler at `/{key}`, first while the key is free, then while the rival holds it.
 pub(crate) async fn check_form(rival: &Rival, address: SocketAddr, key: &str) {
     let path = format!("/{key}");
     let before = rival.refusals();

@@ -1,4 +1,4 @@
-//! Every form of actix-web handler that the attribute takes.
+//! Every form of actix-web handler that the attribute supports.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
@@ -78,7 +78,7 @@ async fn own_error() -> Result<impl Responder, AppError> {
     Ok(work("own_error").await)
 }
 
-/// The lock above the route: it leaves the pattern in the signature for it.
+/// The lock attribute comes first, and leaves the argument pattern in the signature for the route attribute.
 #[distributed_lock(key = "lock_above_<amount>", mode = "reject")]
 #[post("/lock_above_5")]
 async fn lock_above(Json(Order { amount }): Json<Order>) -> Result<String, LockError> {
@@ -99,7 +99,7 @@ async fn two_routes() -> Result<String, LockError> {
     Ok(work("two_routes").await)
 }
 
-/// Neither the request nor the counter is `Send`, and both live over the await.
+/// Neither the request nor the counter is `Send`, and both are held across the await.
 #[post("/not_send")]
 #[distributed_lock(key = "not_send", mode = "reject")]
 async fn not_send(request: HttpRequest) -> Result<String, LockError> {
@@ -118,7 +118,7 @@ async fn in_path(path: web::Path<String>) -> Result<String, LockError> {
     Ok(work(&format!("tenant/{path}")).await)
 }
 
-/// No middleware is needed: the application's data is the manager.
+/// No middleware is needed, because the manager comes from the application data.
 #[post("/from_data")]
 #[distributed_lock(key = "from_data", mode = "reject", manager = locks)]
 async fn from_data(locks: Data<LockManager>) -> Result<String, LockError> {
@@ -202,7 +202,7 @@ mod answers {
     use crate::client::Outcome;
     use crate::site::post;
 
-    /// An opaque response is refused as the concrete ones are.
+    /// A handler with an opaque return type reports a refusal like a handler with a concrete type.
     #[tokio::test]
     async fn problems() {
         let rival = Rival::new();
@@ -222,7 +222,7 @@ mod answers {
         }
     }
 
-    /// Two applications of one process, each with a manager of its own: their locks are two.
+    /// Two applications in one process have separate managers, so their locks are independent.
     #[tokio::test]
     async fn each_application_has_its_manager() {
         let (here, there) = (Rival::new(), Rival::new());
@@ -239,7 +239,7 @@ mod answers {
     }
 }
 
-/// Above the attribute that makes a plain function of it, and inside of a runtime that it builds itself.
+/// The lock attribute works above `actix_web::main`, which makes the function synchronous and builds a runtime for it.
 #[distributed_lock(key = "main", mode = "reject", manager = rival.locks())]
 #[actix_web::main]
 async fn start(rival: &Rival) -> Result<(), LockError> {

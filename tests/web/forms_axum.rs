@@ -1,4 +1,4 @@
-//! Every form of axum handler that the attribute takes.
+//! Every form of axum handler that the attribute supports.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -128,7 +128,7 @@ async fn debug_opaque(request: Request) -> impl IntoResponse {
     work("debug_opaque").await
 }
 
-/// No layer is needed: the state knows the manager.
+/// No layer is needed, because the manager comes from the state.
 #[distributed_lock(key = "from_state", mode = "reject", manager = app.locks)]
 async fn from_state(State(app): State<App>) -> Result<String, LockError> {
     Ok(work("from_state").await)
@@ -234,7 +234,7 @@ mod answers {
         drop(taken);
     }
 
-    /// An opaque response is refused as the concrete ones are.
+    /// A handler with an opaque return type reports a refusal like a handler with a concrete type.
     #[tokio::test]
     async fn problems() {
         let rival = Rival::new();
@@ -248,7 +248,7 @@ mod answers {
         }
     }
 
-    /// Two applications of one process, each with a manager of its own: their locks are two.
+    /// Two applications in one process have separate managers, so their locks are independent.
     #[tokio::test]
     async fn each_application_has_its_manager() {
         let (here, there) = (Rival::new(), Rival::new());

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What the handlers share. They count how often they run.
+/// The handlers' shared state, which counts how often they run.
 #[derive(Clone, Default)]
 struct Shared {
     runs: Arc<AtomicUsize>,
@@ -46,7 +46,7 @@ struct Answer {
     content: String,
 }
 
-/// Sends a request over a connection of its own.
+/// Sends a request over a new connection.
 async fn send(
     address: SocketAddr,
     method: &str,
@@ -176,7 +176,7 @@ async fn over_actix(locks: LockManager, shared: Shared) -> SocketAddr {
     });
     let server = server
         .workers(1)
-        // else handlers go on without our help when the client is gone
+        // otherwise actix-web itself keeps a handler running after its client has gone
         .h1_allow_half_closed(false)
         .disable_signals()
         .bind((Ipv4Addr::LOCALHOST, 0));

@@ -1,1 +1,1 @@
-//! Nothing: the tests are what this package is for.
+//! This library is empty. The package exists only for its tests.

@@ -1,7 +1,7 @@
 //! The handlers of the web examples, called over real TCP connections, with a real Redis behind them.
 //!
-//! Every case of [`cases`] runs over both frameworks. What a client does to a handler by going away is the subject of half of
-//! them: with FIN, as a plain close does, and with RST.
+//! Every case in [`cases`] runs on both frameworks. Half of them test what happens to a handler when its client disconnects, with FIN (a
+//! normal close) or with RST.
 
 #[path = "../../examples/actix_handler.rs"]
 mod actix_app;

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 const HOLDERS: u64 = 50;
 const WAITERS: u64 = 20;
 
-/// How long a charge takes. All of them have to begin before the first one ends.
+/// How long a charge takes. All charges must begin before the first one ends.
 fn charge() -> Duration {
     timing::millis(2_500)
 }
@@ -22,7 +22,7 @@ fn budget() -> Duration {
     timing::millis(5_000)
 }
 
-/// One of the examples, serving.
+/// A running example server.
 struct Program {
     child: Child,
     address: SocketAddr,
@@ -59,7 +59,7 @@ impl Program {
             .expect("it listens")
     }
 
-    /// Fifty handlers hold their locks, and twenty wait for the first one's.
+    /// Starts fifty handlers that hold their locks, and twenty that wait for the first handler's lock.
     async fn fill(&self, raw: &Raw) -> (Vec<Call>, Vec<Call>) {
         let mut holders = Vec::new();
         for boleto in 0..HOLDERS {
@@ -103,7 +103,7 @@ async fn answers(calls: Vec<Call>) -> Vec<Answer> {
     answers.join_all().await
 }
 
-/// Those who wait are refused at once, bodies end and are answered, keys and tickets are gone before the program is.
+/// Waiters are refused at once, and running handlers finish and respond. The program removes all keys and tickets before it exits.
 async fn stops_in_order(program: &str) {
     let redis = RedisServer::start();
     let raw = redis.raw();
@@ -125,11 +125,11 @@ async fn stops_in_order(program: &str) {
     assert!(done.iter().all(|answer| answer.status == 200), "{done:?}");
     assert!(start.elapsed() < budget(), "{:?}", start.elapsed());
     assert_eq!(program.end(), "");
-    // the examples' lease is half a minute: what is gone was released
+    // the examples' lease is 30 s, so the locks were released and didn't expire
     assert_eq!(tidy::left_behind(&raw), Vec::<String>::new());
 }
 
-/// Bodies that take longer than the budget are stopped, and their locks released, within it.
+/// If bodies take too long, the program stops them and releases their locks within the shutdown budget.
 async fn stops_long_bodies(program: &str) {
     let redis = RedisServer::start();
     let raw = redis.raw();
@@ -149,7 +149,7 @@ async fn stops_long_bodies(program: &str) {
     assert_eq!(tidy::left_behind(&raw), Vec::<String>::new());
 }
 
-/// With a server that hangs the program ends at its budget all the same; what it could not release ends with its lease.
+/// If Redis hangs, the program still exits when its shutdown budget ends. Locks that it couldn't release expire with their lease.
 async fn stops_with_a_hanging_redis(program: &str) {
     let mut redis = RedisServer::start();
     let raw = redis.raw();
@@ -178,7 +178,7 @@ async fn stops_with_a_hanging_redis(program: &str) {
     assert!(taken < budget() + timing::millis(1_000), "{taken:?}");
     redis.resume();
     for key in raw.keys("lib_*") {
-        // it panics when a key would stay for ever; one may go during the check
+        // `left` panics if a key has no expiry; a key may expire during the check
         let _left = raw.left(&key);
     }
 }

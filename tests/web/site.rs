@@ -20,15 +20,15 @@ pub(crate) struct Site {
     _redis: RedisServer,
 }
 
-/// What the applications are started with.
+/// The server and manager that an application starts with.
 pub(crate) struct Fixture {
     pub(crate) redis: RedisServer,
     pub(crate) locks: LockManager,
 }
 
 impl Fixture {
-    /// Heartbeat, presence and lease are the defaults, far longer than [`timing::moment`]: what happens within a moment was not
-    /// brought about by one of them.
+    /// Uses the default heartbeat, presence timeout and lease. They are far longer than [`timing::moment`], so they can't cause a change
+    /// that a test sees within that time.
     pub(crate) fn new() -> Self {
         let redis = RedisServer::start();
         let locks = LockManager::from_url(&redis.url()).expect("the kit's URL is valid");

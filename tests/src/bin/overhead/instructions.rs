@@ -10,7 +10,7 @@ use crate::switch::Switch;
 const FEW: u32 = 300;
 const MANY: u32 = 1_300;
 
-/// The process that callgrind measures: calls of one side.
+/// Makes the calls of one side, in the process that callgrind measures.
 pub(crate) fn run(side: &str, count: u32, url: &str) {
     let locks = if side == "on" {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();

@@ -10,7 +10,7 @@ pub(crate) struct Median {
 pub(crate) fn median(mut samples: Vec<f64>) -> Median {
     samples.sort_unstable_by(f64::total_cmp);
     let count = samples.len();
-    // 0.98 of the root: two binomial standard deviations of a half each
+    // the interval spans 1.96 binomial standard deviations each way: 0.98 * sqrt(count) ranks, rounded up here to ceil(sqrt(count))
     let reach = (1..=count)
         .find(|reach| reach * reach >= count)
         .unwrap_or(0);

@@ -4,12 +4,17 @@
 //! cargo run --release -p tests --bin overhead
 //! ```
 //!
-//! *on* has a recorder for Prometheus, a hook, and a subscriber that formats spans and events of its default level; *off* has none
-//! of them; *off again* is a second manager like *off*, and shows what two alike differ by. They take turns in slices of some hundred
-//! calls, in an order of its own each round. For each round the ratio to *off* is taken, of wall time and of the processor time of
-//! the whole process; shown are the medians of all rounds, with the interval that the true median is in with 95 % certainty. Where
-//! `valgrind` is at hand, the instructions of a call follow: without the kernel's, and with those of threads that look for work, which
-//! differ from run to run by some percent.
+//! The program compares three sides:
+//!
+//! - *on* has a Prometheus recorder, a hook, and a subscriber that formats spans and events at its default level.
+//! - *off* has none of them.
+//! - *off again* is identical to *off*, and shows the measurement noise.
+//!
+//! In each round, every side runs a slice of 200 calls, in random order. The program compares the wall time and the process's CPU time with
+//! those of *off*. It prints the median of all rounds, with a 95 % confidence interval.
+//!
+//! If `valgrind` is installed, the program also prints the instructions per call. The count excludes the kernel. It includes idle threads
+//! that poll for work, so it varies by a few percent between runs.
 //!
 //! `overhead 40` runs forty rounds.
 

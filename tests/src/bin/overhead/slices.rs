@@ -14,7 +14,7 @@ use crate::switch::Switch;
 
 const CYCLES: u32 = 200;
 
-/// Wall time and processor time, user's and system's of all threads, of one slice.
+/// The wall time and CPU time of one slice. CPU time is the user and system time of all threads.
 type Slice = (Duration, Duration);
 
 pub(crate) fn compare(url: &str, rounds: usize) -> Vec<String> {
@@ -43,7 +43,7 @@ pub(crate) fn compare(url: &str, rounds: usize) -> Vec<String> {
             });
             *slice = (wall.elapsed(), self::busy().saturating_sub(busy));
         }
-        // the first warms up
+        // the first round is a warm-up
         if round > 0 {
             slices.push(of);
         }

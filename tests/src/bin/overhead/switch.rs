@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
-/// Turns it on and off.
+/// Turns the recorder on and off.
 pub(crate) struct Switch(Arc<AtomicBool>);
 
 struct Switched<R>(R, Arc<AtomicBool>);
