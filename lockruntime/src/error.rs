@@ -267,7 +267,8 @@ impl fmt::Display for LossReason {
 }
 
 impl LockError {
-    /// The key of the call, or the template if there is no key.
+    /// The key of the call. For [`InvalidKey`](Self::InvalidKey) and [`NotConfigured`](Self::NotConfigured), this returns the key as you
+    /// wrote it, such as the template `boleto:<id>`.
     #[must_use]
     pub fn key(&self) -> &str {
         if let Self::InvalidKey { template, .. } | Self::NotConfigured { template, .. } = self {

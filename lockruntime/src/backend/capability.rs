@@ -23,7 +23,7 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// For backends: exclusion within this process, and nothing else.
+    /// For backends: all flags are `false`, which describes a backend whose locks only work within this process.
     #[must_use]
     pub const fn new() -> Self {
         Self {

@@ -14,7 +14,7 @@
 //! * **renew** lengthens the lease of a ticket that holds the lock under this fencing token. It never creates a lock.
 //! * **release** gives the lock of this ticket to the first living ticket, or frees it. Somebody else's lock is untouched. With
 //!   [`ReleaseRequest::keep`], the key stays locked instead, and the lock expires after that time.
-//! * **withdraw** removes the ticket from the queue, then releases.
+//! * **withdraw** removes the ticket from the queue. If the ticket got the lock meanwhile, the storage releases that lock.
 //!
 //! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the
 //! result expires, no ticket with [`AcquireRequest::once`] waits for this lock or gets it.
@@ -40,8 +40,8 @@
 //! doesn't.
 //!
 //! Every call returns within its request's timeout, plus the time to connect if there is no connection. After an error the outcome is
-//! unknown, so the manager repeats the request or undoes it. For an acquire request, an [`AcquireReply::last`] of 0 says that it wasn't
-//! sent, or can't be executed any more.
+//! unknown, so the manager repeats the request or undoes it. If an acquire request fails, set [`AcquireReply::last`] to the latest time at
+//! which the storage may still execute it. Set the field to 0 if the request wasn't sent, or can't be executed any more.
 //!
 //! The conformance suite in `tests/conformance` runs over every backend.
 
