@@ -27,7 +27,7 @@ impl TlsSettings {
         Self::default()
     }
 
-    /// Trusts only these certificate authorities, and servers with one of these certificates.
+    /// Trusts the certificate authorities in `pem` instead of the machine's. A server is also trusted if its own certificate is in `pem`.
     pub fn ca(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.ca = Some(pem.into());
         self

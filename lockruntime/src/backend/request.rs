@@ -29,7 +29,8 @@ pub struct AcquireRequest {
     pub lease: Duration,
     /// In queue mode: how long the ticket's process counts as alive on this lock from now on.
     pub presence: Duration,
-    /// How long the reply may take. A request that is executed later must not change anything.
+    /// How long the reply may take, counted from when the request is sent. If the storage executes the request after this time, the request
+    /// must not change anything.
     pub valid: Duration,
     /// The channel for handoff messages to this ticket.
     pub channel: Arc<str>,
