@@ -151,7 +151,10 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Err(unsupported("list of its locks"))))
     }
 
-    /// Checks each server, for operators. `listing` selects the keys to look at. Empty by default.
+    /// Checks each server, for operators. The default implementation returns an empty list.
+    ///
+    /// If a check reads keys, `listing` selects the locks whose keys it reads. For example, the Redis backend checks that these keys
+    /// expire.
     fn server_info(&self, listing: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {
         drop(listing);
         Box::pin(std::future::ready(Ok(Vec::new())))
