@@ -747,3 +747,31 @@ async fn an_abandoned_ticket_passes_its_lock_on() {
         tidy::end(&server, key, lease, 0).await;
     }
 }
+
+/// The network was slow while the manager connected. Later, runtimes get their connections, and dead waiters cost the usual time.
+#[tokio::test]
+async fn d04_timeouts_recover_with_the_network() {
+    let (server, threads) = (RedisServer::start(), Threads::default());
+    let (proxy, raw) = (Proxy::before(&server.address()), server.raw());
+    let (key, round_trip) = ("boleto:direct-recovers", timing::presence() / 2);
+    proxy.delay(round_trip / 2);
+    let locks = threads.manager(&server.url_at(&proxy.address()), true);
+    let lock = || {
+        locks
+            .lock(key)
+            .lease(timing::long_lease())
+            .wait(timing::timeout())
+    };
+    let holder = lock().acquire().await.unwrap();
+    proxy.heal();
+    warm(&locks, &threads).await;
+    let check = async {
+        let queue = wire::queue(key);
+        timing::until("it waits", timing::timeout(), || raw.has(&queue)).await;
+        // a queue lasts for two presences, and a presence for at least five round trips
+        assert!(raw.left(&queue).unwrap() < round_trip * 10);
+        holder.release().await.unwrap();
+    };
+    tokio::join!(lock().run(async {}), check).0.unwrap();
+    tidy::end(&server, key, timing::lease(), 0).await;
+}

@@ -50,6 +50,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
+/// The first and the longest pause before a long round trip is measured again.
+const MEASURING_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// Keeps one connection open. See the [module](self).
 pub(in crate::backend::redis) struct Supervisor {
@@ -304,9 +306,11 @@ impl Supervisor {
                     }
                     self.emit_findings(&mut reported, health.findings);
                 }
-                // a connection that was replaced must not stay open because of this task
-                drop(connection);
-                subscription.await;
+                future::join(
+                    self.measure_while_slow(connection, channel, notifier),
+                    subscription,
+                )
+                .await;
             };
             let broken = until_broken(&new.liveness, background);
             self.while_following(Some(new), broken).await;
@@ -415,6 +419,35 @@ impl Supervisor {
         *reported = findings;
     }
 
+    /// The requests that check the user's rights, with keys of this server.
+    fn rights_requests(&self, channel: &str) -> [Cmd; 2] {
+        let prefix = rights::prefix_of(channel);
+        let probe = (self.probe.as_ref()).map_or_else(|| prefix.clone(), |of| of(&prefix));
+        rights::requests(&probe, channel)
+    }
+
+    /// Measures the round trip until it is short. Otherwise a slow moment would lengthen all timeouts for as long as the connection lives.
+    async fn measure_while_slow(
+        &self,
+        connection: Arc<Connection>,
+        channel: &str,
+        notifier: &Notifier,
+    ) {
+        let (mut pause, longest) = MEASURING_PAUSES;
+        while connection.is_slow() {
+            clock::sleep(pause).await;
+            pause = (pause * 2).min(longest);
+            let ([unknown_script, _], sent) = (self.rights_requests(channel), clock::now());
+            // any other error may come from a proxy on the way
+            if let Err(error) = connection.send(&unknown_script).await
+                && error.code() == Some("NOSCRIPT")
+            {
+                let round_trip = connection.add_round_trip(clock::now().since(sent));
+                self.report_round_trip(round_trip, notifier);
+            }
+        }
+    }
+
     /// Reports a round trip if the network is slow, or no longer is, so that timeouts follow it.
     fn report_round_trip(&self, round_trip: Duration, notifier: &Notifier) {
         let slow = round_trip >= SLOW_ROUND_TRIP;
@@ -480,9 +513,7 @@ impl Supervisor {
         if connecting >= CONNECT_TIMEOUT {
             self.report_round_trip(connecting, notifier);
         }
-        let prefix = rights::prefix_of(channel);
-        let probe = (self.probe.as_ref()).map_or_else(|| prefix.clone(), |of| of(&prefix));
-        let [by_hash, script] = rights::requests(&probe, channel);
+        let [by_hash, script] = self.rights_requests(channel);
         let sent = clock::now();
         let by_hash = async {
             let answer = send(&inner, &by_hash).await;
