@@ -1,9 +1,11 @@
-//! Shutdowns without a budget, and two at the same time.
+//! Shutdowns without a budget, two at the same time, and functions that take long to stop.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lockruntime::{LockError, LockManager};
-use tests::timing;
+use tests::{RedisServer, timing};
 use tokio::sync::oneshot;
 
 /// With a budget of zero, functions are stopped at once.
@@ -40,4 +42,48 @@ async fn every_shutdown_keeps_its_own_budget() {
         timing::soon("the shutdown ends", locks.shutdown(timing::millis(50))).await;
     }
     drop(guard);
+}
+
+/// Blocks for two leases when it is dropped, and then sets its flag.
+struct SlowCleanup(Arc<AtomicBool>);
+
+impl Drop for SlowCleanup {
+    fn drop(&mut self) {
+        timing::block(timing::lease() * 2);
+        self.0.store(true, Ordering::SeqCst);
+    }
+}
+
+/// A function is stopped by `max_hold` or by a shutdown, and its destructors take longer than its lease.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn d16_nobody_enters_while_a_stopped_function_cleans_up() {
+    let server = RedisServer::start();
+    for shutdown in [false, true] {
+        let (locks, other) = (server.manager(), server.manager());
+        let cleaned = Arc::new(AtomicBool::new(false));
+        let (begun, running) = oneshot::channel();
+        let (first, cleanup) = (locks.clone(), SlowCleanup(Arc::clone(&cleaned)));
+        let call = tokio::spawn(async move {
+            let mut request = first.lock("k").lease(timing::lease());
+            if !shutdown {
+                request = request.max_hold(timing::lease() / 2);
+            }
+            let function = async move {
+                let _cleanup = cleanup;
+                begun.send(()).expect("the test waits for it");
+                std::future::pending::<()>().await;
+            };
+            request.run(function).await
+        });
+        timing::soon("it runs", running).await.unwrap();
+        if shutdown {
+            locks.shutdown(Duration::ZERO).await;
+        }
+        let next = other
+            .lock("k")
+            .run(async { cleaned.load(Ordering::SeqCst) });
+        let was_cleaned = timing::soon("the next call runs", next).await.unwrap();
+        assert!(was_cleaned, "two at once; shutdown: {shutdown}");
+        call.await.unwrap().unwrap_err();
+    }
 }

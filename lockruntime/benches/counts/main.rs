@@ -21,9 +21,11 @@ use floor::Floor;
 
 const CALLS: u32 = 2_000;
 /// What is counted.
-const SIDES: [&str; 4] = ["raw commands", "guard", "attribute", "in memory"];
+const SIDES: [&str; 5] = ["raw commands", "guard", "attribute", SOCKET, "in memory"];
 /// The attribute, with the same key for all tasks.
 const CONTENDED: &str = "16 waiters";
+/// The attribute over a Unix socket. Like TLS, that uses the connection of the `redis` crate instead of our own.
+const SOCKET: &str = "Unix socket";
 
 #[distributed_lock(key = "boleto:<id>", lease = "30s", manager = manager)]
 async fn pay(manager: &LockManager, id: usize) -> Result<(), LockError> {
@@ -41,13 +43,18 @@ enum Caller {
 impl Caller {
     async fn new(side: &str, address: &str) -> Self {
         let manager = || {
-            let url = format!("redis://{address}");
+            let scheme = if side == SOCKET {
+                "redis+unix"
+            } else {
+                "redis"
+            };
+            let url = format!("{scheme}://{address}");
             LockManager::from_url(&url).expect("the test server's address is valid")
         };
         match side {
             "raw commands" => Self::Raw(Floor::connect(address).await),
             "guard" => Self::Guard(manager()),
-            "attribute" | CONTENDED => Self::Attribute(manager()),
+            "attribute" | CONTENDED | SOCKET => Self::Attribute(manager()),
             _ => Self::Attribute(LockManager::memory()),
         }
     }
@@ -80,14 +87,18 @@ fn main() {
     }
     let mut numbers = Vec::new();
     let server = RedisServer::start();
+    let address = |side| match side {
+        SOCKET => server.socket(),
+        _ => server.address(),
+    };
     for side in SIDES {
-        let (times, bytes) = runtime().block_on(allocations(side, &server.address()));
+        let (times, bytes) = runtime().block_on(allocations(side, &address(side)));
         numbers.push((format!("allocations, {side}"), Some(times)));
         numbers.push((format!("bytes, {side}"), Some(bytes)));
     }
     for side in SIDES {
         for tasks in [1, 64] {
-            let count = instructions::of_client(side, tasks, &server.address());
+            let count = instructions::of_client(side, tasks, &address(side));
             numbers.push((format!("instructions, {side}, {tasks}"), count));
         }
     }

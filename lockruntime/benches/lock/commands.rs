@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tests::RedisServer;
 use tests::server::{Monitor, Seen};
+use tests::{RedisServer, timing};
 
 use crate::bench::Bench;
 use crate::contender::manager;
@@ -50,7 +50,8 @@ pub(crate) fn run(bench: &mut Bench) {
             let (manager, runtime) = (manager(&server.address()), &bench.runtime);
             let guard = runtime.block_on(manager.lock(&burst.key).acquire());
             let guard = guard.expect("the lock is free");
-            let waiting = while_waiting(driver, &burst, &monitor);
+            driver.send(&burst);
+            let waiting = while_waiting(&monitor);
             let snapshot = runtime.block_on(manager.snapshot(&burst.key));
             let queued = snapshot.expect("the server runs").waiting.len();
             assert_eq!(queued, TASKS, "all wait for this lock");
@@ -59,7 +60,8 @@ pub(crate) fn run(bench: &mut Bench) {
         } else {
             let raw = server.raw();
             raw.run::<()>(&["SET", &burst.key, "somebody"]);
-            let waiting = while_waiting(driver, &burst, &monitor);
+            driver.send(&burst);
+            let waiting = while_waiting(&monitor);
             raw.run::<()>(&["DEL", &burst.key]);
             waiting
         };
@@ -70,12 +72,44 @@ pub(crate) fn run(bench: &mut Bench) {
             .report
             .row(what, who, waiting, "", String::new(), goal);
     }
+    crowd(bench);
+}
+
+/// Waiting costs the same for each process, however many of its calls wait.
+fn crowd(bench: &mut Bench) {
+    let (processes, tasks) = (10, 500);
+    let server = RedisServer::start();
+    let burst = Job {
+        who: "attribute".to_owned(),
+        work: Work::Burst,
+        address: server.address(),
+        key: "bench-crowd".to_owned(),
+        tasks,
+        length: Duration::ZERO,
+        start: Duration::ZERO,
+    };
+    let manager = manager(&server.address());
+    let guard = manager.lock(&burst.key).lease(Duration::from_secs(600));
+    let guard = bench.runtime.block_on(guard.acquire());
+    let _guard = guard.expect("the lock is free");
+    let mut drivers: Vec<_> = (0..processes)
+        .map(|_| Driver::ourselves(&["serve"]))
+        .collect();
+    for driver in &mut drivers {
+        driver.send(&burst);
+    }
+    let queue = format!("lib_mutex_queue:{{lib_lock:app:prod:{}}}", burst.key);
+    let all_wait = || server.raw().run::<usize>(&["ZCARD", &queue]) == processes * tasks;
+    timing::block_until("all wait", timing::timeout(), all_wait);
+    let waiting = while_waiting(&server.monitor());
+    let what = "commands of 5,000 waiters of ten processes per second";
+    let goal = Some(Goal::at_most(20.0, 22.0));
+    (bench.report).row(what, "attribute", waiting, "", String::new(), goal);
 }
 
 /// Commands per second of all waiters, while another caller holds the lock.
-fn while_waiting(driver: &mut Driver, burst: &Job, monitor: &Monitor) -> f64 {
+fn while_waiting(monitor: &Monitor) -> f64 {
     let heartbeats = 8;
-    driver.send(burst);
     std::thread::sleep(HEARTBEAT);
     let mark = monitor.mark();
     std::thread::sleep(HEARTBEAT * heartbeats);

@@ -39,6 +39,16 @@ pub(crate) fn spec(mode: Mode, wait: Option<u64>) -> CallSpec {
     }
 }
 
+fn acquisition(spec: CallSpec) -> Arc<Acquisition> {
+    let ticket = OwnerToken::new(ProcessId::random());
+    Arc::new(Acquisition::new(spec, ticket, at(0), None, Arc::default()))
+}
+
+/// A call in queue mode, before its first step.
+pub(crate) fn new_call() -> Arc<Acquisition> {
+    acquisition(spec(Mode::Queue, None))
+}
+
 /// One acquisition without a storage. The test sends the replies.
 struct Bench {
     acquisition: Arc<Acquisition>,
@@ -57,15 +67,8 @@ impl Bench {
 
     /// Takes the first step at 0.
     fn begin(spec: CallSpec, input: Input) -> (Self, Option<Request>) {
-        let acquisition = Acquisition::new(
-            spec,
-            OwnerToken::new(ProcessId::random()),
-            at(0),
-            None,
-            Arc::default(),
-        );
         let mut bench = Self {
-            acquisition: Arc::new(acquisition),
+            acquisition: acquisition(spec),
             timer: None,
             queue: None,
             done: false,

@@ -36,12 +36,14 @@ pub(crate) fn begin() {
 
 /// The time since the switch. `None` on a thread with the machine's clock.
 #[expect(clippy::disallowed_methods, reason = "this is a place that reads time")]
+#[inline]
 fn passed() -> Option<(Begin, Duration)> {
     let begin = BEGIN.get()?;
     Some((begin, Instant::now().duration_since(begin.instant)))
 }
 
 /// The current virtual time. Each call returns a later moment, even while the test's clock is paused.
+#[inline]
 pub(crate) fn now() -> Option<Moment> {
     let (begin, passed) = passed()?;
     let next = LAST.get() + Duration::from_nanos(1);

@@ -165,28 +165,14 @@ impl KeyQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acquisition::tests::spec;
-    use crate::options::Mode;
-    use crate::token::ProcessId;
-
-    fn waiting() -> Arc<Acquisition> {
-        let (process, since) = (ProcessId::random(), Moment::ZERO);
-        let spec = spec(Mode::Queue, None);
-        Arc::new(Acquisition::new(
-            spec,
-            OwnerToken::new(process),
-            since,
-            None,
-            Arc::default(),
-        ))
-    }
+    use crate::acquisition::tests::new_call;
 
     /// The reply to the first ticket's request comes late. Its lock must not count from the second one's request, which was sent later.
     #[test]
     fn a_request_proves_nothing_about_an_earlier_ticket() {
         let at = |ms: u32| Moment::ZERO + Duration::from_millis(1) * ms;
         let timing = Timing::default();
-        let (first, second) = (waiting(), waiting());
+        let (first, second) = (new_call(), new_call());
         let mut queue = KeyQueue::new();
         queue.join(&second, (2, 1), at(10), Duration::ZERO, (at(11), &timing));
         queue.join(&first, (1, 0), at(5), Duration::ZERO, (at(12), &timing));

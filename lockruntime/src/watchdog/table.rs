@@ -396,21 +396,8 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acquisition::tests::spec;
-    use crate::options::Mode;
+    use crate::acquisition::tests::new_call;
     use crate::token::ProcessId;
-
-    fn call() -> Arc<Acquisition> {
-        let (process, since) = (ProcessId::random(), Moment::ZERO);
-        let spec = spec(Mode::Queue, None);
-        Arc::new(Acquisition::new(
-            spec,
-            OwnerToken::new(process),
-            since,
-            None,
-            Arc::default(),
-        ))
-    }
 
     #[test]
     fn timers_of_ended_calls_are_removed() {
@@ -424,7 +411,7 @@ mod tests {
     #[test]
     fn the_last_call_of_a_shutdown_wakes_the_thread() {
         let (table, timing) = (Table::default(), Timing::default());
-        let calls = [call(), call()];
+        let calls = [new_call(), new_call()];
         for call in &calls {
             drop(table.enter(call, None));
         }
@@ -443,12 +430,12 @@ mod tests {
     #[test]
     fn a_gate_opens_in_either_order() {
         let (table, timing) = (Table::default(), Timing::default());
-        let left = call();
+        let left = new_call();
         for blocks_key in [false, true] {
             let mut effects = Effects::default();
             effects.blocks_key = Some(blocks_key);
             drop(table.apply(&left, &effects, (Moment::ZERO, &timing)));
-            let (entered, _) = table.enter(&call(), None);
+            let (entered, _) = table.enter(&new_call(), None);
             assert_eq!(entered, Admission::Starts, "{blocks_key}");
         }
     }

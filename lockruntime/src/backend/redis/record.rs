@@ -3,6 +3,7 @@
 //! It is `{"owner":"<32 hex>","fencingToken":<16 digits>,…}`. The scripts write these two fields, and compare them as bytes. The other
 //! fields are encoded here.
 
+use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
@@ -30,10 +31,11 @@ pub(super) fn rest(request: &AcquireRequest, to: &mut Text) {
     to.add(",\"processId\":").number(holder.process_id);
     json(&holder.name_of, to.add(",\"nameOf\":"));
     let created = humantime::format_rfc3339_millis(holder.created);
-    let lease = millis_up(request.lease);
-    to.add(",\"dataCriacao\":\"").add(&created.to_string());
-    to.add("\",\"tempoExpiracao\":").number(lease);
-    to.add(",\"tempoRestanteExpiracao\":").number(lease);
+    write!(to.add(",\"dataCriacao\":\"").0, "{created}").expect("the year has four digits");
+    let mut lease = itoa::Buffer::new();
+    let lease = lease.format(millis_up(request.lease));
+    to.add("\",\"tempoExpiracao\":").add(lease);
+    to.add(",\"tempoRestanteExpiracao\":").add(lease);
     to.add(",\"version\":").number(RECORD_VERSION);
     // the script that stores a result looks for this text
     to.add(if request.once { ",\"once\":true}" } else { "}" });

@@ -29,16 +29,21 @@ impl Script {
         keys: usize,
         write: impl Fn(&mut Cmd),
     ) -> Result<Value, RedisError> {
-        if connection.needs_script_text(self.bit) {
-            return send(connection, asking, &self.whole(keys, write)).await;
-        }
-        let by_hash = command("EVALSHA", self.hash.as_bytes(), keys, &write);
-        match send(connection, asking, &by_hash).await {
-            // the server doesn't have the script, so it has not run
-            Err(error) if error.kind() == ServerErrorKind::NoScript.into() => {
-                send(connection, asking, &self.whole(keys, write)).await
+        // a loop with one `await` keeps the future small, and each request allocates it
+        let mut by_hash = !connection.needs_script_text(self.bit);
+        loop {
+            let command = if by_hash {
+                command("EVALSHA", self.hash.as_bytes(), keys, &write)
+            } else {
+                self.whole(keys, &write)
+            };
+            match send(connection, asking, &command).await {
+                // the server doesn't have the script, so it has not run
+                Err(error) if by_hash && error.kind() == ServerErrorKind::NoScript.into() => {
+                    by_hash = false;
+                }
+                reply => return reply,
             }
-            answer => answer,
         }
     }
 
@@ -51,7 +56,8 @@ impl Script {
 async fn send(connection: &Connection, asking: bool, command: &Cmd) -> Result<Value, RedisError> {
     #[cfg(feature = "cluster")]
     if asking {
-        return connection.send_asking(command).await;
+        // boxed, because it is large and rare
+        return Box::pin(connection.send_asking(command)).await;
     }
     #[cfg(not(feature = "cluster"))]
     let _ = asking;
