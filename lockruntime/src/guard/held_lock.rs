@@ -150,8 +150,10 @@ impl HeldLock {
 
     /// Extends the lease to `length`, counted from this call. After `Ok`, you can rely on the lock for that time, minus 1 % and 2 ms
     /// because clocks run at different speeds. This is true even if the storage can't be reached from then on, or this thread blocks. If
-    /// the present lease lasts longer, it stays as it is. Later renewals request `length` too, or the old lease if that is longer. With
-    /// `watchdog(false)`, the lease is extended once and not renewed after that.
+    /// the lease already lasts longer, it stays as it is.
+    ///
+    /// Later renewals use the longer length. For example, if you extend a lease of 30 s to 2 minutes, each renewal requests 2 minutes. If
+    /// you pass 10 s instead, renewals still request 30 s. With `watchdog(false)`, the lease is extended once and not renewed after that.
     ///
     /// `max_hold` still applies. This waits for the storage's reply. If the storage can't be reached, it waits until the present lease
     /// ends, and then returns an error. Dropping the future doesn't take the request back.

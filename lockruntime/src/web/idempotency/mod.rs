@@ -64,8 +64,8 @@ const REPLAYED: &str = "idempotency-replayed";
 /// authentication runs first. If several tenants or hosts share the storage, include the tenant or host in the name. In axum, put this
 /// layer on the outermost router, because nested routers don't see the whole path.
 ///
-/// [`LockManager::shutdown`] stops handlers like all locked functions. The server's own shutdown only waits for those whose client is still
-/// there, so call both.
+/// Your HTTP server's graceful shutdown doesn't wait for a handler whose client has left. So call [`LockManager::shutdown`] too. It gives
+/// these handlers time to finish, and stops them when that time is nearly over.
 #[cfg_attr(feature = "axum", doc = "```")]
 #[cfg_attr(not(feature = "axum"), doc = "```ignore")]
 /// use std::time::Duration;
