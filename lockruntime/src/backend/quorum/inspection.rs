@@ -19,12 +19,11 @@ impl Quorum {
     /// the lock: a request is still running, or has left something behind.
     pub(super) async fn list(&self, listing: &Listing) -> Result<Vec<Listed>, BackendError> {
         let until = clock::now() + LIST;
-        let round = self.all(|node| {
-            let listing = listing.clone();
-            async move { node.list(&listing).await }
-        });
+        let round = self.all(|node| node.backend.list(listing.clone()));
+        let inventories = self.collect(round, until).await?;
         let mut locks: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
-        for lock in self.collect(round, until).await?.into_iter().flatten() {
+        // a single server has no gaps
+        for lock in inventories.into_iter().flat_map(|found| found.locks) {
             locks.entry(lock.key.clone()).or_default().push(lock);
         }
         let needed = majority(self.nodes.len());
@@ -37,32 +36,23 @@ impl Quorum {
     /// The checks of each node, including those that don't reply.
     pub(super) async fn server_info(&self, listing: &Listing) -> Vec<ServerInfo> {
         let until = clock::now() + LIST;
-        let mut round = self.all(|node| {
-            let listing = listing.clone();
-            async move { node.server_info(&listing).await }
-        });
+        let mut round = self.all(|node| node.backend.server_info(listing.clone()));
         let mut replies = BTreeMap::new();
         while let Some((node, reply)) = round.next(until).await {
             replies.insert(node, reply);
         }
-        let nodes = self.nodes.iter().enumerate();
         let info = |(index, node): (usize, &Node)| match replies.remove(&index) {
-            Some(Ok(info)) => info,
-            failed => {
-                let error = failed.and_then(Result::err).map(|error| error.to_string());
-                let why = error.unwrap_or_else(|| "no reply in time".to_owned());
-                ServerInfo::silent(node.name(), why)
-            }
+            // there is exactly one server
+            Some(Ok(servers)) => servers,
+            Some(Err(error)) => vec![ServerInfo::silent(node.name(), error.to_string())],
+            None => vec![ServerInfo::silent(node.name(), "no reply in time")],
         };
-        nodes.map(info).collect()
+        self.nodes.iter().enumerate().flat_map(info).collect()
     }
 
     pub(super) async fn snapshot(&self, record: String) -> Result<Snapshot, BackendError> {
         let until = clock::now() + SNAPSHOT;
-        let round = self.all(|node| {
-            let record = record.clone();
-            async move { node.backend.snapshot(&record).await }
-        });
+        let round = self.all(|node| node.backend.snapshot(&record));
         let seen = self.collect(round, until).await?;
         let owner = |snapshot: &Snapshot| Some(snapshot.held.as_ref()?.owner);
         let held = seen.iter().find(|snapshot| {

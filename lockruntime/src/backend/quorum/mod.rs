@@ -145,13 +145,7 @@ impl Quorum {
         let mut tally = Tally::new(self.nodes.len());
         let mut replies = Vec::new();
         while let Some((node, reply)) = round.next(until).await {
-            match reply {
-                Ok(reply) => {
-                    tally.yes(node);
-                    replies.push(reply);
-                }
-                Err(error) => tally.failed(node, error),
-            }
+            replies.extend(tally.count(node, reply));
         }
         if tally.is_quorate() {
             Ok(replies)
@@ -202,13 +196,7 @@ impl Quorum {
         while tally.verdict() == Verdict::Open
             && let Some((node, reply)) = round.next(until).await
         {
-            match reply {
-                Ok(had) => {
-                    was_ours |= had;
-                    tally.yes(node);
-                }
-                Err(error) => tally.failed(node, error),
-            }
+            was_ours |= tally.count(node, reply) == Some(true);
         }
         let mut missing: Vec<_> = tally.failures().collect();
         let leftover = Leftover {
@@ -346,13 +334,7 @@ impl Quorum {
     ) {
         let send = |node: Node, replies| node.backend.heartbeat(batch.clone(), replies);
         let read = |_, (node, reply), tally: &mut Tally, heartbeats: &mut Vec<_>| {
-            match reply {
-                Ok(heartbeat) => {
-                    heartbeats.push(heartbeat);
-                    tally.yes(node);
-                }
-                Err(error) => tally.failed(node, error),
-            }
+            heartbeats.extend(tally.count(node, reply));
             match tally.verdict() {
                 Verdict::Open => None,
                 Verdict::Won => Some(Ok(together(heartbeats, majority(self.nodes.len())))),
@@ -365,7 +347,7 @@ impl Quorum {
     /// The findings of all nodes, without duplicates. An error if less than a majority could be checked.
     async fn health(&self) -> Result<Health, BackendError> {
         let until = clock::now() + SNAPSHOT * 2;
-        let round = self.all(|node| async move { node.backend.health().await });
+        let round = self.all(|node| node.backend.health());
         let mut health = Health::new();
         for found in self.collect(round, until).await? {
             health.add(found);
@@ -452,15 +434,9 @@ impl Backend for QuorumBackend {
     fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            let ReleaseRequest {
-                record,
-                ticket,
-                keep,
-                timeout,
-                ..
-            } = request;
-            let name = String::new();
-            shared.release(&record, ticket, name, keep, timeout).await
+            let (record, ticket, name) = (&request.record, request.ticket, String::new());
+            let released = shared.release(record, ticket, name, request.keep, request.timeout);
+            released.await
         })
     }
 
@@ -468,15 +444,9 @@ impl Backend for QuorumBackend {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
             let sent = clock::millis_up(clock::now().since(Moment::ZERO));
-            let name = request.ticket_name();
-            let WithdrawRequest {
-                record,
-                ticket,
-                timeout,
-                ..
-            } = request;
-            let released = shared.release(&record, ticket, name, None, timeout).await?;
-            Ok(Withdrawn::new(released, sent))
+            let (record, ticket, name) = (&request.record, request.ticket, request.ticket_name());
+            let released = shared.release(record, ticket, name, None, request.timeout);
+            Ok(Withdrawn::new(released.await?, sent))
         })
     }
 

@@ -21,7 +21,6 @@ const FORGOTTEN: Duration = Duration::from_millis(200);
 
 /// A ticket that nodes have sent a message to.
 struct TicketMessages {
-    ticket: OwnerToken,
     /// The last token of each node. It is the same on all nodes after the release of the same lock.
     nodes: BTreeMap<usize, FencingToken>,
     since: Moment,
@@ -34,7 +33,7 @@ struct NodeEvents {
     back: Vec<Moment>,
     /// The round trip to each node.
     round_trips: Vec<Duration>,
-    tickets: Vec<TicketMessages>,
+    tickets: BTreeMap<OwnerToken, TicketMessages>,
 }
 
 /// What to do after a node's message to a ticket.
@@ -56,7 +55,7 @@ impl Notifications {
             state: Mutex::new(NodeEvents {
                 back: vec![Moment::ZERO; nodes],
                 round_trips: vec![Duration::ZERO; nodes],
-                tickets: Vec::new(),
+                tickets: BTreeMap::new(),
             }),
             background,
         }
@@ -110,37 +109,21 @@ impl NodeEvents {
         now: Moment,
     ) -> Forward {
         self.tickets
-            .retain(|messages| messages.since + FORGOTTEN > now);
+            .retain(|_, messages| messages.since + FORGOTTEN > now);
         let needed = majority(self.back.len());
-        let place = self
-            .tickets
-            .iter()
-            .position(|messages| messages.ticket == ticket);
-        let place = place.unwrap_or_else(|| {
-            self.tickets.push(TicketMessages {
-                ticket,
-                nodes: BTreeMap::new(),
-                since: now,
-                passed_on: None,
-            });
-            self.tickets.len() - 1
+        let messages = self.tickets.entry(ticket).or_insert(TicketMessages {
+            nodes: BTreeMap::new(),
+            since: now,
+            passed_on: None,
         });
-        let Some(messages) = self.tickets.get_mut(place) else {
-            return Forward::No;
-        };
         messages.since = now;
         messages.nodes.insert(node, last);
         if messages.nodes.len() < needed || messages.passed_on == Some(last) {
             return Forward::No;
         }
         messages.passed_on = Some(last);
-        if messages
-            .nodes
-            .values()
-            .filter(|seen| **seen == last)
-            .count()
-            >= needed
-        {
+        let same = messages.nodes.values().filter(|seen| **seen == last);
+        if same.count() >= needed {
             Forward::Now
         } else {
             Forward::Later

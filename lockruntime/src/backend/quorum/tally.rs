@@ -51,6 +51,13 @@ impl Tally {
         self.failed.push((node, error));
     }
 
+    /// Counts every reply as a yes, and returns it unless it is an error.
+    pub(super) fn count<T>(&mut self, node: usize, reply: Result<T, BackendError>) -> Option<T> {
+        let reply = reply.map_err(|error| self.failed(node, error)).ok()?;
+        self.yes(node);
+        Some(reply)
+    }
+
     pub(super) fn verdict(&self) -> Verdict {
         let most = self.nodes - self.failed.len();
         if self.yes.len() >= majority(self.nodes) {
@@ -112,8 +119,7 @@ impl Tally {
             |kind: BackendErrorKind| !kind.is_transient() || kind == BackendErrorKind::Unreachable;
         let kind = match &self.failed[..] {
             [(_, first), rest @ ..]
-                if self.yes.is_empty()
-                    && self.no.is_empty()
+                if !self.has_votes()
                     && self.failed.len() >= majority(self.nodes)
                     && lasts(first.kind())
                     && rest.iter().all(|(_, error)| error.kind() == first.kind()) =>
