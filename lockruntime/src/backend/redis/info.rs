@@ -6,7 +6,7 @@ use crate::health::{Finding, Health};
 
 const OLDEST: (u32, u32) = (6, 2);
 
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
         .map(str::trim)

@@ -1,6 +1,5 @@
 //! What an operator can do: list all locks, and check each server.
 
-use super::connect::Connection;
 use super::{CONNECT_LIMIT, RedisShared, scan, server_info};
 use crate::backend::{BackendError, Inventory, Listed, Listing, ServerInfo};
 
@@ -12,7 +11,7 @@ impl RedisShared {
         let mut answered = false;
         for (_, connection) in self.topology.connections(CONNECT_LIMIT).await? {
             let found = match connection {
-                Ok(connection) => self.list_of(&connection, listing).await,
+                Ok(connection) => scan::list(&connection, &self.scripts.list, listing).await,
                 Err(error) => Err(error),
             };
             match found {
@@ -31,22 +30,6 @@ impl RedisShared {
         failed.filter(|_| !answered).map_or(Ok(inventory), Err)
     }
 
-    async fn list_of(
-        &self,
-        connection: &Connection,
-        listing: &Listing,
-    ) -> Result<Inventory, BackendError> {
-        let (locks, elsewhere) = scan::list(connection, &self.scripts.list, listing).await?;
-        let mut inventory = Inventory::from(locks);
-        if elsewhere > 0 {
-            inventory.gaps.push(format!(
-                "{elsewhere} locks are migrating between Redis at {} and another server; list them again soon",
-                connection.address()
-            ));
-        }
-        Ok(inventory)
-    }
-
     /// Checks each server that has locks.
     pub(super) async fn server_info(
         &self,
@@ -55,9 +38,7 @@ impl RedisShared {
         let mut servers = Vec::new();
         for (address, connection) in self.topology.connections(CONNECT_LIMIT).await? {
             servers.push(match connection {
-                Ok(connection) => {
-                    server_info::collect(connection.address(), &connection, listing).await
-                }
+                Ok(connection) => server_info::collect(&connection, listing).await,
                 Err(error) => ServerInfo::silent(&address, error.to_string()),
             });
         }

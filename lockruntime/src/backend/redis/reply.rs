@@ -98,12 +98,8 @@ pub(super) fn renewed(value: &Value) -> Option<Renewed> {
 
 /// Whether the script for shared locks has to be called instead.
 pub(super) fn is_shared(value: &Value) -> bool {
-    sequence(value).is_some_and(|parts| {
-        parts
-            .iter()
-            .take(2)
-            .any(|word| text(word) == Some("SHARED"))
-    })
+    let mut words = sequence(value).unwrap_or_default().iter().take(2);
+    words.any(|word| text(word) == Some("SHARED"))
 }
 
 pub(super) fn released(value: &Value) -> Option<Released> {
@@ -162,12 +158,10 @@ pub(super) fn snapshot(value: &Value) -> Option<Result<Snapshot, ()>> {
     .into_iter();
     let held = holders.next();
     let other_holders = holders.collect();
+    let (tickets, _) = tickets.as_chunks();
     let waiting = tickets
-        .chunks_exact(4)
-        .map(|ticket| {
-            let [name, place, dies, words] = ticket else {
-                return None;
-            };
+        .iter()
+        .map(|[name, place, dies, words]| {
             let dies = number(dies)?.checked_sub(micros / 1_000);
             let place = number(place)?;
             // a newer version may write something else here
@@ -193,10 +187,7 @@ pub(super) fn snapshot(value: &Value) -> Option<Result<Snapshot, ()>> {
 /// its beginning.
 fn several(holds: &[Value], micros: u64) -> Option<Vec<Held>> {
     let mut several = Vec::with_capacity(holds.len() / 3);
-    for hold in holds.chunks_exact(3) {
-        let [ticket, ends, rest] = hold else {
-            return None;
-        };
+    for [ticket, ends, rest] in holds.as_chunks().0 {
         let left = number(ends)?.saturating_sub(micros / 1_000);
         if left == 0 {
             continue;
@@ -307,12 +298,10 @@ pub(super) fn refusals(value: &Value) -> Option<Refusals> {
     let now = number(seconds)?
         .checked_mul(1_000)?
         .checked_add(number(micros)? / 1_000)?;
+    let (refused, _) = refused.as_chunks();
     let refused = refused
-        .chunks_exact(2)
-        .map(|pair| match pair {
-            [command, message] => Some((text(command)?.to_owned(), text(message)?.to_owned())),
-            _ => None,
-        })
+        .iter()
+        .map(|[command, message]| Some((text(command)?.to_owned(), text(message)?.to_owned())))
         .collect::<Option<_>>()?;
     Some(Refusals {
         now: (now > 0).then_some(now),

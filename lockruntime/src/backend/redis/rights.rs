@@ -95,6 +95,7 @@ impl fmt::Display for Missing {
 }
 
 /// The result of the check.
+#[derive(Default)]
 pub(super) struct RightsCheck {
     /// The server's clock in milliseconds; `None` when the user may not read it.
     pub(super) now: Option<u64>,
@@ -109,10 +110,9 @@ pub(super) struct RightsCheck {
 impl RightsCheck {
     /// Adds a refused command that only some locks need.
     pub(super) fn add_missing(&mut self, command: &str, error_text: &str, channel: &str) {
-        let missing = self.missing.take();
-        let mut missing = missing.unwrap_or_else(|| Missing::new(prefix_of(channel)));
+        let none = || Missing::new(prefix_of(channel));
+        let missing = self.missing.get_or_insert_with(none);
         missing.add(command, error_text);
-        self.missing = Some(missing);
     }
 }
 
@@ -134,14 +134,8 @@ pub(super) fn evaluate(
     by_hash: Result<Value, RedisError>,
     script: Result<Value, RedisError>,
 ) -> Result<RightsCheck, RedisError> {
-    let prefix = prefix_of(channel);
-    let mut check = RightsCheck {
-        now: None,
-        missing: None,
-        unpublished: None,
-        replica: false,
-    };
-    let mut missing = Missing::new(prefix);
+    let mut check = RightsCheck::default();
+    let mut missing = Missing::new(prefix_of(channel));
     for (command, answer) in [("evalsha", by_hash), ("eval", script)] {
         match answer {
             // the expected answer: calling by hash is allowed

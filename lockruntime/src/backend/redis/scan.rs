@@ -8,7 +8,7 @@ use redis::{Cmd, RedisError, Value};
 use super::connect::Connection;
 use super::script::Script;
 use super::{SNAPSHOT_TIMEOUT, keys, no_reply, reply, server_error};
-use crate::backend::{BackendError, Listed, Listing};
+use crate::backend::{BackendError, Inventory, Listed, Listing};
 
 /// How many keys one `SCAN` examines.
 const BATCH: usize = 500;
@@ -48,12 +48,12 @@ fn page_of(answer: &Value) -> Option<(&str, &[Value])> {
     Some((reply::text(next)?, reply::sequence(found)?))
 }
 
-/// The locks that are held or waited for, and how many can't be read because the cluster is moving them.
+/// The locks that are held or waited for. Those that the cluster is moving can't be read, and are a gap.
 pub(super) async fn list(
     connection: &Connection,
     script: &Script,
     listing: &Listing,
-) -> Result<(Vec<Listed>, usize), BackendError> {
+) -> Result<Inventory, BackendError> {
     let names = names(connection, listing).await?;
     let records: BTreeSet<String> = names
         .iter()
@@ -65,10 +65,16 @@ pub(super) async fn list(
         .into_iter()
         .map(|record| read(connection, script, listing, record));
     let seen: Vec<_> = stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
-    let all = seen.len();
-    let here: Vec<_> = seen.into_iter().flatten().collect();
-    let elsewhere = all - here.len();
-    Ok((here.into_iter().flatten().collect(), elsewhere))
+    let elsewhere = seen.iter().filter(|lock| lock.is_none()).count();
+    let locks = seen.into_iter().flatten().flatten().collect();
+    let mut gaps = Vec::new();
+    if elsewhere > 0 {
+        gaps.push(format!(
+            "{elsewhere} locks are migrating between Redis at {} and another server; list them again soon",
+            connection.address()
+        ));
+    }
+    Ok(Inventory { locks, gaps })
 }
 
 /// Reads one lock. The outer `None` means that the cluster is moving it, the inner one that it is gone.
@@ -93,17 +99,15 @@ async fn read(
         .ok_or_else(|| connection.unreadable_reply())
 }
 
-/// How many keys of these locks never expire, and one of them. Locks never write such keys.
+/// The keys of these locks that never expire. Locks never write such keys.
 pub(super) async fn endless(
     connection: &Connection,
     listing: &Listing,
-) -> Result<(u64, Option<String>), BackendError> {
+) -> Result<Vec<String>, BackendError> {
     let names = names(connection, listing).await?;
     let checks = names.into_iter().map(|name| is_endless(connection, name));
     let endless: Vec<_> = stream::iter(checks).buffered(AT_ONCE).try_collect().await?;
-    let mut endless = endless.into_iter().flatten();
-    let first = endless.next();
-    Ok((u64::from(first.is_some()) + endless.count() as u64, first))
+    Ok(endless.into_iter().flatten().collect())
 }
 
 /// The name, if the key never expires.

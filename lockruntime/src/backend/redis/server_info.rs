@@ -7,7 +7,8 @@ use redis::{FromRedisValue, Value};
 
 use super::connect::Connection;
 use super::{reply, scan, server_error};
-use crate::backend::{CheckState, Listing, ServerInfo};
+use crate::backend::CheckState::{Bad, Good, Unknown, Warning};
+use crate::backend::{Listing, ServerInfo};
 use crate::clock;
 use crate::health::Finding;
 
@@ -20,30 +21,29 @@ const LAG: u64 = 2;
 const PINGS: u32 = 5;
 
 /// Checks one server.
-pub(super) async fn collect(
-    address: &str,
-    connection: &Connection,
-    listing: &Listing,
-) -> ServerInfo {
-    let mut info = ServerInfo::of(address);
+pub(super) async fn collect(connection: &Connection, listing: &Listing) -> ServerInfo {
+    let mut info = ServerInfo::of(connection.address());
     match read_info(connection).await {
         Ok(text) => add_info(&mut info, &text),
-        Err(message) => info.add("server", CheckState::Unknown, message),
+        Err(message) => info.add("server", Unknown, message),
     }
     rights(&mut info, connection);
     clock(&mut info, connection).await;
-    match scan::endless(connection, listing).await {
-        Ok((0, _)) => info.add("expiry", CheckState::Good, "every key of these locks expires"),
-        Ok((count, first)) => info.add(
-            "expiry",
-            CheckState::Warning,
+    let (state, result) = match scan::endless(connection, listing).await.as_deref() {
+        Ok([]) => (Good, "every key of these locks expires".to_owned()),
+        Ok(all @ [first, ..]) => (
+            Warning,
             format!(
-                "{count} keys never end, such as {}; locks don't write such keys, so find out who did, and remove them by hand",
-                first.unwrap_or_default()
+                "{} keys never end, such as {first}; locks don't write such keys, so find out who did, and remove them by hand",
+                all.len()
             ),
         ),
-        Err(_) => info.add("expiry", CheckState::Unknown, "the keys could not be listed; the user needs +scan"),
-    }
+        Err(_) => (
+            Unknown,
+            "the keys could not be listed; the user needs +scan".to_owned(),
+        ),
+    };
+    info.add("expiry", state, result);
     info
 }
 
@@ -64,24 +64,20 @@ async fn read_info(connection: &Connection) -> Result<String, String> {
 
 /// Adds the checks that need nothing but the answer to `INFO`.
 fn add_info(info: &mut ServerInfo, text: &str) {
-    let field = |name: &str| {
-        text.lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-            .map_or("", str::trim)
-    };
+    let field = |name| super::info::field(text, name).unwrap_or_default();
     let health = super::info::read(text);
     let server = health.server.unwrap_or_else(|| "unknown".to_owned());
     let finding = |is: fn(&Finding) -> bool| health.findings.iter().find(|found| is(found));
     match finding(|found| matches!(found, Finding::TooOld { .. })) {
-        Some(found) => info.add("version", CheckState::Bad, found.to_string()),
-        None => info.add("version", CheckState::Good, server),
+        Some(found) => info.add("version", Bad, found.to_string()),
+        None => info.add("version", Good, server),
     }
     match finding(|found| matches!(found, Finding::Replica)) {
-        Some(found) => info.add("role", CheckState::Bad, found.to_string()),
-        None => info.add("role", CheckState::Good, "master"),
+        Some(found) => info.add("role", Bad, found.to_string()),
+        None => info.add("role", Good, "master"),
     }
     match finding(|found| matches!(found, Finding::Evicts { .. })) {
-        Some(found) => info.add("memory", CheckState::Warning, found.to_string()),
+        Some(found) => info.add("memory", Warning, found.to_string()),
         None => {
             let limit = match field("maxmemory_human") {
                 "0B" | "" => "no limit".to_owned(),
@@ -89,11 +85,7 @@ fn add_info(info: &mut ServerInfo, text: &str) {
             };
             let policy = field("maxmemory_policy");
             let used = field("used_memory_human");
-            info.add(
-                "memory",
-                CheckState::Good,
-                format!("{used} used, {limit}, {policy}"),
-            );
+            info.add("memory", Good, format!("{used} used, {limit}, {policy}"));
         }
     }
     persistence(
@@ -107,17 +99,17 @@ fn add_info(info: &mut ServerInfo, text: &str) {
 
 fn persistence(info: &mut ServerInfo, append_only: bool, saved: &str, appended: &str) {
     if append_only && appended == "ok" {
-        info.add("persistence", CheckState::Good, "append-only file");
+        info.add("persistence", Good, "append-only file");
     } else if append_only {
         info.add(
             "persistence",
-            CheckState::Bad,
+            Bad,
             format!("the append-only file can't be written: {appended}"),
         );
     } else {
         info.add(
             "persistence",
-            CheckState::Warning,
+            Warning,
             format!(
                 "no append-only file (last snapshot: {saved}); a server that restarts forgets its locks, and two calls may run at \
                  the same time until the holders notice; if that matters, set appendonly yes"
@@ -127,45 +119,30 @@ fn persistence(info: &mut ServerInfo, append_only: bool, saved: &str, appended: 
 }
 
 fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
-    let lags: Vec<(&str, u64)> = text
-        .lines()
-        .filter(|line| line.starts_with("slave") && line.contains("state="))
-        .map(|line| {
-            let part = |name: &str| {
-                line.trim()
-                    .split([',', ':'])
-                    .find_map(|part| part.strip_prefix(name))
-            };
-            let lag = part("lag=")
-                .and_then(|lag| lag.parse().ok())
-                .unwrap_or(u64::MAX);
-            (part("ip=").unwrap_or("?"), lag)
-        })
-        .collect();
-    let late: Vec<_> = lags
-        .iter()
-        .filter(|(_, lag)| *lag > LAG)
-        .map(|(address, _)| *address)
-        .collect();
-    if lags.is_empty() {
+    let is_replica = |line: &&str| line.starts_with("slave") && line.contains("state=");
+    let (mut all, mut late) = (0, Vec::new());
+    for line in text.lines().filter(is_replica) {
+        let parts = line.trim().split([',', ':']);
+        let part = |name| parts.clone().find_map(|part| part.strip_prefix(name));
+        let lag = part("lag=").and_then(|lag| lag.parse::<u64>().ok());
+        if lag.is_none_or(|lag| lag > LAG) {
+            late.push(part("ip=").unwrap_or("?"));
+        }
+        all += 1;
+    }
+    if all == 0 {
         let count = if count.is_empty() { "0" } else { count };
-        info.add(
-            "replicas",
-            CheckState::Good,
-            format!("{count}: no server takes over if this one is lost"),
-        );
+        let result = format!("{count}: no server takes over if this one is lost");
+        info.add("replicas", Good, result);
     } else if late.is_empty() {
-        info.add(
-            "replicas",
-            CheckState::Good,
-            format!("{}, none behind by more than {LAG} s", lags.len()),
-        );
+        let result = format!("{all}, none behind by more than {LAG} s");
+        info.add("replicas", Good, result);
     } else {
-        info.add(
-            "replicas",
-            CheckState::Warning,
-            format!("{} behind by more than {LAG} s: {}; if this server fails, the latest locks are lost", late.len(), late.join(", ")),
+        let (count, late) = (late.len(), late.join(", "));
+        let result = format!(
+            "{count} behind by more than {LAG} s: {late}; if this server fails, the latest locks are lost"
         );
+        info.add("replicas", Warning, result);
     }
 }
 
@@ -173,8 +150,8 @@ fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
 fn rights(info: &mut ServerInfo, connection: &Connection) {
     let mut findings = connection.findings.iter();
     match findings.find(|found| matches!(found, Finding::Polls { .. })) {
-        Some(found) => info.add("rights", CheckState::Warning, found.to_string()),
-        None => info.add("rights", CheckState::Good, "everything that locks need"),
+        Some(found) => info.add("rights", Warning, found.to_string()),
+        None => info.add("rights", Good, "everything that locks need"),
     }
 }
 
@@ -201,7 +178,7 @@ async fn clock(info: &mut ServerInfo, connection: &Connection) {
     let Some((round_trip, ahead)) = best else {
         info.add(
             "clock",
-            CheckState::Unknown,
+            Unknown,
             "the server's clock could not be read; the user needs +time",
         );
         return;
@@ -213,13 +190,13 @@ async fn clock(info: &mut ServerInfo, connection: &Connection) {
         let says = format!(
             "{says}: locks work, but times in records and logs can't be compared; set up NTP"
         );
-        info.add("clock", CheckState::Warning, says);
+        info.add("clock", Warning, says);
     } else {
-        info.add("clock", CheckState::Good, says);
+        info.add("clock", Good, says);
     }
     info.add(
         "round trip",
-        CheckState::Good,
+        Good,
         format!("{:.2} ms", round_trip.as_secs_f64() * 1_000.0),
     );
 }
@@ -236,6 +213,7 @@ fn micros(time: &Value) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::CheckState;
 
     fn state(text: &str, topic: &str) -> CheckState {
         let mut info = ServerInfo::of("here");

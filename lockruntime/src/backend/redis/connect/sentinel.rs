@@ -331,9 +331,8 @@ impl Sentinels {
         let known = self.sentinels();
         let mut found = lock(&self.found);
         for other in reply::sequence(others).unwrap_or_default() {
-            let host = text_field(other, "ip").unwrap_or_default();
-            let port = text_field(other, "port").unwrap_or_default();
-            let Some((host, port)) = address(host, port) else {
+            let text = |name| field(other, name).and_then(reply::text).unwrap_or_default();
+            let Some((host, port)) = address(text("ip"), text("port")) else {
                 continue;
             };
             let name = format!("{host}:{port}");
@@ -464,15 +463,8 @@ fn address(host: &str, port: &str) -> Option<Address> {
 
 /// A value by its name.
 fn field<'a>(fields: &'a Value, name: &str) -> Option<&'a Value> {
-    let fields = reply::sequence(fields)?;
-    fields.chunks_exact(2).find_map(|pair| match pair {
-        [key, value] if reply::text(key) == Some(name) => Some(value),
-        _ => None,
-    })
-}
-
-fn text_field<'a>(fields: &'a Value, name: &str) -> Option<&'a str> {
-    reply::text(field(fields, name)?)
+    let mut pairs = reply::sequence(fields)?.as_chunks().0.iter();
+    pairs.find_map(|[key, value]| (reply::text(key) == Some(name)).then_some(value))
 }
 
 #[cfg(test)]

@@ -17,17 +17,11 @@ const SLOTS: u16 = 16_384;
 
 /// The slot of a key: that of its hash tag, if it has one.
 pub(in crate::backend::redis) fn slot_of(key: &str) -> u16 {
-    let bytes = key.as_bytes();
-    let tag = bytes
-        .iter()
-        .position(|byte| *byte == b'{')
-        .and_then(|open| {
-            let rest = bytes.get(open + 1..)?;
-            let close = rest.iter().position(|byte| *byte == b'}')?;
-            rest.get(..close)
-        })
+    let tag = key
+        .split_once('{')
+        .and_then(|(_, rest)| Some(rest.split_once('}')?.0))
         .filter(|tag| !tag.is_empty());
-    crc16(tag.unwrap_or(bytes)) % SLOTS
+    crc16(tag.unwrap_or(key).as_bytes()) % SLOTS
 }
 
 /// CRC-16/XMODEM, like the servers.
