@@ -23,30 +23,14 @@ pub(crate) struct Location {
     /// The URL of the first host, without the query parameters that have a field below.
     url: Url,
     /// The other hosts.
-    #[cfg_attr(
-        not(feature = "redis"),
-        expect(dead_code, reason = "only servers are several")
-    )]
     others: Vec<Url>,
     kind: Kind,
     pub(crate) app: Option<String>,
     pub(crate) environment: Option<String>,
-    #[cfg_attr(
-        not(feature = "redis"),
-        expect(dead_code, reason = "only a server is spoken to")
-    )]
     protocol: Protocol,
     /// Whether to subscribe to handoff messages. Otherwise waiters find their lock with the next heartbeat.
-    #[cfg_attr(
-        not(feature = "redis"),
-        expect(dead_code, reason = "only a server is spoken to")
-    )]
     subscribe: bool,
     tls: TlsFiles,
-    #[cfg_attr(
-        not(feature = "sentinel"),
-        expect(dead_code, reason = "only used for sentinels")
-    )]
     sentinel: Login,
     confirm_replicas: Option<usize>,
 }
@@ -136,86 +120,78 @@ impl Location {
     pub(crate) fn parse(text: &str) -> Result<Self, ConfigError> {
         let text = &*unambiguous(text)?;
         let (kind, first, others) = split(text);
-        let mut url = read(&first)?;
-        let mut others: Vec<_> = others
-            .iter()
-            .map(|url| read(url))
-            .collect::<Result<_, _>>()?;
-        let (mut app, mut environment) = (None, None);
-        let mut protocol = Protocol::default();
-        let mut subscribe = true;
-        let mut tls = TlsFiles::default();
-        let (mut sentinel, mut database) = (Login::default(), None);
-        let mut confirm_replicas = None;
+        let others = others.iter().map(|url| read(url));
+        let mut location = Self {
+            url: read(&first)?,
+            others: others.collect::<Result<_, _>>()?,
+            kind,
+            app: None,
+            environment: None,
+            protocol: Protocol::default(),
+            subscribe: true,
+            tls: TlsFiles::default(),
+            sentinel: Login::default(),
+            confirm_replicas: None,
+        };
+        let database = location.take_query()?;
+        let urls = std::iter::once(&mut location.url).chain(&mut location.others);
+        location.kind = placed(location.kind, urls, database)?;
+        Ok(location)
+    }
+
+    /// Moves the query's parameters to their fields. Returns the database of a sentinel URL.
+    fn take_query(&mut self) -> Result<Option<u32>, ConfigError> {
+        let (url, kind) = (&mut self.url, &self.kind);
+        let remote = ["redis", "rediss", "redis+unix"].contains(&url.scheme());
         let of_sentinels = matches!(kind, Kind::Sentinels(_));
-        let mut rest = Vec::new();
-        for (name, value) in url.query_pairs() {
-            let remote = ["redis", "rediss", "redis+unix"].contains(&url.scheme());
+        let (mut database, mut rest) = (None, Vec::new());
+        for (name, value) in url.query_pairs().into_owned() {
             match &*name {
                 // shells write an unset variable like this
                 name if value.is_empty() && PARAMETERS.contains(&name) => {}
-                "app" => app = Some(value.into_owned()),
-                "env" => environment = Some(value.into_owned()),
+                "app" => self.app = Some(value),
+                "env" => self.environment = Some(value),
+                "protocol" if remote && value == "2" => self.protocol = Protocol::Resp2,
+                "protocol" if remote && value == "3" => self.protocol = Protocol::Resp3,
                 "protocol" if remote => {
-                    protocol = match &*value {
-                        "2" => Protocol::Resp2,
-                        "3" => Protocol::Resp3,
-                        _ => {
-                            return Err(ConfigError::new(
-                                "the lock URL's protocol is 2 or 3 (RESP2 or RESP3)",
-                            ));
-                        }
-                    }
+                    return Err(ConfigError::new(
+                        "the lock URL's protocol is 2 or 3 (RESP2 or RESP3)",
+                    ));
                 }
+                "subscribe" if remote && value == "yes" => self.subscribe = true,
+                "subscribe" if remote && value == "no" => self.subscribe = false,
                 "subscribe" if remote => {
-                    subscribe = match &*value {
-                        "yes" => true,
-                        "no" => false,
-                        _ => {
-                            return Err(ConfigError::new("the lock URL's subscribe is yes or no"));
-                        }
-                    }
+                    return Err(ConfigError::new("the lock URL's subscribe is yes or no"));
                 }
                 "tls_ca" | "tls_cert" | "tls_key" if remote && url.scheme() != "rediss" => {
                     return Err(ConfigError::new(format!(
                         "the lock URL's {name} is for TLS; write rediss://"
                     )));
                 }
-                "sentinel_user" if of_sentinels => sentinel.user = Some(value.into_owned()),
-                "sentinel_password" if of_sentinels => sentinel.password = Some(value.into_owned()),
+                "sentinel_user" if of_sentinels => self.sentinel.user = Some(value),
+                "sentinel_password" if of_sentinels => self.sentinel.password = Some(value),
                 "db" if of_sentinels => database = Some(number(&value, "db")?),
-                "confirm_replicas" if remote && kind != Kind::Quorum => {
-                    confirm_replicas = Some(number(&value, "confirm_replicas")?);
+                "confirm_replicas" if remote && *kind != Kind::Quorum => {
+                    self.confirm_replicas = Some(number(&value, "confirm_replicas")?);
                 }
-                "tls_ca" if remote => tls.ca = Some(value.into_owned()),
-                "tls_cert" if remote => tls.certificate = Some(value.into_owned()),
-                "tls_key" if remote => tls.key = Some(value.into_owned()),
-                _ => rest.push((name.into_owned(), value.into_owned())),
+                "tls_ca" if remote => self.tls.ca = Some(value),
+                "tls_cert" if remote => self.tls.certificate = Some(value),
+                "tls_key" if remote => self.tls.key = Some(value),
+                _ => rest.push((name, value)),
             }
         }
         // don't show it: a password with an `&` continues here
-        let secret = sentinel.password.is_some() || rest.iter().any(|(name, _)| name == "pass");
+        let secret =
+            self.sentinel.password.is_some() || rest.iter().any(|(name, _)| name == "pass");
         url.set_query(None);
         for (name, value) in rest {
             let known = url.scheme() == "redis+unix" && ["db", "user", "pass"].contains(&&*name);
             if !known {
-                return Err(unknown(url.scheme(), &kind, &name, secret));
+                return Err(unknown(url.scheme(), kind, &name, secret));
             }
             url.query_pairs_mut().append_pair(&name, &value);
         }
-        let kind = placed(kind, std::iter::once(&mut url).chain(&mut others), database)?;
-        Ok(Self {
-            url,
-            others,
-            kind,
-            app,
-            environment,
-            protocol,
-            subscribe,
-            tls,
-            sentinel,
-            confirm_replicas,
-        })
+        Ok(database)
     }
 
     /// Sets how many replicas must confirm a grant.
@@ -229,12 +205,6 @@ impl Location {
         Ok(())
     }
 
-    /// Whether the servers use TLS.
-    #[cfg(feature = "tls")]
-    pub(crate) fn is_tls(&self) -> bool {
-        self.url.scheme() == "rediss"
-    }
-
     pub(crate) fn backend(&self) -> Result<Arc<dyn Backend>, ConfigError> {
         match self.url.scheme() {
             "memory" => Ok(Arc::new(MemoryBackend::new())),
@@ -243,19 +213,12 @@ impl Location {
                 self.of_servers(Servers::new(self.hosts(), self.protocol.into())?)
             }
             #[cfg(not(feature = "redis"))]
-            scheme @ ("redis" | "redis+unix") => Err(ConfigError::new(format!(
-                "{scheme}:// needs lockruntime's feature `redis`, which is switched off"
-            ))),
+            scheme @ ("redis" | "redis+unix") => Err(without(scheme, "redis")),
             #[cfg(feature = "tls")]
             "rediss" => self.tls_backend(&self.tls.read()?),
             #[cfg(not(feature = "tls"))]
             "rediss" => {
                 // report the missing feature even if a file can't be read
-                let TlsFiles {
-                    ca: _,
-                    certificate: _,
-                    key: _,
-                } = &self.tls;
                 Err(ConfigError::new(
                     "rediss:// needs lockruntime's feature `tls`, which is switched off; without TLS write redis://",
                 ))
@@ -273,9 +236,9 @@ impl Location {
 
     /// Creates the backend for these servers.
     #[cfg(feature = "redis")]
-    fn of_servers(&self, servers: Servers) -> Result<Arc<dyn Backend>, ConfigError> {
-        let servers = servers.subscribing(self.subscribe);
-        let servers = servers.confirmed_by(self.confirm_replicas.filter(|replicas| *replicas > 0));
+    fn of_servers(&self, mut servers: Servers) -> Result<Arc<dyn Backend>, ConfigError> {
+        servers.subscribe = self.subscribe;
+        servers.replicas = self.confirm_replicas.filter(|replicas| *replicas > 0);
         match &self.kind {
             Kind::One => {
                 let server = servers.apart()?.pop();
@@ -308,7 +271,7 @@ impl Location {
     /// Creates the backend with certificates that don't come from the URL's files.
     #[cfg(feature = "tls")]
     pub(crate) fn backend_with(&self, tls: &TlsSettings) -> Result<Arc<dyn Backend>, ConfigError> {
-        if !self.is_tls() {
+        if self.url.scheme() != "rediss" {
             return Err(ConfigError::new(
                 "certificates for TLS were given, and the URL is without it; write rediss://",
             ));
@@ -332,10 +295,7 @@ impl Location {
     }
 }
 
-#[cfg(all(
-    feature = "redis",
-    not(all(feature = "cluster", feature = "quorum", feature = "sentinel"))
-))]
+#[cfg(not(all(feature = "cluster", feature = "quorum", feature = "sentinel")))]
 fn without(scheme: &str, feature: &str) -> ConfigError {
     ConfigError::new(format!(
         "{scheme}:// needs lockruntime's feature `{feature}`, which is switched off"
@@ -360,11 +320,7 @@ fn placed<'a>(
                 if master.is_empty() {
                     master = url.path().trim_matches('/').to_owned();
                 }
-                url.set_path(
-                    &database
-                        .map(|number| number.to_string())
-                        .unwrap_or_default(),
-                );
+                url.set_path(&database.map_or_else(String::new, |number| number.to_string()));
                 if url.port().is_none() && url.set_port(Some(SENTINEL_PORT)).is_err() {
                     return Err(ConfigError::new(
                         "the lock URL has no host between its commas",

@@ -8,7 +8,7 @@ use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::Connection;
 use super::reply::{self, HeartbeatPart};
-use super::{RedisShared, ScriptCall, keys, no_reply, record};
+use super::{RedisShared, keys, no_reply, record};
 use crate::backend::{
     BackendError, HeartbeatReply, HeartbeatRequest, RenewRequest, Renewed, Replies,
 };
@@ -82,31 +82,20 @@ impl RedisShared {
             return;
         };
         let mut route = self.short_route(&first.record, first.timeout);
-        let call = ScriptCall {
-            script: &self.scripts.heartbeat.alone,
-            keys: keys::ALONE * requests.len(),
-            write: |_: &Connection, command: &mut Cmd| {
-                for (_, request) in requests {
-                    keys::write(&request.record, keys::ALONE, command);
-                }
-                arguments(first, command);
-            },
-        };
-        let (connection, value) = match self.call(&mut route, call).await {
-            Ok(answered) => answered,
-            Err(no) => {
-                for (index, _) in requests {
-                    replies.report(*index, Err(no.error.again()));
-                }
-                return;
+        let (script, keys) = (&self.scripts.heartbeat.alone, keys::ALONE * requests.len());
+        let write = |_: &Connection, command: &mut Cmd| {
+            for (_, request) in requests {
+                keys::write(&request.record, keys::ALONE, command);
             }
+            arguments(first, command);
+        };
+        let (connection, value) = match self.call(&mut route, script, keys, write).await {
+            Ok(answered) => answered,
+            Err(no) => return fail(requests, replies, || no.error.again()),
         };
         let read = reply::heartbeat(&value).filter(|(_, read)| read.len() == requests.len());
         let Some((now, read)) = read else {
-            for (index, _) in requests {
-                replies.report(*index, Err(connection.unreadable_reply()));
-            }
-            return;
+            return fail(requests, replies, || connection.unreadable_reply());
         };
         connection.set_server_time(now, clock::now());
         for ((index, request), read) in requests.iter().zip(read) {
@@ -123,15 +112,12 @@ impl RedisShared {
         request: &HeartbeatRequest,
     ) -> Result<HeartbeatReply, BackendError> {
         let mut route = self.short_route(&request.record, request.timeout);
-        let call = ScriptCall {
-            script: &self.scripts.heartbeat.shared,
-            keys: keys::SHARED,
-            write: |_: &Connection, command: &mut Cmd| {
-                keys::write(&request.record, keys::SHARED, command);
-                arguments(request, command);
-            },
+        let script = &self.scripts.heartbeat.shared;
+        let write = |_: &Connection, command: &mut Cmd| {
+            keys::write(&request.record, keys::SHARED, command);
+            arguments(request, command);
         };
-        let called = self.call(&mut route, call).await;
+        let called = self.call(&mut route, script, keys::SHARED, write).await;
         let (connection, value) = called.map_err(|no| no.error)?;
         match reply::heartbeat(&value).map(|(_, read)| read).as_deref() {
             Some([HeartbeatPart::Reply(reply)]) => Ok(*reply),
@@ -144,15 +130,10 @@ impl RedisShared {
         if !one_server {
             // each request has its own route, so a blocked or missing server doesn't delay the others
             let each = batch.iter().enumerate();
-            return all(each.map(|(index, renew)| self.renew_one(index, renew, replies))).await;
+            return all(each.map(|(index, renew)| self.renew(index, renew, replies))).await;
         }
         let calls = together(batch).into_iter();
         all(calls.map(|renewals| self.renew_together(renewals, replies))).await;
-    }
-
-    async fn renew_one(&self, index: usize, renew: &RenewRequest, replies: &Replies<Renewed>) {
-        self.renew(renew, |result| replies.report(index, result))
-            .await;
     }
 
     async fn renew_together(
@@ -166,7 +147,7 @@ impl RedisShared {
         };
         if !renewed {
             let each = renewals.into_iter();
-            all(each.map(|(index, renew)| self.renew_one(index, renew, replies))).await;
+            all(each.map(|(index, renew)| self.renew(index, renew, replies))).await;
         }
     }
 
@@ -177,18 +158,13 @@ impl RedisShared {
         renewals: &[(usize, &RenewRequest)],
         replies: &Replies<Renewed>,
     ) -> bool {
-        let fail = |error: &dyn Fn() -> BackendError| {
-            for (index, _) in renewals {
-                replies.report(*index, Err(error()));
-            }
-        };
         let Some(supervisor) = self.topology.single() else {
             return false;
         };
         let connection = match supervisor.connection(first.timeout).await {
             Ok(connection) => connection,
             Err(error) => {
-                fail(&|| error.again());
+                fail(renewals, replies, || error.again());
                 return true;
             }
         };
@@ -207,7 +183,7 @@ impl RedisShared {
             Some(Ok(value)) => report(&connection, &value, renewals, replies),
             Some(Err(_)) => return false,
             None => {
-                fail(&|| no_reply(&connection, first.timeout));
+                fail(renewals, replies, || no_reply(&connection, first.timeout));
                 if let Some(Ok(value)) = clock::within(first.lease, call).await {
                     report(&connection, &value, renewals, replies);
                 }
@@ -221,6 +197,13 @@ impl RedisShared {
 fn arguments(request: &HeartbeatRequest, command: &mut Cmd) {
     command.write_arg_fmt(request.process);
     command.write_arg_fmt(millis_up(request.presence));
+}
+
+/// Reports an error for each request of a call.
+fn fail<R, T>(requests: &[(usize, R)], replies: &Replies<T>, error: impl Fn() -> BackendError) {
+    for (index, _) in requests {
+        replies.report(*index, Err(error()));
+    }
 }
 
 fn report(

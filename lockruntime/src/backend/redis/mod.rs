@@ -75,15 +75,11 @@ struct RedisShared {
 }
 
 impl RedisBackend {
-    fn on(topology: Topology) -> Self {
-        Self::confirmed_on(topology, None)
-    }
-
-    /// The same with the number of replicas that must confirm a grant.
-    fn confirmed_on(topology: Topology, replicas: Option<Replicas>) -> Self {
+    /// `replicas`: how many must confirm a grant.
+    fn on(topology: Topology, replicas: Option<Replicas>) -> Self {
         Self {
             shared: Arc::new(RedisShared {
-                topology: topology.confirms_replicas(replicas.is_some()),
+                topology,
                 scripts: Scripts::new(),
                 replicas,
                 recent: Recent::default(),
@@ -98,14 +94,6 @@ struct NoReply {
     may_have_run: bool,
 }
 
-/// A script with its keys and arguments.
-struct ScriptCall<'a, W> {
-    script: &'a Script,
-    /// How many keys `write` adds, before the arguments.
-    keys: usize,
-    write: W,
-}
-
 impl RedisShared {
     /// The route of a request that somebody waits for. It may take `limit`, and before that the time to connect.
     fn route<'a>(&'a self, record: &'a str, limit: Duration) -> Route<'a> {
@@ -118,10 +106,14 @@ impl RedisShared {
     }
 
     /// Calls a script on the server that has these keys. Returns the connection that was used, and the reply.
+    ///
+    /// `keys`: how many keys `write` adds, before the arguments.
     async fn call(
         &self,
         route: &mut Route<'_>,
-        call: ScriptCall<'_, impl Fn(&Connection, &mut Cmd)>,
+        script: &Script,
+        keys: usize,
+        write: impl Fn(&Connection, &mut Cmd),
     ) -> Result<(Arc<Connection>, Value), NoReply> {
         // on a former master, before another server replaced it
         let mut may_have_run = false;
@@ -130,9 +122,8 @@ impl RedisShared {
                 error: if may_have_run { error } else { error.unsent() },
                 may_have_run,
             })?;
-            let write = |command: &mut Cmd| (call.write)(&connection, command);
-            let asking = route.is_asking();
-            let sent = (call.script).call(&connection, asking, call.keys, write);
+            let write = |command: &mut Cmd| write(&connection, command);
+            let sent = script.call(&connection, route.is_asking(), keys, write);
             match connection.within(route.time_left(), sent).await {
                 Some(Ok(value)) => return Ok((connection, value)),
                 Some(Err(error)) => {
@@ -159,32 +150,28 @@ impl RedisShared {
     /// Calls the script for exclusive locks. If that replies that the lock is shared, calls the other script.
     async fn call_either(
         &self,
+        route: &mut Route<'_>,
         scripts: &Pair,
         sharing: Sharing,
-        record: &str,
-        limit: Duration,
         arguments: impl Fn(&Connection, &mut Cmd),
     ) -> Result<(Arc<Connection>, Value), NoReply> {
+        let (mut script, mut count) = (&scripts.alone, keys::ALONE);
+        if sharing != Sharing::Alone {
+            (script, count) = (&scripts.shared, keys::SHARED);
+        }
         // both calls use one route, so the time to connect counts once
-        let mut route = self.route(record, limit);
-        let arguments = &arguments;
-        let call = |script, keys| ScriptCall {
-            script,
-            keys: keys + usize::from(scripts.result),
-            write: move |connection: &Connection, command: &mut Cmd| {
-                keys::write_with(record, keys, scripts.result, command);
+        loop {
+            let (record, keys) = (route.record, count + usize::from(scripts.result));
+            let write = |connection: &Connection, command: &mut Cmd| {
+                keys::write_with(record, count, scripts.result, command);
                 arguments(connection, command);
-            },
-        };
-        if sharing == Sharing::Alone {
-            let alone = call(&scripts.alone, keys::ALONE);
-            let (connection, value) = self.call(&mut route, alone).await?;
-            if !reply::is_shared(&value) {
+            };
+            let (connection, value) = self.call(route, script, keys, write).await?;
+            if count == keys::SHARED || !reply::is_shared(&value) {
                 return Ok((connection, value));
             }
+            (script, count) = (&scripts.shared, keys::SHARED);
         }
-        let shared = call(&scripts.shared, keys::SHARED);
-        self.call(&mut route, shared).await
     }
 
     /// What a release did. If replicas must confirm grants, the next ticket of this process doesn't have the lock yet.
@@ -210,15 +197,11 @@ impl RedisShared {
             &self.scripts.acquire
         };
         for _ in 0..=CORRECTIONS {
-            let called = self
-                .call_either(
-                    scripts,
-                    request.sharing,
-                    &request.record,
-                    request.valid,
-                    &arguments,
-                )
-                .await;
+            let called = {
+                let mut route = self.route(&request.record, request.valid);
+                self.call_either(&mut route, scripts, request.sharing, &arguments)
+                    .await
+            };
             let last = last.load(Ordering::Relaxed);
             let (connection, value) = match called {
                 Ok(answered) => answered,
@@ -227,16 +210,12 @@ impl RedisShared {
                     return AcquireReply::new(Err(no.error), last);
                 }
             };
-            match reply::acquired(&value, request.lease) {
-                Some((now, acquired)) => {
-                    connection.set_server_time(now, clock::now());
-                    if let Some(acquired) = acquired {
-                        return self.confirm(&connection, request, acquired, last).await;
-                    }
-                }
-                None => {
-                    return AcquireReply::new(Err(connection.unreadable_reply()), last);
-                }
+            let Some((now, acquired)) = reply::acquired(&value, request.lease) else {
+                return AcquireReply::new(Err(connection.unreadable_reply()), last);
+            };
+            connection.set_server_time(now, clock::now());
+            if let Some(acquired) = acquired {
+                return self.confirm(&connection, request, acquired, last).await;
             }
         }
         AcquireReply::new(Err(clock_jumps(self.topology.name())), 0)
@@ -269,7 +248,8 @@ impl RedisShared {
     }
 
     /// Renews one lease. After a timeout, also reports the reply if it still arrives.
-    async fn renew(&self, request: &RenewRequest, report: impl Fn(Result<Renewed, BackendError>)) {
+    async fn renew(&self, index: usize, request: &RenewRequest, replies: &Replies<Renewed>) {
+        let report = |result| replies.report(index, result);
         let renewal = Renewal::of(&self.scripts, request);
         let mut route = self.short_route(&request.record, request.timeout);
         let read = |connection: &Connection, value: &Value| {
@@ -283,13 +263,12 @@ impl RedisShared {
             let mut call = pin!(renewal.call(&connection, route.is_asking()));
             match connection.within(route.time_left(), &mut call).await {
                 Some(Ok(value)) => {
-                    let renewed = match read(&connection, &value) {
-                        Ok(Renewed::Renewed) => {
-                            self.confirm_renewal(&connection, &renewal, route.time_left())
-                                .await
-                        }
-                        other => other,
-                    };
+                    let renewed = read(&connection, &value);
+                    // the replicas must have the renewal, or the lease would be shorter after a failover
+                    if let (Ok(Renewed::Renewed), Some(replicas)) = (&renewed, &self.replicas) {
+                        let confirmed = replicas.confirm(&connection, &renewal, route.time_left());
+                        return report(confirmed.await.and(renewed));
+                    }
                     return report(renewed);
                 }
                 Some(Err(error)) => {
@@ -311,49 +290,24 @@ impl RedisShared {
         }
     }
 
-    /// Waits until the replicas have the renewal. Otherwise the lease would be shorter after a failover.
-    async fn confirm_renewal(
-        &self,
-        connection: &Connection,
-        renewal: &Renewal<'_>,
-        limit: Duration,
-    ) -> Result<Renewed, BackendError> {
-        if let Some(replicas) = &self.replicas {
-            replicas.confirm(connection, renewal, limit).await?;
-        }
-        Ok(Renewed::Renewed)
-    }
-
     async fn release(&self, request: &ReleaseRequest) -> Result<Released, BackendError> {
         let scripts = match request.result {
             Some(_) => &self.scripts.release_once,
             None => &self.scripts.release,
         };
-        let (connection, value) = self
-            .call_either(
-                scripts,
-                request.sharing,
-                &request.record,
-                request.timeout,
-                |_, command| arguments::release(request, command),
-            )
-            .await
-            .map_err(|no| no.error)?;
+        let mut route = self.route(&request.record, request.timeout);
+        let write = |_: &Connection, command: &mut Cmd| arguments::release(request, command);
+        let called = self.call_either(&mut route, scripts, request.sharing, write);
+        let (connection, value) = called.await.map_err(|no| no.error)?;
         let released = reply::released(&value).ok_or_else(|| connection.unreadable_reply())?;
         Ok(self.confirmed(released))
     }
 
     async fn withdraw(&self, request: &WithdrawRequest) -> Result<Withdrawn, BackendError> {
-        let (connection, value) = self
-            .call_either(
-                &self.scripts.withdraw,
-                request.sharing,
-                &request.record,
-                request.timeout,
-                |_, command| arguments::withdraw(request, command),
-            )
-            .await
-            .map_err(|no| no.error)?;
+        let mut route = self.route(&request.record, request.timeout);
+        let write = |_: &Connection, command: &mut Cmd| arguments::withdraw(request, command);
+        let called = self.call_either(&mut route, &self.scripts.withdraw, request.sharing, write);
+        let (connection, value) = called.await.map_err(|no| no.error)?;
         let (now, released) =
             reply::withdrawn(&value).ok_or_else(|| connection.unreadable_reply())?;
         connection.set_server_time(now, clock::now());
@@ -363,31 +317,23 @@ impl RedisShared {
     /// How long a stored result is still kept.
     async fn result(&self, record: &str, forget: bool) -> Result<Option<Duration>, BackendError> {
         let mut route = self.route(record, SNAPSHOT_TIMEOUT);
-        let call = ScriptCall {
-            script: &self.scripts.result,
-            keys: 1,
-            write: |_: &Connection, command: &mut Cmd| {
-                command.arg(keys::of_result(record));
-                command.arg(if forget { "forget" } else { "" });
-            },
+        let write = |_: &Connection, command: &mut Cmd| {
+            command.arg(keys::of_result(record));
+            command.arg(if forget { "forget" } else { "" });
         };
-        let called = self.call(&mut route, call).await;
+        let called = self.call(&mut route, &self.scripts.result, 1, write).await;
         let (_, value) = called.map_err(|no| no.error)?;
         Ok(reply::number(&value).map(Duration::from_millis))
     }
 
     async fn snapshot(&self, record: &str) -> Result<Snapshot, BackendError> {
         let mut route = self.route(record, SNAPSHOT_TIMEOUT);
-        let call = ScriptCall {
-            script: &self.scripts.snapshot,
-            keys: keys::SHARED,
-            write: |_: &Connection, command: &mut Cmd| {
-                keys::write(record, keys::SHARED, command);
-                command.arg(SHOWN);
-            },
+        let write = |_: &Connection, command: &mut Cmd| {
+            keys::write(record, keys::SHARED, command);
+            command.arg(SHOWN);
         };
-        let called = self.call(&mut route, call).await;
-        let (connection, value) = called.map_err(|no| no.error)?;
+        let called = self.call(&mut route, &self.scripts.snapshot, keys::SHARED, write);
+        let (connection, value) = called.await.map_err(|no| no.error)?;
         let snapshot = reply::snapshot(&value).ok_or_else(|| connection.unreadable_reply())?;
         snapshot.map_err(|()| {
             let message = format!(

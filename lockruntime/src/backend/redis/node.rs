@@ -9,12 +9,8 @@ use super::arguments::Text;
 use super::connect::Connection;
 use super::record;
 use super::script::{Script, Scripts};
-use super::{
-    CORRECTIONS, RedisBackend, RedisShared, ScriptCall, arguments, clock_jumps, keys, reply,
-};
-use crate::backend::{
-    AcquireRequest, Backend, BackendError, BackendErrorKind, Listed, Listing, ServerInfo,
-};
+use super::{CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, reply};
+use crate::backend::{AcquireRequest, BackendError};
 use crate::clock::{self, millis_up};
 use crate::token::{FencingToken, OwnerToken};
 
@@ -95,48 +91,41 @@ fn marker(record: &str) -> String {
     format!("lib_mutex_queue:{{lib_lock:{app}:{env}:}}:q")
 }
 
-fn write_run(connection: &Connection, command: &mut Cmd) {
-    let (run, started) = &connection.run;
-    command.write_arg(run.as_bytes());
-    command.write_arg_fmt(started);
-}
-
 impl Node {
     pub(crate) fn name(&self) -> &str {
         self.backend.shared.topology.name()
     }
 
-    fn shared(&self) -> &RedisShared {
-        &self.backend.shared
-    }
-
     /// The server's clock in microseconds, as far as we know it.
     pub(crate) fn server_micros(&self) -> Option<u64> {
-        let connection = self.shared().topology.single()?.current()?;
+        let connection = self.backend.shared.topology.single()?.current()?;
         Some(connection.server_now() * 1_000)
     }
 
-    /// Calls a script that must not be executed later than `valid` after it was sent.
+    /// Calls a script that must not be executed later than `valid` after it was sent. `write` gets that time by the server's clock,
+    /// and adds the arguments between the keys and the server's run.
     async fn timed<T>(
         &self,
         script: &Script,
-        (keys, record): (usize, &str),
+        record: &str,
         valid: Duration,
-        write: impl Fn(&Connection, &str, &mut Cmd),
+        write: impl Fn(&Connection, u64, &mut Cmd),
         read: impl Fn(&str, &[Value]) -> Option<T>,
     ) -> Result<T, BackendError> {
+        let write = |connection: &Connection, command: &mut Cmd| {
+            let last = connection.server_now() + millis_up(valid);
+            keys::write(record, keys::ALONE, command);
+            command.write_arg(marker(record).as_bytes());
+            write(connection, last, command);
+            let (run, started) = &connection.run;
+            command.write_arg(run.as_bytes());
+            command.write_arg_fmt(started);
+        };
+        let shared = &self.backend.shared;
         for _ in 0..=CORRECTIONS {
-            let mut route = self.shared().short_route(record, valid);
-            let call = ScriptCall {
-                script,
-                keys,
-                write: |connection: &Connection, command: &mut Cmd| {
-                    let last = connection.server_now() + millis_up(valid);
-                    write(connection, &last.to_string(), command);
-                },
-            };
-            let called = self.shared().call(&mut route, call).await;
-            let (connection, value) = called.map_err(|no| no.error)?;
+            let mut route = shared.short_route(record, valid);
+            let called = shared.call(&mut route, script, keys::ALONE + 1, &write);
+            let (connection, value) = called.await.map_err(|no| no.error)?;
             let unknown = || connection.unreadable_reply();
             let [word, now, rest @ ..] = reply::sequence(&value).ok_or_else(unknown)? else {
                 return Err(unknown());
@@ -160,15 +149,11 @@ impl Node {
         arrival: u64,
         forgets: Duration,
     ) -> Result<NodeReply, BackendError> {
-        let write = |connection: &Connection, last: &str, command: &mut Cmd| {
-            keys::write(&request.record, keys::ALONE, command);
-            command.write_arg(marker(&request.record).as_bytes());
-            let last = last.parse().unwrap_or_default();
+        let write = |connection: &Connection, last: u64, command: &mut Cmd| {
             arguments::acquire(request, connection, last, command);
             command.write_arg(record::digits(token).as_bytes());
             command.write_arg_fmt(arrival);
             command.write_arg_fmt(millis_up(forgets));
-            write_run(connection, command);
         };
         let read = |word: &str, rest: &[Value]| {
             let number = |place: usize| reply::number(rest.get(place)?);
@@ -189,9 +174,8 @@ impl Node {
                 _ => return None,
             })
         };
-        let record = (keys::ALONE + 1, &*request.record);
-        self.timed(&self.scripts.acquire, record, request.valid, write, read)
-            .await
+        let (script, record) = (&self.scripts.acquire, &request.record);
+        self.timed(script, record, request.valid, write, read).await
     }
 
     /// Also stores the lock on this node, for a ticket that has it on a majority.
@@ -201,24 +185,19 @@ impl Node {
         token: FencingToken,
         forgets: Duration,
     ) -> Result<(), BackendError> {
-        let write = |connection: &Connection, last: &str, command: &mut Cmd| {
-            keys::write(&request.record, keys::ALONE, command);
-            command.write_arg(marker(&request.record).as_bytes());
+        let write = |_: &Connection, last: u64, command: &mut Cmd| {
             arguments::ticket(request.ticket, command);
             command.write_arg(record::digits(token).as_bytes());
             let mut text = Text::default();
             record::rest(request, &mut text);
             text.end(command);
             command.write_arg_fmt(millis_up(request.lease));
-            command.write_arg(last.as_bytes());
+            command.write_arg_fmt(last);
             command.write_arg_fmt(millis_up(forgets));
-            write_run(connection, command);
         };
-        let record = (keys::ALONE + 1, &*request.record);
-        self.timed(&self.scripts.keep, record, request.valid, write, |_, _| {
-            Some(())
-        })
-        .await
+        let (script, record) = (&self.scripts.keep, &request.record);
+        self.timed(script, record, request.valid, write, |_, _| Some(()))
+            .await
     }
 
     /// Releases the ticket's lock on this node; with `token` only if it was acquired under that token. `leaves`: the ticket's name if it
@@ -231,24 +210,21 @@ impl Node {
         keep: Option<Duration>,
         timeout: Duration,
     ) -> Result<bool, BackendError> {
-        let mut route = self.shared().short_route(record, timeout);
-        let call = ScriptCall {
-            script: &self.scripts.release,
-            keys: keys::ALONE,
-            write: |_: &Connection, command: &mut Cmd| {
-                keys::write(record, keys::ALONE, command);
-                match token {
-                    Some(token) => command.write_arg(record::owned_by(ticket, token).as_bytes()),
-                    None => command.write_arg_fmt(ticket),
-                }
-                command.write_arg(leaves.as_bytes());
-                if let Some(keep) = keep {
-                    command.write_arg_fmt(millis_up(keep));
-                }
-            },
+        let shared = &self.backend.shared;
+        let mut route = shared.short_route(record, timeout);
+        let write = |_: &Connection, command: &mut Cmd| {
+            keys::write(record, keys::ALONE, command);
+            match token {
+                Some(token) => command.write_arg(record::owned_by(ticket, token).as_bytes()),
+                None => command.write_arg_fmt(ticket),
+            }
+            command.write_arg(leaves.as_bytes());
+            if let Some(keep) = keep {
+                command.write_arg_fmt(millis_up(keep));
+            }
         };
-        let called = self.shared().call(&mut route, call).await;
-        let (connection, value) = called.map_err(|no| no.error)?;
+        let called = shared.call(&mut route, &self.scripts.release, keys::ALONE, write);
+        let (connection, value) = called.await.map_err(|no| no.error)?;
         let had = reply::number(&value).ok_or_else(|| connection.unreadable_reply())?;
         Ok(had == 1)
     }
@@ -261,32 +237,13 @@ impl Node {
         (young, forgets): (Duration, Duration),
         timeout: Duration,
     ) -> Result<(), BackendError> {
-        let write = |connection: &Connection, last: &str, command: &mut Cmd| {
-            keys::write(record, keys::ALONE, command);
-            command.write_arg(marker(record).as_bytes());
-            command.write_arg(last.as_bytes());
+        let write = |_: &Connection, last: u64, command: &mut Cmd| {
+            command.write_arg_fmt(last);
             command.write_arg_fmt(millis_up(forgets));
             command.write_arg_fmt(millis_up(young));
-            write_run(connection, command);
         };
-        let record = (keys::ALONE + 1, record);
-        self.timed(&self.scripts.establish, record, timeout, write, |_, _| {
-            Some(())
-        })
-        .await
-    }
-
-    pub(crate) async fn list(&self, listing: &Listing) -> Result<Vec<Listed>, BackendError> {
-        // a single server has no gaps
-        Ok(self.backend.list(listing.clone()).await?.locks)
-    }
-
-    pub(crate) async fn server_info(&self, listing: &Listing) -> Result<ServerInfo, BackendError> {
-        let servers = self.backend.server_info(listing.clone()).await?;
-        // there is exactly one server
-        servers.into_iter().next().ok_or_else(|| {
-            let message = "there was no server to check";
-            BackendError::new(BackendErrorKind::Unreachable, message)
-        })
+        let script = &self.scripts.establish;
+        self.timed(script, record, timeout, write, |_, _| Some(()))
+            .await
     }
 }

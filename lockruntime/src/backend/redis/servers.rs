@@ -21,8 +21,10 @@ pub(crate) struct Servers {
     infos: Vec<ConnectionInfo>,
     #[cfg(feature = "tls")]
     trust: Option<Trust>,
-    replicas: Option<usize>,
-    subscribe: bool,
+    /// How many replicas must confirm a grant before it counts.
+    pub(crate) replicas: Option<usize>,
+    /// Whether to subscribe to handoff messages.
+    pub(crate) subscribe: bool,
 }
 
 impl Servers {
@@ -49,18 +51,6 @@ impl Servers {
     pub(crate) fn over_tls(mut self, settings: &TlsSettings) -> Result<Self, ConfigError> {
         self.trust = Some(Trust::new(settings)?);
         Ok(self)
-    }
-
-    /// Whether to subscribe to handoff messages.
-    pub(crate) fn subscribing(mut self, subscribe: bool) -> Self {
-        self.subscribe = subscribe;
-        self
-    }
-
-    /// How many replicas must confirm a grant before it counts.
-    pub(crate) fn confirmed_by(mut self, replicas: Option<usize>) -> Self {
-        self.replicas = replicas;
-        self
     }
 
     /// One backend per server.
@@ -97,14 +87,15 @@ impl Servers {
     /// The cluster that these servers belong to.
     #[cfg(feature = "cluster")]
     pub(crate) fn cluster(self) -> Result<RedisBackend, ConfigError> {
-        let seeds: Vec<_> = self.infos.iter().filter_map(host_and_port).collect();
-        let cluster = Cluster::new(&seeds, self.first()?);
+        let seeds = self.infos.iter().map(|info| info.addr().to_string().into());
+        let cluster = Cluster::new(seeds.collect(), self.first()?);
         Ok(self.backend(Topology::Cluster(Box::new(cluster))))
     }
 
     fn endpoint(&self, info: ConnectionInfo) -> Result<Endpoint, ConfigError> {
-        let endpoint = Endpoint::new(info).map_err(unreadable)?;
-        let endpoint = endpoint.subscribing(self.subscribe);
+        let mut endpoint = Endpoint::new(info).map_err(unreadable)?;
+        endpoint.subscribes = self.subscribe;
+        endpoint.confirms_replicas = self.replicas.is_some();
         #[cfg(feature = "tls")]
         if let Some(trust) = &self.trust {
             return endpoint.over_tls(trust);
@@ -120,16 +111,7 @@ impl Servers {
     }
 
     fn backend(&self, topology: Topology) -> RedisBackend {
-        RedisBackend::confirmed_on(topology, self.replicas.map(Replicas::new))
-    }
-}
-
-#[cfg(feature = "cluster")]
-fn host_and_port(info: &ConnectionInfo) -> Option<(String, u16)> {
-    if let redis::ConnectionAddr::Tcp(host, port) = info.addr() {
-        Some((host.clone(), *port))
-    } else {
-        None
+        RedisBackend::on(topology, self.replicas.map(Replicas::new))
     }
 }
 
@@ -138,7 +120,8 @@ impl RedisBackend {
     pub(crate) fn from_client(client: &Client) -> Result<Self, ConfigError> {
         let server = client.get_connection_info().clone();
         let endpoint = Endpoint::new(server).map_err(unreadable)?;
-        Ok(Self::on(Topology::new(Source::Server(Box::new(endpoint)))))
+        let source = Source::Server(Box::new(endpoint));
+        Ok(Self::on(Topology::new(source), None))
     }
 }
 

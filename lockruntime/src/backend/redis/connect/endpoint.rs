@@ -40,7 +40,9 @@ pub(in crate::backend::redis) struct Endpoint {
     /// Whether the server pushes messages on the connection that carries requests (RESP3).
     pub(super) pushes: bool,
     /// Whether to subscribe. Some proxies close the connection then.
-    pub(super) subscribes: bool,
+    pub(in crate::backend::redis) subscribes: bool,
+    /// Whether to open a second connection for `WAIT`.
+    pub(in crate::backend::redis) confirms_replicas: bool,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
 }
@@ -58,15 +60,10 @@ impl Endpoint {
             address,
             pushes,
             subscribes: true,
+            confirms_replicas: false,
             #[cfg(feature = "tls")]
             tls: None,
         })
-    }
-
-    /// Whether to subscribe to handoff messages.
-    pub(in crate::backend::redis) fn subscribing(mut self, subscribe: bool) -> Self {
-        self.subscribes = subscribe;
-        self
     }
 
     /// The same server over TLS.
@@ -86,7 +83,9 @@ impl Endpoint {
     pub(super) fn at(&self, host: &str, port: u16) -> Result<Self, Failure> {
         let address = ConnectionAddr::Tcp(host.to_owned(), port);
         let server = self.client.get_connection_info().clone().set_addr(address);
-        let endpoint = Self::new(server)?.subscribing(self.subscribes);
+        let mut endpoint = Self::new(server)?;
+        endpoint.subscribes = self.subscribes;
+        endpoint.confirms_replicas = self.confirms_replicas;
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let endpoint = endpoint.over_tls(&tls.trust);

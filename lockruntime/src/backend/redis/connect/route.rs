@@ -39,11 +39,7 @@ const LAST_PAUSE: Duration = Duration::from_millis(160);
 /// The route of one call. See the [module](self).
 pub(in crate::backend::redis) struct Route<'a> {
     topology: &'a Topology,
-    #[cfg_attr(
-        not(feature = "cluster"),
-        expect(dead_code, reason = "one server has all keys")
-    )]
-    record: &'a str,
+    pub(in crate::backend::redis) record: &'a str,
     connect: Duration,
     pub(in crate::backend::redis) limit: Duration,
     until: Option<Moment>,

@@ -56,8 +56,6 @@ const MEASURING_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration
 /// Keeps one connection open. See the [module](self).
 pub(in crate::backend::redis) struct Supervisor {
     source: Source,
-    /// Whether to open a second connection for `WAIT`.
-    confirms_replicas: bool,
     /// Makes the key that the check of the user's rights uses. By default the key of a lock without a name.
     probe: Option<Probe>,
     /// Notified when a connection is lost, because another server may be the master now.
@@ -86,14 +84,6 @@ pub(in crate::backend::redis) enum Source {
 }
 
 impl Source {
-    fn name(&self) -> &str {
-        match self {
-            Self::Server(endpoint) => &endpoint.address,
-            #[cfg(feature = "sentinel")]
-            Self::Master(sentinels) => sentinels.name(),
-        }
-    }
-
     fn no_answer(&self) -> Failure {
         match self {
             Self::Server(endpoint) => endpoint.no_answer(),
@@ -154,17 +144,10 @@ impl Supervisor {
             is_node: false,
             slow: AtomicBool::new(false),
             demand: Notify::new(),
-            confirms_replicas: false,
             probe: None,
             refresh: None,
             source,
         }
-    }
-
-    /// Whether to open a second connection for `WAIT`.
-    pub(in crate::backend::redis) fn confirms_replicas(mut self, confirms: bool) -> Self {
-        self.confirms_replicas = confirms;
-        self
     }
 
     /// Makes this the supervisor of one server of a cluster.
@@ -183,7 +166,11 @@ impl Supervisor {
 
     /// The server's address, or the master's name and its sentinels.
     pub(in crate::backend::redis) fn name(&self) -> &str {
-        self.source.name()
+        match &self.source {
+            Source::Server(endpoint) => &endpoint.address,
+            #[cfg(feature = "sentinel")]
+            Source::Master(sentinels) => sentinels.name(),
+        }
     }
 
     /// The server, if it is always the same one.
@@ -272,15 +259,10 @@ impl Supervisor {
                 }
             };
             attempts.clear();
-            let Connected {
-                connection,
-                liveness,
-                subscription,
-            } = connected;
-            let connection = Arc::new(connection);
+            let connection = Arc::new(connected.connection);
             let new = Current {
                 address: connection.address().to_owned(),
-                liveness,
+                liveness: connected.liveness,
             };
             // invariant 2
             #[cfg(feature = "sentinel")]
@@ -306,11 +288,8 @@ impl Supervisor {
                     }
                     self.emit_findings(&mut reported, health.findings);
                 }
-                future::join(
-                    self.measure_while_slow(connection, channel, notifier),
-                    subscription,
-                )
-                .await;
+                let measuring = self.measure_while_slow(connection, channel, notifier);
+                future::join(measuring, connected.subscription).await;
             };
             let broken = until_broken(&new.liveness, background);
             self.while_following(Some(new), broken).await;
@@ -322,16 +301,12 @@ impl Supervisor {
     }
 
     /// An attempt failed, or takes long.
-    fn failed(&self, failure: Failure, current: Option<&Current>) {
-        self.emit_lost(&failure);
+    fn failed(&self, latest: Failure, current: Option<&Current>) {
+        self.emit_lost(&latest);
         self.state.send_modify(|state| {
-            if let ConnectionState::Down {
-                attempts,
-                failure: last,
-            } = state
-            {
+            if let ConnectionState::Down { attempts, failure } = state {
                 *attempts += 1;
-                *last = failure;
+                *failure = latest;
             }
         });
         if let Some(current) = current {
@@ -361,23 +336,20 @@ impl Supervisor {
         current: Option<&Current>,
         work: impl Future<Output = T>,
     ) -> T {
-        let Some(_current) = current else {
-            return work.await;
-        };
-        match &self.source {
-            Source::Server(_) => work.await,
+        match (&self.source, current) {
             #[cfg(feature = "sentinel")]
-            Source::Master(sentinels) => {
-                let replaced = sentinels.replaced(&_current.address);
+            (Source::Master(sentinels), Some(current)) => {
+                let replaced = sentinels.replaced(&current.address);
                 match future::select(pin!(work), pin!(replaced)).await {
                     Either::Left((done, _)) => done,
                     Either::Right(((), work)) => {
-                        _current.liveness.retire();
-                        self.drop_closed(_current);
+                        current.liveness.retire();
+                        self.drop_closed(current);
                         work.await
                     }
                 }
             }
+            _ => work.await,
         }
     }
 
@@ -523,7 +495,7 @@ impl Supervisor {
         let checks = future::join4(
             rights,
             self.is_master(&inner),
-            self.open_wait(endpoint),
+            Self::open_wait(endpoint),
             self.run_of(&inner),
         );
         let subscribing = async {
@@ -617,10 +589,9 @@ impl Supervisor {
 
     /// Opens the connection for `WAIT` if one is needed. Returns the server's message with it if `WAIT` is refused.
     async fn open_wait(
-        &self,
         endpoint: &Endpoint,
     ) -> Result<Option<(MultiplexedConnection, Option<String>)>, Failure> {
-        if !self.confirms_replicas {
+        if !endpoint.confirms_replicas {
             return Ok(None);
         }
         let connection = endpoint.connect(endpoint::without_timeouts()).await?;

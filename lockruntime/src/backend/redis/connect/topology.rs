@@ -31,17 +31,6 @@ impl Topology {
         Self::Single(Box::new(Supervisor::new(source)))
     }
 
-    /// Whether to open a second connection to each server for `WAIT`.
-    pub(in crate::backend::redis) fn confirms_replicas(self, confirms: bool) -> Self {
-        match self {
-            Self::Single(supervisor) => {
-                Self::Single(Box::new(supervisor.confirms_replicas(confirms)))
-            }
-            #[cfg(feature = "cluster")]
-            Self::Cluster(cluster) => Self::Cluster(Box::new(cluster.confirms_replicas(confirms))),
-        }
-    }
-
     /// Marks the server as one node of a quorum.
     #[cfg(feature = "quorum")]
     pub(in crate::backend::redis) fn join_quorum(&mut self) {

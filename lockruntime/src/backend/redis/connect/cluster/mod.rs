@@ -52,7 +52,6 @@ pub(in crate::backend::redis) struct Cluster {
     name: String,
     /// An endpoint with the user and settings of all servers.
     server: Endpoint,
-    confirms_replicas: bool,
     slots: Arc<watch::Sender<Slots>>,
     /// Why the latest attempt to read the map failed.
     failure: Mutex<Option<Failure>>,
@@ -76,15 +75,10 @@ struct Member {
 
 impl Cluster {
     /// `seeds` are host and port of some of the servers. `server` has the user and settings of all, at any address.
-    pub(in crate::backend::redis) fn new(seeds: &[(String, u16)], server: Endpoint) -> Self {
-        let seeds: Vec<Arc<str>> = seeds
-            .iter()
-            .map(|(host, port)| format!("{host}:{port}").into())
-            .collect();
+    pub(in crate::backend::redis) fn new(seeds: Vec<Arc<str>>, server: Endpoint) -> Self {
         let (new, made) = mpsc::unbounded_channel();
         Self {
             name: seeds.join(","),
-            confirms_replicas: false,
             slots: Arc::new(watch::Sender::default()),
             failure: Mutex::new(None),
             members: Mutex::default(),
@@ -94,12 +88,6 @@ impl Cluster {
             probe: TopologyProbe::new(seeds),
             server,
         }
-    }
-
-    /// Whether to open a second connection to each server for `WAIT`.
-    pub(in crate::backend::redis) fn confirms_replicas(mut self, confirms: bool) -> Self {
-        self.confirms_replicas = confirms;
-        self
     }
 
     pub(super) fn name(&self) -> &str {
@@ -156,18 +144,13 @@ impl Cluster {
             member.used.store(true, Ordering::Relaxed);
             return Ok(Arc::clone(&member.supervisor));
         }
-        let Some((host, port)) = split_address(address) else {
-            return Err(Failure::NoAnswer { tls: false });
-        };
-        let endpoint = self.server.at(host, port)?;
+        let endpoint = endpoint_at(address, &self.server)?;
         let own = Arc::clone(&endpoint.address);
         let slots = Arc::clone(&self.slots);
-        let supervisor = Supervisor::new(Source::Server(Box::new(endpoint)))
-            .confirms_replicas(self.confirms_replicas)
-            .of_cluster(
-                Box::new(move |prefix| probe(&slots.borrow(), &own, prefix)),
-                Arc::clone(&self.refresh),
-            );
+        let supervisor = Supervisor::new(Source::Server(Box::new(endpoint))).of_cluster(
+            Box::new(move |prefix| probe(&slots.borrow(), &own, prefix)),
+            Arc::clone(&self.refresh),
+        );
         let member = Member {
             supervisor: Arc::new(supervisor),
             end: Arc::new(Notify::new()),
@@ -249,10 +232,9 @@ impl Cluster {
     /// Takes a new map. Returns whether it differs.
     fn learn(&self, found: Slots, notifier: &Notifier) -> bool {
         let mut gone = Vec::new();
-        let mut changed = false;
-        self.slots.send_if_modified(|slots| {
+        let changed = self.slots.send_if_modified(|slots| {
             let before = slots.masters();
-            changed = slots.learn(found);
+            let changed = slots.learn(found);
             gone.extend(before.difference(&slots.masters()).cloned());
             changed
         });
@@ -298,14 +280,10 @@ impl Cluster {
 
     /// Waits for the first map.
     async fn find(&self, limit: Duration) -> Result<(), BackendError> {
-        let known = self.connection(0, limit).await.map(drop);
-        known.or_else(|error| {
-            if self.slots.borrow().masters().is_empty() {
-                Err(error)
-            } else {
-                Ok(())
-            }
-        })
+        match self.connection(0, limit).await {
+            Err(error) if self.slots.borrow().masters().is_empty() => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// The findings of all masters together.
@@ -367,8 +345,10 @@ fn probe(slots: &Slots, address: &str, prefix: &str) -> String {
         .unwrap_or_else(|| prefix.to_owned())
 }
 
-/// Splits `host:port`. The host can contain colons too.
-fn split_address(address: &str) -> Option<(&str, u16)> {
-    let (host, port) = address.rsplit_once(':')?;
-    Some((host, port.parse().ok()?))
+/// The server at `host:port`, with the user and settings of `server`. The host can contain colons too.
+fn endpoint_at(address: &str, server: &Endpoint) -> Result<Endpoint, Failure> {
+    let parts = address.rsplit_once(':');
+    let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = parts.ok_or(Failure::NoAnswer { tls: false })?;
+    server.at(host, port)
 }

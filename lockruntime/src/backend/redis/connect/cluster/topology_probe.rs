@@ -8,8 +8,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::RedisError;
 use redis::aio::MultiplexedConnection;
 
+use super::endpoint_at;
 use super::slots::Slots;
-use super::split_address;
 use crate::backend::redis::connect::endpoint::{Endpoint, without_timeouts};
 use crate::backend::redis::connect::failure::Failure;
 use crate::clock;
@@ -74,7 +74,10 @@ impl TopologyProbe {
         let known = lock(&self.connections).remove(address);
         let mut connection = match known {
             Some(connection) => connection,
-            None => connect(address, server).await?,
+            None => {
+                let endpoint = endpoint_at(address, server)?;
+                endpoint.connect(without_timeouts()).await?
+            }
         };
         let answer = connection
             .send_packed_command(redis::cmd("CLUSTER").arg("SLOTS"))
@@ -90,12 +93,4 @@ impl TopologyProbe {
         })?;
         Ok((Arc::clone(address), slots))
     }
-}
-
-async fn connect(address: &str, server: &Endpoint) -> Result<MultiplexedConnection, Failure> {
-    let Some((host, port)) = split_address(address) else {
-        return Err(Failure::NoAnswer { tls: false });
-    };
-    let endpoint = server.at(host, port)?;
-    endpoint.connect(without_timeouts()).await
 }
