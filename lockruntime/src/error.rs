@@ -279,51 +279,35 @@ impl LockError {
 
     /// The key of the call, if there is one.
     pub(crate) fn filled_key(&self) -> Option<&LockKey> {
-        match self {
-            Self::Busy { key, .. }
-            | Self::WaitTimedOut { key, .. }
-            | Self::Lost { key, .. }
-            | Self::HoldCapReached { key, .. }
-            | Self::SelfDeadlock { key, .. }
-            | Self::PermitsDiffer { key, .. }
-            | Self::InvalidPermits { key, .. }
-            | Self::InvalidLease { key, .. }
-            | Self::ShuttingDown { key, .. }
-            | Self::Backend { key, .. }
-            | Self::Permission { key, .. }
-            | Self::NoQuorum { key, .. }
-            | Self::NotReplicated { key, .. }
-            | Self::AlreadyDone { key, .. }
-            | Self::OtherRequest { key, .. }
-            | Self::NoResult { key, .. }
-            | Self::Unsupported { key, .. } => Some(key),
-            Self::InvalidKey { .. } | Self::NotConfigured { .. } => None,
-        }
+        self.key_and_mode().0
     }
 
     /// The mode of the call.
     #[must_use]
     pub fn mode(&self) -> Mode {
+        self.key_and_mode().1
+    }
+
+    fn key_and_mode(&self) -> (Option<&LockKey>, Mode) {
         match self {
-            Self::Busy { mode, .. }
-            | Self::WaitTimedOut { mode, .. }
-            | Self::Lost { mode, .. }
-            | Self::HoldCapReached { mode, .. }
-            | Self::SelfDeadlock { mode, .. }
-            | Self::PermitsDiffer { mode, .. }
-            | Self::InvalidPermits { mode, .. }
-            | Self::InvalidLease { mode, .. }
-            | Self::ShuttingDown { mode, .. }
-            | Self::Backend { mode, .. }
-            | Self::Permission { mode, .. }
-            | Self::NoQuorum { mode, .. }
-            | Self::NotReplicated { mode, .. }
-            | Self::AlreadyDone { mode, .. }
-            | Self::OtherRequest { mode, .. }
-            | Self::NoResult { mode, .. }
-            | Self::Unsupported { mode, .. }
-            | Self::InvalidKey { mode, .. }
-            | Self::NotConfigured { mode, .. } => *mode,
+            Self::Busy { key, mode, .. }
+            | Self::WaitTimedOut { key, mode, .. }
+            | Self::Lost { key, mode, .. }
+            | Self::HoldCapReached { key, mode, .. }
+            | Self::SelfDeadlock { key, mode, .. }
+            | Self::PermitsDiffer { key, mode, .. }
+            | Self::InvalidPermits { key, mode, .. }
+            | Self::InvalidLease { key, mode, .. }
+            | Self::ShuttingDown { key, mode, .. }
+            | Self::Backend { key, mode, .. }
+            | Self::Permission { key, mode, .. }
+            | Self::NoQuorum { key, mode, .. }
+            | Self::NotReplicated { key, mode, .. }
+            | Self::AlreadyDone { key, mode, .. }
+            | Self::OtherRequest { key, mode, .. }
+            | Self::NoResult { key, mode, .. }
+            | Self::Unsupported { key, mode, .. } => (Some(key), *mode),
+            Self::InvalidKey { mode, .. } | Self::NotConfigured { mode, .. } => (None, *mode),
         }
     }
 

@@ -40,29 +40,21 @@ use crate::telemetry::NO_TEMPLATE;
 #[derive(Clone, Debug)]
 #[must_use = "call acquire, try_acquire or run"]
 pub struct LockRequest<'a> {
-    manager: &'a LockManager,
+    pub(super) manager: &'a LockManager,
     keys: Keys<'a>,
-    options: AcquireOptions,
+    pub(super) options: AcquireOptions,
     name_of: &'a str,
     template: &'static str,
 }
 
 #[derive(Clone, Debug)]
-enum Keys<'a> {
+pub(super) enum Keys<'a> {
     One(&'a str),
     Several(Vec<&'a str>),
 }
 
 impl<'a> LockRequest<'a> {
-    pub(crate) fn new(manager: &'a LockManager, key: &'a str) -> Self {
-        Self::of(manager, Keys::One(key))
-    }
-
-    pub(crate) fn several(manager: &'a LockManager, keys: Vec<&'a str>) -> Self {
-        Self::of(manager, Keys::Several(keys))
-    }
-
-    fn of(manager: &'a LockManager, keys: Keys<'a>) -> Self {
+    pub(super) fn new(manager: &'a LockManager, keys: Keys<'a>) -> Self {
         Self {
             manager,
             keys,
@@ -334,14 +326,6 @@ impl<'a> LockRequest<'a> {
             return Err(spec.self_deadlock(outer.sharing));
         }
         self.manager.acquire(spec).await
-    }
-
-    pub(super) fn manager(&self) -> &'a LockManager {
-        self.manager
-    }
-
-    pub(super) fn in_background(&self) -> bool {
-        self.options.in_background
     }
 
     pub(super) fn specs(&self, mode: Mode) -> Result<CallSpecs, LockError> {

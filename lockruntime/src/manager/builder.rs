@@ -63,10 +63,6 @@ impl fmt::Debug for LockManagerBuilder {
 }
 
 impl LockManagerBuilder {
-    pub(crate) fn new() -> Self {
-        Self::default()
-    }
-
     /// Stores locks in this backend. Don't set a URL too.
     pub fn backend(mut self, backend: impl Backend) -> Self {
         self.backend = Some(Ok(Arc::new(backend)));
@@ -267,26 +263,12 @@ impl LockManagerBuilder {
 
     fn build_with(self, start: Start) -> Result<LockManager, ConfigError> {
         self.check()?;
-        let Self {
-            backend,
-            url,
-            url_of,
-            #[cfg(feature = "tls")]
-            tls,
-            app,
-            environment,
-            confirm_replicas,
-            defaults,
-            hook,
-            redact,
-            direct,
-        } = self;
-        let backend = backend.transpose()?;
-        let of_url = |error: ConfigError| match url_of {
+        let (backend, defaults) = (self.backend.transpose()?, self.defaults);
+        let of_url = |error: ConfigError| match self.url_of {
             Some(source) => ConfigError::new(format!("{source}: {error}")),
             None => error,
         };
-        let mut location = match (&backend, url) {
+        let mut location = match (&backend, self.url) {
             (Some(_), Some(_)) => {
                 return Err(ConfigError::new("give a backend or a URL, not both"));
             }
@@ -296,7 +278,7 @@ impl LockManagerBuilder {
                 ));
             }
             #[cfg(feature = "tls")]
-            (Some(_), None) if tls.is_some() => {
+            (Some(_), None) if self.tls.is_some() => {
                 return Err(ConfigError::new(
                     "certificates for TLS need a rediss:// URL",
                 ));
@@ -304,7 +286,7 @@ impl LockManagerBuilder {
             (Some(_), None) => None,
             (None, Some(url)) => Some(Location::parse(&url).map_err(of_url)?),
         };
-        if let Some(replicas) = confirm_replicas {
+        if let Some(replicas) = self.confirm_replicas {
             let Some(location) = &mut location else {
                 return Err(ConfigError::new("confirm_replicas needs a URL"));
             };
@@ -314,12 +296,12 @@ impl LockManagerBuilder {
         let (url_app, url_environment) = named.map_or((None, None), |url| {
             (url.app.clone(), url.environment.clone())
         });
-        let app = match (app, url_app) {
+        let app = match (self.app, url_app) {
             (Some(app), _) => Some(("app", app)),
             (None, Some(app)) => Some(("lock URL's app", app)),
             (None, None) => variable("LOCK_APP")?.map(|app| ("variable LOCK_APP", app)),
         };
-        let environment = match (environment, url_environment) {
+        let environment = match (self.environment, url_environment) {
             (Some(environment), _) => Some(("environment", environment)),
             (None, Some(environment)) => Some(("lock URL's env", environment)),
             (None, None) => {
@@ -330,8 +312,8 @@ impl LockManagerBuilder {
         let backend = match (backend, location) {
             (Some(backend), _) => backend,
             #[cfg(feature = "tls")]
-            (None, Some(location)) if tls.is_some() => {
-                location.backend_with(&tls.unwrap_or_default())?
+            (None, Some(location)) if self.tls.is_some() => {
+                location.backend_with(&self.tls.unwrap_or_default())?
             }
             (None, Some(location)) => location.backend().map_err(of_url)?,
             (None, None) => unreachable!("one of the two was given"),
@@ -351,8 +333,8 @@ impl LockManagerBuilder {
             process: naming.process,
             channel: Arc::clone(&naming.channel),
             timing: defaults.timing,
-            observer: Arc::new(Observer::new(storage, hook, warn_after, warn_queue)),
-            direct: direct.unwrap_or(cfg!(panic = "unwind")),
+            observer: Arc::new(Observer::new(storage, self.hook, warn_after, warn_queue)),
+            direct: self.direct.unwrap_or(cfg!(panic = "unwind")),
             longest_lease: longest.min(LONGEST_LEASE),
         };
         let watchdog = start(backend, settings).map_err(|error| {
@@ -366,7 +348,7 @@ impl LockManagerBuilder {
                 defaults,
                 naming,
                 capabilities,
-                redact,
+                redact: self.redact,
             }),
         })
     }

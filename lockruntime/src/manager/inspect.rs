@@ -188,12 +188,8 @@ impl LockManager {
         key: &str,
         owner: OwnerToken,
     ) -> Result<(Option<Held>, Released), LockError> {
-        let Snapshot {
-            held,
-            other_holders,
-            ..
-        } = self.snapshot(key).await?;
-        let mut holders = held.into_iter().chain(other_holders);
+        let snapshot = self.snapshot(key).await?;
+        let mut holders = snapshot.held.into_iter().chain(snapshot.other_holders);
         let held = holders.find(|held| held.owner == owner);
         let released = match &held {
             Some(_) => self.evict(key, owner).await?,

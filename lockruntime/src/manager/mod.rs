@@ -20,6 +20,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use acquire::Keys;
 pub use acquire::LockRequest;
 pub use builder::LockManagerBuilder;
 pub use call::Call;
@@ -145,7 +146,7 @@ impl LockManager {
 
     /// Builds a manager with other settings than the defaults.
     pub fn builder() -> LockManagerBuilder {
-        LockManagerBuilder::new()
+        LockManagerBuilder::default()
     }
 
     /// Makes this manager the default of the process.
@@ -167,7 +168,7 @@ impl LockManager {
     /// Creates a request for the lock of this key, without the attribute, for example if you need a guard. Nothing is locked until you
     /// await [`acquire`](LockRequest::acquire), [`run`](LockRequest::run) or one of their variants.
     pub fn lock<'a>(&'a self, key: &'a str) -> LockRequest<'a> {
-        LockRequest::new(self, key)
+        LockRequest::new(self, Keys::One(key))
     }
 
     /// Creates a request for the locks of several keys: all of them or none. `wait` limits the time for all keys together. The keys are
@@ -191,7 +192,7 @@ impl LockManager {
     /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
     /// ```
     pub fn lock_all<'a>(&'a self, keys: impl IntoIterator<Item = &'a str>) -> LockRequest<'a> {
-        LockRequest::several(self, keys.into_iter().collect())
+        LockRequest::new(self, Keys::Several(keys.into_iter().collect()))
     }
 
     /// Checks whether the storage can hold locks, and whether it will keep them. The manager also checks this when it first connects, and

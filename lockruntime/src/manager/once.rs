@@ -120,7 +120,7 @@ impl<'a> OnceRequest<'a> {
         }
         let format = <Result<T, E>>::format();
         let function = Box::pin(stored(Arc::clone(&call), format, function));
-        let (manager, in_background) = (self.request.manager(), self.request.in_background());
+        let (manager, in_background) = (self.request.manager, self.request.options.in_background);
         let specs = manager.with_once(self.request.specs(mode)?, call)?;
         let done = |replayed| move |value| Done { value, replayed };
         match run::run_under(manager.clone(), specs, function, in_background).await {

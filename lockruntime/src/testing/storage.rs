@@ -95,9 +95,7 @@ impl Storage {
         let Self { memory, faults } = self.clone();
         Box::pin(async move { faults.through(limit, async { call(&memory).await }).await? })
     }
-}
 
-impl Storage {
     /// Sends a batch of requests. A request without a reported reply counts as timed out.
     fn batch<T: Send + 'static>(
         &self,
@@ -109,10 +107,7 @@ impl Storage {
         Box::pin(async move {
             let received = Arc::new(Mutex::new(Vec::new()));
             let keeps = Arc::clone(&received);
-            let keep = Replies::new(move |index, reply| {
-                let mut keeps = lock(&keeps);
-                keeps.push((index, reply));
-            });
+            let keep = Replies::new(move |index, reply| lock(&keeps).push((index, reply)));
             let call = async { send(&memory, keep).await };
             if (faults.through(limit.unwrap_or_default(), call).await).is_ok() {
                 let mut received = lock(&received);
