@@ -9,26 +9,23 @@ use crate::report;
 /// `lockctl doctor`.
 pub(super) async fn doctor(locks: &LockManager, screen: &mut Screen<'_>) -> Outcome {
     let servers = locks.server_info().await?;
+    let checks = servers.iter().flat_map(|server| &server.checks);
+    let problems = checks
+        .filter(|check| check.state != CheckState::Good)
+        .count();
     if screen.json {
         writeln!(screen.out, "{}", report::servers(&servers))?;
     } else {
-        servers
-            .iter()
-            .try_for_each(|server| write(server, screen))?;
-    }
-    let checks = servers.iter().flat_map(|server| &server.checks);
-    let is_fit = checks.clone().all(|check| check.state == CheckState::Good);
-    if !screen.json {
-        let problems = checks
-            .filter(|check| check.state != CheckState::Good)
-            .count();
+        for server in &servers {
+            write(server, screen)?;
+        }
         match problems {
             0 => writeln!(screen.out, "no problems")?,
             1 => writeln!(screen.out, "1 problem")?,
             problems => writeln!(screen.out, "{problems} problems")?,
         }
     }
-    Ok(if is_fit { SUCCESS } else { PROBLEM })
+    Ok(if problems == 0 { SUCCESS } else { PROBLEM })
 }
 
 fn write(server: &ServerInfo, screen: &mut Screen<'_>) -> std::io::Result<()> {

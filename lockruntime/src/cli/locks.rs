@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use serde_json::json;
 
-use super::render::{Cell, Tone, cell, clean, function, process, table, toned, word};
+use super::render::{Cell, Tone, caller, cell, clean, table, toned, word};
 use super::{NO_REPLY, Outcome, SUCCESS, Screen, end_signal};
 use crate::backend::{Held, Inventory, Listed, LockState, RECORD_VERSION, RenewalState};
 use crate::clock;
@@ -168,16 +168,11 @@ fn write(inventory: &Inventory, redraws: bool, screen: &mut Screen<'_>) -> io::R
     let mut rows: Vec<_> = locks.iter().map(row).collect();
     if redraws {
         // a long name would make the table too wide
-        let narrow = |row: Vec<Cell>| {
-            let last = row.len().saturating_sub(1);
-            let cells = row.into_iter().enumerate();
-            let cells = cells.map(|(index, cell)| match index {
-                _ if index == last => cell,
-                _ => cell.within(WIDEST),
-            });
-            cells.collect()
-        };
-        rows = rows.into_iter().map(narrow).collect();
+        for row in &mut rows {
+            let last = row.pop();
+            let narrow = row.drain(..).map(|cell| cell.within(WIDEST));
+            *row = narrow.chain(last).collect();
+        }
     }
     table(screen.out, screen.colored, &HEAD, &rows)?;
     let held = locks
@@ -226,11 +221,7 @@ fn held_row(key: &str, held: &Held, waiting: Cell) -> Vec<Cell> {
             row.push(cell(note));
             return row;
         }
-        Some(holder) => row.extend([
-            cell(&*holder.host_name),
-            cell(process(holder)),
-            cell(function(holder)),
-        ]),
+        Some(holder) => row.extend(caller(holder)),
         None => row.extend([cell("?"), cell("?"), cell("?")]),
     }
     row.push(cell(held.token.to_string()));

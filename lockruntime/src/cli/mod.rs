@@ -109,19 +109,14 @@ pub fn run(args: impl IntoIterator<Item = OsString>, mut screen: Screen<'_>) -> 
     let line = match Arguments::try_parse_from(args) {
         Ok(line) => line,
         Err(error) => {
-            let text = error.render();
-            let to: &mut dyn Write = if error.use_stderr() {
-                screen.complaints
+            let (to, code) = if error.use_stderr() {
+                (screen.complaints, USAGE_ERROR)
             } else {
-                screen.out
+                (screen.out, SUCCESS)
             };
             // the output may have been closed
-            drop(write!(to, "{text}"));
-            return if error.use_stderr() {
-                USAGE_ERROR
-            } else {
-                SUCCESS
-            };
+            drop(write!(to, "{}", error.render()));
+            return code;
         }
     };
     screen.json = line.json;

@@ -97,18 +97,11 @@ pub(super) fn table(
     let head = Some(&head).filter(|head| !head.is_empty());
     for row in head.into_iter().chain(rows) {
         let mut line = String::new();
-        for (index, (Cell { text, tone }, width)) in row.iter().zip(&widths).enumerate() {
-            if index > 0 {
-                line.push_str("  ");
-            }
-            let last = index + 1 == row.len();
-            let pad = if last {
-                0
-            } else {
-                width.saturating_sub(text.chars().count())
-            };
+        for (Cell { text, tone }, width) in row.iter().zip(&widths) {
+            let pad = width.saturating_sub(text.chars().count());
             line.push_str(&painted(text, *tone, colored));
-            line.extend(std::iter::repeat_n(' ', pad));
+            // with two spaces between columns; those after the last one are trimmed
+            line.extend(std::iter::repeat_n(' ', pad + 2));
         }
         writeln!(out, "{}", line.trim_end())?;
     }
@@ -132,6 +125,11 @@ pub(super) fn state(state: CheckState) -> Cell {
     }
 }
 
+/// The columns for host, process and function.
+pub(super) fn caller(holder: &Holder) -> [Cell; 3] {
+    [&*holder.host_name, &process(holder), function(holder)].map(cell)
+}
+
 /// The process of a holder or waiter.
 pub(super) fn process(holder: &Holder) -> String {
     let name = if holder.process_name.is_empty() {
@@ -143,11 +141,10 @@ pub(super) fn process(holder: &Holder) -> String {
 }
 
 /// The function of a holder or waiter.
-pub(super) fn function(holder: &Holder) -> String {
-    if holder.name_of.is_empty() {
-        "-".to_owned()
-    } else {
-        holder.name_of.clone().into_owned()
+pub(super) fn function(holder: &Holder) -> &str {
+    match &*holder.name_of {
+        "" => "-",
+        name => name,
     }
 }
 

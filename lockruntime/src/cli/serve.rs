@@ -10,11 +10,7 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
     use super::{SUCCESS, Stop, USAGE_ERROR, end_signal, hosts};
     use crate::web::Dashboard;
 
-    let Page {
-        listen,
-        host,
-        allow_release,
-    } = page;
+    let listen = page.listen;
     let failed = |error: std::io::Error| {
         Stop::Failed(
             format!("{listen} can't be listened on: {error}"),
@@ -28,10 +24,10 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
     writeln!(screen.out, "http://{address}/ until Ctrl-C")?;
     screen.out.flush()?;
     let mut dashboard = Dashboard::new(locks);
-    if allow_release {
+    if page.allow_release {
         dashboard = dashboard.allow_release();
     }
-    let served = axum::serve(listener, hosts::only(dashboard.into_router(), host));
+    let served = axum::serve(listener, hosts::only(dashboard.into_router(), page.host));
     // open pages would keep the server running
     futures_util::future::select(
         std::pin::pin!(served.into_future()),

@@ -1,9 +1,9 @@
 //! `show`: prints one lock, its queue, and why the first waiter isn't running.
 
 use super::locks::hint;
-use super::render::{Tone, cell, clean, function, painted, process, table, toned, word};
+use super::render::{Tone, caller, cell, clean, function, painted, process, table, toned, word};
 use super::{NOT_HELD, Outcome, SUCCESS, Screen};
-use crate::backend::{Held, Holder, RECORD_VERSION, RenewalState, WaitingTicket};
+use crate::backend::{Held, RECORD_VERSION, RenewalState, WaitingTicket};
 use crate::error::{BackendErrorKind, LockError};
 use crate::manager::LockManager;
 use crate::report::{self, time};
@@ -63,12 +63,8 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
     } else if code == NOT_HELD {
         hint(locks, key, "show", screen).await?;
     }
-    for (index, held) in snapshot
-        .held
-        .iter()
-        .chain(&snapshot.other_holders)
-        .enumerate()
-    {
+    let holders = snapshot.held.iter().chain(&snapshot.other_holders);
+    for (index, held) in holders.clone().enumerate() {
         if index > 0 {
             writeln!(screen.out)?;
         }
@@ -79,7 +75,6 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
     if !why.is_empty() {
         writeln!(screen.out, "\n{why}")?;
     }
-    let holders = snapshot.held.iter().chain(&snapshot.other_holders);
     for held in holders.filter(|held| !matches!(held.renewal_state(), RenewalState::Renewed)) {
         writeln!(
             screen.out,
@@ -89,11 +84,6 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
         )?;
     }
     Ok(code)
-}
-
-/// When the call began, in UTC.
-fn created(holder: &Holder) -> impl std::fmt::Display {
-    humantime::format_rfc3339_millis(holder.created)
 }
 
 fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
@@ -106,10 +96,9 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
             cell(format!("{}, task {}", process(holder), holder.thread_id)),
         );
         add("function", cell(function(holder)));
-        add(
-            "called",
-            cell(format!("{} (by its own clock)", created(holder))),
-        );
+        // when the call began, in UTC
+        let created = humantime::format_rfc3339_millis(holder.created);
+        add("called", cell(format!("{created} (by its own clock)")));
     }
     add(
         "since",
@@ -162,30 +151,19 @@ fn write_queue(waiting: &[WaitingTicket], screen: &mut Screen<'_>) -> std::io::R
         return Ok(());
     }
     writeln!(screen.out)?;
-    let rows: Vec<_> = waiting
-        .iter()
-        .enumerate()
-        .map(|(rank, ticket)| {
-            let alive = match ticket.alive_for {
-                Some(_) => toned("yes", Tone::Good),
-                None => toned("no", Tone::Bad),
-            };
-            let mut row = vec![cell(rank.to_string()), cell(time(ticket.waited)), alive];
-            match &report::waiter(ticket) {
-                Some(holder) => row.extend([
-                    cell(&*holder.host_name),
-                    cell(process(holder)),
-                    cell(function(holder)),
-                ]),
-                None => row.extend([cell(&ticket.name), cell("?"), cell("?")]),
-            }
-            row
-        })
-        .collect();
-    table(
-        screen.out,
-        screen.colored,
-        &["RANK", "WAITED", "ALIVE", "HOST", "PROCESS", "FUNCTION"],
-        &rows,
-    )
+    let mut rows = Vec::new();
+    for (rank, ticket) in waiting.iter().enumerate() {
+        let alive = match ticket.alive_for {
+            Some(_) => toned("yes", Tone::Good),
+            None => toned("no", Tone::Bad),
+        };
+        let mut row = vec![cell(rank.to_string()), cell(time(ticket.waited)), alive];
+        match &report::waiter(ticket) {
+            Some(holder) => row.extend(caller(holder)),
+            None => row.extend([cell(&ticket.name), cell("?"), cell("?")]),
+        }
+        rows.push(row);
+    }
+    let head = ["RANK", "WAITED", "ALIVE", "HOST", "PROCESS", "FUNCTION"];
+    table(screen.out, screen.colored, &head, &rows)
 }

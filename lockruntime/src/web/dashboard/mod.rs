@@ -12,7 +12,7 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::stream::{self, Stream};
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -93,18 +93,12 @@ impl Dashboard {
 }
 
 async fn page() -> Response {
-    let mut response = Html(include_str!("page.html")).into_response();
-    let headers = response.headers_mut();
-    headers.insert(
-        header::CONTENT_SECURITY_POLICY,
-        HeaderValue::from_static(POLICY),
-    );
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(
-        header::REFERRER_POLICY,
-        HeaderValue::from_static("no-referrer"),
-    );
-    response
+    let headers = [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::REFERRER_POLICY, "no-referrer"),
+    ];
+    (headers, Html(include_str!("page.html"))).into_response()
 }
 
 /// Sends all locks now and every second.
@@ -140,9 +134,9 @@ impl DashboardState {
                 let stuck = self.locks.warn_after();
                 let mut update = report::list(&listed);
                 let more = json!({
-                    "ended": seen.ended(),
-                    "lost": seen.lost(),
-                    "stuckMs": u64::try_from(stuck.as_millis()).unwrap_or(u64::MAX),
+                    "ended": seen.ended,
+                    "lost": seen.lost,
+                    "stuckMs": report::millis(stuck),
                     "mayRelease": self.may_release,
                 });
                 if let (Value::Object(update), Value::Object(more)) = (&mut update, more) {

@@ -18,8 +18,10 @@ const LOSSES: usize = 20;
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     present: HashMap<String, Held>,
-    ended: [u64; BOUNDS.len() + 1],
-    lost: VecDeque<Value>,
+    /// How many locks ended, by how long they were held.
+    pub(super) ended: [u64; BOUNDS.len() + 1],
+    /// The latest lost locks.
+    pub(super) lost: VecDeque<Value>,
     latest: Option<(Moment, Arc<Value>)>,
 }
 
@@ -53,10 +55,8 @@ impl Seen {
             {
                 continue;
             }
-            let class = BOUNDS
-                .iter()
-                .position(|bound| held.age.as_millis() < *bound);
-            if let Some(count) = self.ended.get_mut(class.unwrap_or(BOUNDS.len())) {
+            let class = BOUNDS.partition_point(|bound| *bound <= held.age.as_millis());
+            if let Some(count) = self.ended.get_mut(class) {
                 *count += 1;
             }
             if let RenewalState::Overdue { .. } = held.renewal_state() {
@@ -68,15 +68,5 @@ impl Seen {
                 self.lost.truncate(LOSSES);
             }
         }
-    }
-
-    /// How many locks ended, by how long they were held.
-    pub(super) fn ended(&self) -> &[u64] {
-        &self.ended
-    }
-
-    /// The latest lost locks.
-    pub(super) fn lost(&self) -> &VecDeque<Value> {
-        &self.lost
     }
 }
