@@ -26,11 +26,12 @@ use crate::stored::StoredValue;
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
     /// The call can't get the lock now, and doesn't wait. With [`Mode::Reject`] or [`Mode::Skip`], somebody holds the lock or waits for it.
     /// In queue mode, the queue has reached `max_waiters`.
+    #[error("lock {key:?} is busy{}", busy_details(*.waiting, *.remaining))]
     #[non_exhaustive]
     Busy {
         /// The key that is held.
@@ -43,6 +44,7 @@ pub enum LockError {
         waiting: Option<u64>,
     },
     /// The call didn't get the lock within its `wait`.
+    #[error("lock {key:?} was not free within the wait of {} ms", .waited.as_millis())]
     #[non_exhaustive]
     WaitTimedOut {
         /// The key of the call.
@@ -56,6 +58,7 @@ pub enum LockError {
     },
     /// The lock was lost while it was held. Its function was stopped. The exception is [`blocking_run`](crate::LockRequest::blocking_run):
     /// it can't stop its function, and returns this error after the function has ended.
+    #[error("lock {key:?} was lost: {reason}")]
     #[non_exhaustive]
     Lost {
         /// The key that was held.
@@ -70,6 +73,7 @@ pub enum LockError {
     ///
     /// `blocking_run` can't stop its function, and returns this error after the function has ended. If you use `blocking_run` with
     /// `watchdog(false)`, the function runs on even after its lease has ended, so another call may run at the same time.
+    #[error("lock {key:?} was held for {} ms, which is its limit", .cap.as_millis())]
     #[non_exhaustive]
     HoldCapReached {
         /// The key that was held.
@@ -81,6 +85,7 @@ pub enum LockError {
     },
     /// The call is inside a function that already holds the key, and it can't run under that lock. For example, it requests a guard, it has
     /// `reentrant = false`, or it wants to write while the outer function only reads. No request was sent.
+    #[error("lock {key:?} is held by {}", outer_call(*.held))]
     #[non_exhaustive]
     SelfDeadlock {
         /// The key that is held.
@@ -91,6 +96,9 @@ pub enum LockError {
         held: Sharing,
     },
     /// The key's holders use another number of permits, or are readers. All callers that share a key must do so in the same way.
+    #[error(
+        "lock {key:?} is held with {present}, and this call uses {requested}; all callers of a key must use the same"
+    )]
     #[non_exhaustive]
     PermitsDiffer {
         /// The key of the call.
@@ -103,6 +111,7 @@ pub enum LockError {
         present: Sharing,
     },
     /// The call has `permits = 0`. No request was sent.
+    #[error("lock {key:?} needs at least one permit")]
     #[non_exhaustive]
     InvalidPermits {
         /// The key of the call.
@@ -111,6 +120,7 @@ pub enum LockError {
         mode: Mode,
     },
     /// The key can't be used, for example because a value in it is empty. No request was sent.
+    #[error("lock key {template:?} can't be used: {reason}")]
     #[non_exhaustive]
     InvalidKey {
         /// The template or text of the key, as written.
@@ -122,6 +132,7 @@ pub enum LockError {
     },
     /// A call with `once`: the function has succeeded before, and this is its stored value. The call returns the value and not this error,
     /// so you only see it in events and spans.
+    #[error("lock {key:?}: the function has already succeeded, and its result is stored")]
     #[non_exhaustive]
     AlreadyDone {
         /// The key of the call.
@@ -132,6 +143,9 @@ pub enum LockError {
         value: StoredValue,
     },
     /// A call with `once`: the function has succeeded before for this key, but with another `fingerprint`. It didn't run again.
+    #[error(
+        "lock {key:?}: the function has already succeeded with another fingerprint, so this is another request with the same key"
+    )]
     #[non_exhaustive]
     OtherRequest {
         /// The key of the call.
@@ -141,6 +155,10 @@ pub enum LockError {
     },
     /// A call with `once`: a result is stored, so the function didn't run; but the result can't be returned. To let the function run,
     /// delete the result with `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result).
+    #[error(
+        "lock {key:?}: a result is stored, so the function didn't run; but the result can't be returned: {reason}. To let the \
+         function run, delete the result: lockctl forget KEY"
+    )]
     #[non_exhaustive]
     NoResult {
         /// The key of the call.
@@ -151,6 +169,7 @@ pub enum LockError {
         reason: String,
     },
     /// The lease, `min_hold`, `once` or the length of an extension is too short or too long. No request was sent.
+    #[error("lock {key:?} asks for {}", invalid_length(.what, *.lease, *.longest))]
     #[non_exhaustive]
     InvalidLease {
         /// The key of the call.
@@ -165,6 +184,10 @@ pub enum LockError {
         longest: Duration,
     },
     /// No lock manager is set for this call.
+    #[error(
+        "lock {template:?} has no manager: call LockManager::from_env()?.install() at start-up, or run the call in \
+         LockManager::scope"
+    )]
     #[non_exhaustive]
     NotConfigured {
         /// The template of the key, as written.
@@ -173,6 +196,7 @@ pub enum LockError {
         mode: Mode,
     },
     /// The lock manager is shutting down.
+    #[error("lock {key:?} was not acquired: the lock manager is shutting down")]
     #[non_exhaustive]
     ShuttingDown {
         /// The key of the call.
@@ -182,6 +206,7 @@ pub enum LockError {
     },
     /// The storage couldn't be reached, or returned an error. The storage may have granted the lock despite the error. In that case, the
     /// manager releases the lock in the background. A failed release is tried again until the lease ends.
+    #[error("lock {key:?}: {source}")]
     #[non_exhaustive]
     Backend {
         /// The key of the call.
@@ -192,6 +217,7 @@ pub enum LockError {
         source: BackendError,
     },
     /// The storage refused the user or the password, or the user lacks a right.
+    #[error("lock {key:?} was not permitted: {source}")]
     #[non_exhaustive]
     Permission {
         /// The key of the call.
@@ -202,6 +228,7 @@ pub enum LockError {
         source: BackendError,
     },
     /// Too few masters of a quorum replied. If some of them granted the lock, it is released in the background.
+    #[error("lock {key:?} has no quorum: {source}")]
     #[non_exhaustive]
     NoQuorum {
         /// The key of the call.
@@ -212,6 +239,7 @@ pub enum LockError {
         source: BackendError,
     },
     /// Too few replicas confirmed the lock in time (`confirm_replicas`). It is released in the background.
+    #[error("lock {key:?} was not confirmed by enough replicas: {source}")]
     #[non_exhaustive]
     NotReplicated {
         /// The key of the call.
@@ -222,6 +250,7 @@ pub enum LockError {
         source: BackendError,
     },
     /// This manager's storage doesn't support this.
+    #[error("lock {key:?}: this backend has no {what}")]
     #[non_exhaustive]
     Unsupported {
         /// The key of the call.
@@ -328,22 +357,14 @@ impl LockError {
     /// This is also true for a lost lock and a reached `max_hold`. You have to decide whether the half-done work may be repeated.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        match self.backend_error() {
-            Some(source) => source.kind().is_transient(),
-            None => self.is_busy() || self.is_lost() || matches!(self, Self::HoldCapReached { .. }),
-        }
-    }
-
-    fn backend_error(&self) -> Option<&BackendError> {
         if let Self::Backend { source, .. }
         | Self::Permission { source, .. }
         | Self::NoQuorum { source, .. }
         | Self::NotReplicated { source, .. } = self
         {
-            Some(source)
-        } else {
-            None
+            return source.kind().is_transient();
         }
+        self.is_busy() || self.is_lost() || matches!(self, Self::HoldCapReached { .. })
     }
 
     pub(crate) fn invalid_key(
@@ -372,144 +393,34 @@ impl LockError {
     }
 }
 
-impl fmt::Display for LockError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Busy {
-                key,
-                remaining,
-                waiting,
-                ..
-            } => {
-                write!(f, "lock {key:?} is busy")?;
-                if let Some(waiting) = waiting {
-                    write!(f, ": {waiting} callers wait already, which is the limit")?;
-                }
-                match remaining {
-                    Some(left) => write!(f, "; its lease has {} ms left", left.as_millis()),
-                    None => Ok(()),
-                }
-            }
-            Self::WaitTimedOut { key, waited, .. } => {
-                write!(
-                    f,
-                    "lock {key:?} was not free within the wait of {} ms",
-                    waited.as_millis()
-                )
-            }
-            Self::Lost { key, reason, .. } => write!(f, "lock {key:?} was lost: {reason}"),
-            Self::HoldCapReached { key, cap, .. } => write!(
-                f,
-                "lock {key:?} was held for {} ms, which is its limit",
-                cap.as_millis()
-            ),
-            Self::SelfDeadlock {
-                key,
-                held: Sharing::Read,
-                ..
-            } => write!(
-                f,
-                "lock {key:?} is held by an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
-                 call, or release the lock first"
-            ),
-            Self::PermitsDiffer {
-                key,
-                requested,
-                present,
-                ..
-            } => write!(
-                f,
-                "lock {key:?} is held with {present}, and this call uses {requested}; all callers of a key must use the same"
-            ),
-            Self::InvalidPermits { key, .. } => {
-                write!(f, "lock {key:?} needs at least one permit")
-            }
-            Self::SelfDeadlock { key, .. } => write!(
-                f,
-                "lock {key:?} is held by a call that waits for this one, so neither could go on; use an annotated function or LockRequest::run, \
-                 which run under the same lock, or release it first"
-            ),
-            Self::InvalidKey {
-                template, reason, ..
-            } => write!(f, "lock key {template:?} can't be used: {reason}"),
-            Self::InvalidLease {
-                key,
-                what,
-                lease,
-                longest,
-                ..
-            } => {
-                write!(f, "lock {key:?} asks for ")?;
-                match *what {
-                    // it has no minimum
-                    "min_hold" => write!(f, "a min_hold of {lease:?}; it must be at most ")?,
-                    "once" => write!(
-                        f,
-                        "a result that is kept for {lease:?}; it must be 1 ms to "
-                    )?,
-                    "extend" => write!(
-                        f,
-                        "an extension to {lease:?}; it must be {} ms to ",
-                        SHORTEST_LEASE.as_millis()
-                    )?,
-                    _ => write!(
-                        f,
-                        "a lease of {lease:?}; it must be {} ms to ",
-                        SHORTEST_LEASE.as_millis()
-                    )?,
-                }
-                write!(f, "{}", humantime::format_duration(*longest))
-            }
-            Self::NotConfigured { template, .. } => write!(
-                f,
-                "lock {template:?} has no manager: call LockManager::from_env()?.install() at start-up, or run the call in \
-                 LockManager::scope"
-            ),
-            Self::ShuttingDown { key, .. } => write!(
-                f,
-                "lock {key:?} was not acquired: the lock manager is shutting down"
-            ),
-            Self::Backend { key, source, .. } => {
-                write!(f, "lock {key:?}: {source}")
-            }
-            Self::Permission { key, source, .. } => {
-                write!(f, "lock {key:?} was not permitted: {source}")
-            }
-            Self::NoQuorum { key, source, .. } => {
-                write!(f, "lock {key:?} has no quorum: {source}")
-            }
-            Self::NotReplicated { key, source, .. } => {
-                write!(
-                    f,
-                    "lock {key:?} was not confirmed by enough replicas: {source}"
-                )
-            }
-            Self::AlreadyDone { key, .. } => {
-                write!(
-                    f,
-                    "lock {key:?}: the function has already succeeded, and its result is stored"
-                )
-            }
-            Self::OtherRequest { key, .. } => write!(
-                f,
-                "lock {key:?}: the function has already succeeded with another fingerprint, so this is another request with the same key"
-            ),
-            Self::NoResult { key, reason, .. } => write!(
-                f,
-                "lock {key:?}: a result is stored, so the function didn't run; but the result can't be returned: {reason}. To let the \
-                 function run, delete the result: lockctl forget KEY"
-            ),
-            Self::Unsupported { key, what, .. } => {
-                write!(f, "lock {key:?}: this backend has no {what}")
-            }
-        }
+/// The end of the message of [`LockError::Busy`].
+fn busy_details(waiting: Option<u64>, remaining: Option<Duration>) -> String {
+    let queue = waiting.map(|count| format!(": {count} callers wait already, which is the limit"));
+    let lease = remaining.map(|left| format!("; its lease has {} ms left", left.as_millis()));
+    queue.into_iter().chain(lease).collect()
+}
+
+/// The end of the message of [`LockError::SelfDeadlock`].
+fn outer_call(held: Sharing) -> &'static str {
+    if held == Sharing::Read {
+        "an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
+         call, or release the lock first"
+    } else {
+        "a call that waits for this one, so neither could go on; use an annotated function or LockRequest::run, \
+         which run under the same lock, or release it first"
     }
 }
 
-impl Error for LockError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.backend_error()
-            .map(|source| source as &(dyn Error + 'static))
+/// The end of the message of [`LockError::InvalidLease`].
+fn invalid_length(what: &str, length: Duration, longest: Duration) -> String {
+    let shortest = SHORTEST_LEASE.as_millis();
+    let longest = humantime::format_duration(longest);
+    match what {
+        // it has no minimum
+        "min_hold" => format!("a min_hold of {length:?}; it must be at most {longest}"),
+        "once" => format!("a result that is kept for {length:?}; it must be 1 ms to {longest}"),
+        "extend" => format!("an extension to {length:?}; it must be {shortest} ms to {longest}"),
+        _ => format!("a lease of {length:?}; it must be {shortest} ms to {longest}"),
     }
 }
 
@@ -563,10 +474,12 @@ impl BackendErrorKind {
 }
 
 /// An error of the storage. Its message contains the address, and never a password.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
 pub struct BackendError(Box<BackendErrorInner>);
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 struct BackendErrorInner {
     kind: BackendErrorKind,
     message: String,
@@ -637,23 +550,9 @@ impl BackendError {
     }
 }
 
-impl fmt::Display for BackendError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.message)
-    }
-}
-
-impl Error for BackendError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.0
-            .source
-            .as_deref()
-            .map(|source| source as &(dyn Error + 'static))
-    }
-}
-
 /// A URL or setting that can't be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct ConfigError(String);
 
 impl ConfigError {
@@ -661,11 +560,3 @@ impl ConfigError {
         Self(message.into())
     }
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl Error for ConfigError {}

@@ -1,6 +1,5 @@
 //! Finds the manager for a call without the `manager` argument: that of its task, or else the default of the process.
 
-use std::fmt;
 use std::future::Future;
 use std::sync::OnceLock;
 
@@ -35,16 +34,11 @@ fn default() -> (
 }
 
 /// The process already has a default lock manager.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "a lock manager is already installed in this process; run the call in LockManager::scope to use another"
+)]
 pub struct InstallError(());
-
-impl fmt::Display for InstallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a lock manager is already installed in this process; run the call in LockManager::scope to use another")
-    }
-}
-
-impl std::error::Error for InstallError {}
 
 pub(crate) fn install(manager: LockManager) -> Result<(), InstallError> {
     let installed = Installed {
