@@ -155,8 +155,8 @@ impl HeldLock {
     /// Later renewals use the longer length. For example, if you extend a lease of 30 s to 2 minutes, each renewal requests 2 minutes. If
     /// you pass 10 s instead, renewals still request 30 s. With `watchdog(false)`, the lease is extended once and not renewed after that.
     ///
-    /// `max_hold` still applies. This waits for the storage's reply. If the storage can't be reached, it waits until the present lease
-    /// ends, and then returns an error. Dropping the future doesn't take the request back.
+    /// `max_hold` still applies. `extend` waits for the storage's reply. If the storage can't be reached, `extend` waits until the present
+    /// lease ends, and then returns an error. Dropping the future doesn't take the request back.
     ///
     /// # Errors
     ///

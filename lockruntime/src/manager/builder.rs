@@ -154,8 +154,9 @@ impl LockManagerBuilder {
     }
 
     /// How long waiting calls keep their places in the queues without a heartbeat: 100 ms to 60 s, 2 s by default. If you set less than
-    /// four heartbeats, the manager uses four heartbeats. If a process dies, the calls behind it wait this much longer. If the server
-    /// doesn't respond for longer than this, calls lose their places and join the queue again.
+    /// four times the [`heartbeat`](Self::heartbeat) interval, the manager raises the timeout to four intervals. If a process dies while
+    /// its calls are in a queue, the callers behind them are delayed by up to this timeout. If the server doesn't respond for longer than
+    /// this, calls lose their places and join the queue again.
     pub fn presence_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.presence_timeout = timeout;
         self

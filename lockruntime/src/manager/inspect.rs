@@ -24,7 +24,7 @@ impl LockManager {
     }
 
     /// Returns who holds a key and who waits for it now. Write the key as for [`lock`](Self::lock), or as [`list`](Self::list) returns it.
-    /// This only reads.
+    /// This method only reads.
     ///
     /// # Errors
     ///
@@ -41,7 +41,7 @@ impl LockManager {
     }
 
     /// How long the stored result of a function with `once` is still kept. `None` if there is none, so the next call runs its function.
-    /// This only reads.
+    /// This method only reads.
     ///
     /// # Errors
     ///
@@ -80,8 +80,8 @@ impl LockManager {
     /// Lists the locks of this manager's `app` and `environment` that somebody holds or waits for, sorted by key. In `pattern`, `*` stands
     /// for any text and `?` for one character.
     ///
-    /// This only reads, in small steps, so that no other client has to wait. The user needs the right to `SCAN`. If a master of a cluster
-    /// doesn't reply, its locks are missing, and [`gaps`](Inventory::gaps) says so.
+    /// This method only reads, in small steps, so that no other client has to wait. The user needs the right to `SCAN`. If a master of a
+    /// cluster doesn't reply, its locks are missing, and [`gaps`](Inventory::gaps) says so.
     ///
     /// ```
     /// # async fn list(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
@@ -103,7 +103,7 @@ impl LockManager {
             .await
     }
 
-    /// Checks each server of the storage, for its operator: version, memory, replicas, clock and more. This only reads.
+    /// Checks each server of the storage, for its operator: version, memory, replicas, clock and more. This method only reads.
     ///
     /// # Errors
     ///

@@ -196,7 +196,7 @@ impl LockManager {
     }
 
     /// Checks whether the storage can hold locks, and whether it will keep them. The manager also checks this when it first connects, and
-    /// logs each finding once. This only reads. Dropping the future cancels the check.
+    /// logs each finding once. The check only reads. Dropping the future cancels the check.
     ///
     /// ```
     /// # async fn check(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
@@ -231,7 +231,7 @@ impl LockManager {
     /// * The locks of all these functions are released. A [`LockGuard`] can't be stopped: its [`lost`](LockGuard::lost) completes, and its
     ///   key stays locked until you drop the guard or its lease ends. The same is true for functions that aren't async.
     ///
-    /// This returns when nothing is left, or when the budget is over, even if the storage doesn't reply.
+    /// `shutdown` returns when nothing is left, or when the budget is over, even if the storage doesn't reply.
     ///
     /// Dropping the future doesn't stop the shutdown. You can call `shutdown` more than once. Each call waits for at most its own `budget`,
     /// and functions are stopped at the earliest time that any of the calls sets.

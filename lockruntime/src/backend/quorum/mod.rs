@@ -61,7 +61,7 @@ const SNAPSHOT: Duration = Duration::from_secs(1);
 
 /// Locks on a majority of independent masters (Redlock).
 ///
-/// Locks stay exclusive as long as only a minority of the masters fails. A master that lost its data doesn't count for 60 s; this works
+/// Locks stay exclusive as long as only a minority of the masters fails. A master that lost its data doesn't count for 62 s; this works
 /// without configuration. Callers get the lock roughly in the order of their arrival.
 pub struct QuorumBackend {
     shared: Arc<Quorum>,
