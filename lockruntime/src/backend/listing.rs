@@ -76,7 +76,7 @@ impl From<Vec<Listed>> for Inventory {
     }
 }
 
-/// One lock of a list.
+/// One lock in an [`Inventory`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Listed {
@@ -90,7 +90,7 @@ pub struct Listed {
     pub waits: Vec<Duration>,
 }
 
-/// Who holds a lock of a list.
+/// The state of a [`Listed`] lock: held, free or broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockState {

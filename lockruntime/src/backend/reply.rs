@@ -51,7 +51,7 @@ pub enum Acquired {
     Busy {
         /// How long the holder's lease still lasts, if there is a holder.
         left: Option<Duration>,
-        /// How many tickets wait, if they are too many for this one.
+        /// The length of the queue, if the ticket was refused because of `max_waiters`. Otherwise `None`.
         waiting: Option<u64>,
     },
     /// The holders share the lock in another way than this ticket wants to. The storage keeps nothing of this ticket.
