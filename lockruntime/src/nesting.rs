@@ -89,15 +89,16 @@ impl ChainEntry {
         CHAIN.sync_scope(Arc::clone(self), run)
     }
 
-    /// Waits for the turn of a nested call, which then runs under this lock.
+    /// Waits for the turn of a nested call, which then runs under this lock. `taken`: the turns of its other keys.
     pub(crate) async fn enter(
         self: &Arc<Self>,
         spec: &CallSpec,
+        taken: &[NestedPermit],
     ) -> Result<(NestedPermit, KeyHold), LockError> {
         spec.nests_in(self.sharing)?;
         let turn = match self.try_turn(spec.sharing) {
             Some(turn) => turn,
-            None => self.wait_for_turn(spec).await?,
+            None => self.wait_for_turn(spec, taken).await?,
         };
         if let Some(reason) = self.key.acquisition.ended(clock::now()) {
             return Err(self.key.ended(reason));
@@ -125,7 +126,11 @@ impl ChainEntry {
         }
     }
 
-    async fn wait_for_turn(&self, spec: &CallSpec) -> Result<TurnGuard, LockError> {
+    async fn wait_for_turn(
+        &self,
+        spec: &CallSpec,
+        taken: &[NestedPermit],
+    ) -> Result<TurnGuard, LockError> {
         let (key, mode) = (spec.key.clone(), spec.mode);
         let since = clock::now();
         if mode != Mode::Queue {
@@ -139,7 +144,7 @@ impl ChainEntry {
         }
         let _waiting = self
             .turns()
-            .wait(self.turn())
+            .wait(self.turn(), taken)
             .ok_or_else(|| spec.self_deadlock(self.sharing))?;
         let turn = Arc::clone(self.turn());
         let turn = Box::pin(async {
@@ -273,8 +278,12 @@ impl Turns {
     }
 
     /// Registers that this call chain waits for a turn; `None` if it would wait for itself.
-    fn wait(self: &Arc<Self>, mutex: &Arc<RwLock<()>>) -> Option<WaitingCall> {
-        let mut under = Vec::new();
+    fn wait(
+        self: &Arc<Self>,
+        mutex: &Arc<RwLock<()>>,
+        taken: &[NestedPermit],
+    ) -> Option<WaitingCall> {
+        let mut under: Vec<_> = taken.iter().map(|permit| permit.id).collect();
         let mut entry = innermost();
         while let Some(current) = entry {
             under.extend(current.permit);

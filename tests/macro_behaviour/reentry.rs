@@ -174,6 +174,25 @@ fn d14_nested_calls_in_opposite_orders_end() {
     });
 }
 
+/// The same if the second call takes both keys at once: it has a, and waits for b.
+#[test]
+fn d14_a_nested_call_with_several_keys_is_part_of_a_deadlock() {
+    alone(async |locks| {
+        let one_by_one = locks.lock("b").run(async {
+            tokio::task::yield_now().await;
+            locks.lock("a").run(async {}).await
+        });
+        let at_once = locks.lock_all(["a", "b"]).run(async {});
+        let body = async { tokio::join!(one_by_one, at_once) };
+        let outer = locks.lock_all(["a", "b"]).run(body);
+        let ended = tokio::time::timeout(Duration::from_secs(10), outer).await;
+        let (one_by_one, at_once) = ended.expect("they end").unwrap();
+        let error = one_by_one.unwrap().unwrap_err();
+        assert!(matches!(error, LockError::SelfDeadlock { .. }), "{error}");
+        at_once.unwrap();
+    });
+}
+
 /// A guard can't be had twice: its holder would wait for itself.
 #[test]
 fn b83_a_guard_inside_of_its_own_body_is_a_self_deadlock() {

@@ -93,7 +93,7 @@ impl LockedCall {
                 Poll::Pending => Polled::Pending,
             };
         };
-        // before each poll: after a pause the lease may be over, and somebody else may have the lock
+        // invariant 1 of `acquisition`: after a pause the lease may be over, and somebody else may have the lock
         let now = clock::now();
         for key in chain.keys() {
             if let Some(reason) = key.stops(now) {
@@ -398,7 +398,7 @@ async fn enter(manager: &LockManager, specs: CallSpecs) -> Result<Entered, LockE
     let sharing = spec.sharing;
     let (lock, guard, permits) = match nesting::holder(manager.watchdog(), &spec.record) {
         Some(outer) => {
-            let (permit, key) = outer.enter(&spec).await?;
+            let (permit, key) = outer.enter(&spec, &[]).await?;
             let lock = crate::guard::HeldLock::new(key, manager.watchdog().downgrade());
             (lock, None, vec![permit])
         }

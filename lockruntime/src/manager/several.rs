@@ -12,7 +12,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use crate::acquisition::{CallSpec, Input};
-use crate::clock;
+use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold, LockGuard};
 use crate::key::LockKey;
@@ -107,12 +107,18 @@ async fn take(
     let unrenewed = unrenewed.map(|spec| spec.lease);
     let mut taken = Taken::default();
     for mut spec in several.specs {
+        // all keys share one `wait`
+        spec.wait = spec.wait.map(|wait| {
+            let left = (begin + wait).since(clock::now());
+            // when the wait is over, there is one more attempt, with the timeout of a normal request
+            if left < ONE_TRY { Duration::ZERO } else { left }
+        });
         // a guard that doesn't wait needs no check here: the storage replies that the key is busy
         let outer = nesting::holder(manager.watchdog(), &spec.record)
             .filter(|_| runs_function || spec.mode == Mode::Queue);
         if let Some(outer) = outer {
             let entered = if runs_function {
-                outer.enter(&spec).await
+                outer.enter(&spec, &taken.permits).await
             } else {
                 Err(spec.self_deadlock(outer.sharing))
             };
@@ -125,16 +131,10 @@ async fn take(
                         permit: permit_id,
                     });
                 }
-                Err(error) => return Err(give_up(taken, error).await),
+                Err(error) => return Err(give_up(taken, error, begin).await),
             }
             continue;
         }
-        // all keys share one `wait`
-        spec.wait = spec.wait.map(|wait| {
-            let left = (begin + wait).since(clock::now());
-            // when the wait is over, there is one more attempt, with the timeout of a normal request
-            if left < ONE_TRY { Duration::ZERO } else { left }
-        });
         spec.stoppable = runs_function;
         match next(manager, spec, taken.own.as_ref(), unrenewed).await {
             Ok(key) => {
@@ -147,12 +147,7 @@ async fn take(
                     none => *none = Some(LockGuard::new(key, manager.watchdog().clone())),
                 }
             }
-            Err(mut error) => {
-                if let LockError::WaitTimedOut { waited, .. } = &mut error {
-                    *waited = clock::now().since(begin);
-                }
-                return Err(give_up(taken, error).await);
-            }
+            Err(error) => return Err(give_up(taken, error, begin).await),
         }
     }
     if let Some(guard) = &taken.own {
@@ -161,7 +156,7 @@ async fn take(
             && clock::now().since(begin) > lease / 10
             && let Err(error) = guard.extend(lease).await
         {
-            return Err(give_up(taken, error).await);
+            return Err(give_up(taken, error, begin).await);
         }
         guard.start_work();
     }
@@ -213,7 +208,10 @@ async fn next(
 }
 
 /// Releases the keys that were locked. Waits for that if the storage replies.
-async fn give_up(taken: Taken, error: LockError) -> LockError {
+async fn give_up(taken: Taken, mut error: LockError, begin: Moment) -> LockError {
+    if let LockError::WaitTimedOut { waited, .. } = &mut error {
+        *waited = clock::now().since(begin);
+    }
     if let Some(guard) = taken.own
         && error.is_busy()
     {
