@@ -376,7 +376,9 @@ impl LockManagerBuilder {
         least("heartbeat", timing.heartbeat, 20)?;
         least("presence timeout", timing.presence_timeout, 100)?;
         least("claim timeout", timing.claim_timeout, 100)?;
-        let presence = timing.presence_timeout.max(timing.heartbeat * 4);
+        let presence = timing
+            .presence_timeout
+            .max(timing.heartbeat.saturating_mul(4));
         if presence > LONGEST_PRESENCE {
             return Err(ConfigError::new(format!(
                 "the presence timeout {presence:?}, which is four heartbeats or more, must be at most {LONGEST_PRESENCE:?}"

@@ -53,6 +53,9 @@ impl LockManager {
     /// Deletes the stored result of a function with `once`, so that the next call runs its function again. Returns whether there was one. A
     /// function that runs at the moment still stores its result. Dropping the future doesn't undo the deletion.
     ///
+    /// Write the key as for [`lock`](Self::lock). If that key has no result, this method reads your text as an escaped key, such as
+    /// [`list`](Self::list) returns. For example, `a%3Ab` then means the value `a:b` of a placeholder.
+    ///
     /// # Errors
     ///
     /// As [`snapshot`](Self::snapshot).
@@ -61,12 +64,19 @@ impl LockManager {
     }
 
     async fn result(&self, key: &str, forget: bool) -> Result<Option<Duration>, LockError> {
-        let key = self.key_by_hand(key)?;
-        let record = self.inner.naming.record(&key);
-        self.watchdog()
-            .call(move |backend| backend.result(&record, forget))
-            .await
-            .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
+        let (key, listed) = self.named(key)?;
+        for key in std::iter::once(key).chain(listed) {
+            let record = self.inner.naming.record(&key);
+            let kept = self
+                .watchdog()
+                .call(move |backend| backend.result(&record, forget))
+                .await
+                .map_err(|source| LockError::from_backend(key, Mode::Queue, source))?;
+            if kept.is_some() {
+                return Ok(kept);
+            }
+        }
+        Ok(None)
     }
 
     async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {

@@ -161,3 +161,27 @@ fn a_second_runtime_of_the_thread_has_a_time_that_goes_on() {
         });
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_a_nested_call_share_one_wait() {
+    let test = TestLocks::new();
+    let (locks, second) = (test.manager(), Duration::from_secs(1));
+    let hold = |key, time| locks.lock(key).run(crate::clock::sleep(time));
+    let both = locks.lock_all(["a", "b"]).wait(second * 3).run(async {});
+    let body = async { tokio::join!(hold("a", second * 2), hold("b", second * 4), both) };
+    let (.., both) = locks.lock_all(["a", "b"]).run(body).await.unwrap();
+    let Err(LockError::WaitTimedOut { waited, .. }) = both else {
+        panic!("{both:?}")
+    };
+    assert_eq!(waited.as_secs(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_is_forgotten_by_its_key_as_lists_show_it() {
+    let test = TestLocks::new();
+    let locks = test.manager();
+    let call = locks.lock("discount:5%").once(MINUTE);
+    call.run(async { Ok::<_, ()>(7) }).await.unwrap().unwrap();
+    assert!(locks.forget_result("discount:5%25").await.unwrap());
+    assert_eq!(locks.stored_result("discount:5%").await.unwrap(), None);
+}

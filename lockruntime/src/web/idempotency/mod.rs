@@ -259,7 +259,8 @@ fn is_final(
 fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> String {
     let mut hash = Sha256::new();
     for part in parts {
-        hash.update(part.len().to_be_bytes());
+        // the same bytes in 32-bit and 64-bit processes
+        hash.update((part.len() as u64).to_be_bytes());
         hash.update(part);
     }
     let mut digits = const_hex::encode(hash.finalize());
