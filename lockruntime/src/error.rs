@@ -169,7 +169,7 @@ pub enum LockError {
         reason: String,
     },
     /// The lease, `min_hold`, `once` or the length of an extension is too short or too long. No request was sent.
-    #[error("lock {key:?} asks for {}", invalid_length(.what, *.lease, *.longest))]
+    #[error("lock {key:?} requests {}", invalid_length(.what, *.lease, *.longest))]
     #[non_exhaustive]
     InvalidLease {
         /// The key of the call.

@@ -69,7 +69,7 @@ pub enum Finding {
     },
     /// Messages about handoffs can't be sent or received. Waiters find their lock with the next heartbeat.
     #[non_exhaustive]
-    Polls {
+    NoHandoffMessages {
         /// The missing rights as in an ACL rule.
         rights: Vec<String>,
     },
@@ -129,7 +129,7 @@ impl fmt::Display for Finding {
                 "the server has no command {}, which every lock needs; it is renamed or disabled, or a proxy doesn't support it",
                 commands.join(" ")
             ),
-            Self::Polls { rights } => write!(
+            Self::NoHandoffMessages { rights } => write!(
                 f,
                 "the user has no right to {}: waiters get their lock up to a heartbeat (500 ms by default) late",
                 rights.join(" ")

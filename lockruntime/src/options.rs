@@ -204,6 +204,7 @@ impl Timing {
     /// How long a process counts as alive after a heartbeat. Long round trips raise it. The server keeps the longest presence that it
     /// received, and this process only relies on [`least_presence`](Self::least_presence).
     pub(crate) fn presence(&self) -> Duration {
+        // invariant 6 of `acquisition`
         let least = self.heartbeat * 3 + self.heartbeat.max(self.round_trip * 5);
         self.presence_timeout.max(least).min(LONGEST_PRESENCE)
     }

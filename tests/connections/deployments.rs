@@ -227,6 +227,45 @@ async fn d04_long_round_trips() {
     tidy::end(&server, "boleto:d04", timing::lease(), 0).await;
 }
 
+/// Each reply comes in time, but leaves too little of the lease to start the function.
+#[tokio::test(flavor = "multi_thread")]
+async fn d04_a_lease_too_short_for_the_round_trip_is_an_error() {
+    let (server, key) = (RedisServer::start(), "boleto:d04-short");
+    let proxy = Proxy::before(&server.address());
+    proxy.delay(Duration::from_millis(160));
+    let locks = as_users_have_it(&server.url_at(&proxy.address()));
+    locks.lock(key).run(async {}).await.unwrap();
+    let call = locks.lock(key).lease(Duration::from_millis(400)).acquire();
+    let error = timing::soon("the call ends", call).await.unwrap_err();
+    assert!(error.to_string().contains("lease of 400 ms"), "{error}");
+    tidy::end(&server, key, timing::timeout(), 0).await;
+}
+
+/// A round trip takes longer than the time between two heartbeats. The waiter still sends nothing else.
+#[tokio::test(flavor = "multi_thread")]
+async fn d04_heartbeats_wait_for_long_round_trips() {
+    let (server, key) = (RedisServer::start(), "boleto:d04-waiting");
+    let proxy = Proxy::before(&server.address());
+    proxy.delay(Duration::from_millis(350));
+    let near = as_users_have_it(&server.url());
+    let far = as_users_have_it(&server.url_at(&proxy.address()));
+    far.lock(key).run(async {}).await.unwrap();
+    let holder = near.lock(key).acquire().await.unwrap();
+    let monitor = server.monitor();
+    let start = monitor.mark();
+    let check = async {
+        // longer than the presence of five seconds that this round trip leads to
+        timing::pass(Duration::from_secs(7)).await;
+        let seen = monitor.since(start);
+        let count = |name| seen.iter().filter(|seen| seen.name() == name).count();
+        assert_eq!(count("hello"), 0, "the connection was replaced");
+        assert_eq!(count("hset"), 1, "the ticket joined again");
+        holder.release().await.unwrap();
+    };
+    tokio::join!(far.lock(key).run(async {}), check).0.unwrap();
+    tidy::end(&server, key, timing::lease(), 0).await;
+}
+
 /// Whether Envoy forwards this request of a lock manager.
 fn is_known_to_envoy(request: &Request) -> bool {
     [
@@ -249,8 +288,8 @@ async fn d05_a_proxy_that_knows_few_commands() {
     let heartbeat = timing::heartbeat() + timing::moment();
     assert!(taken < heartbeat, "{taken:?}");
     let health = managers[0].health().await.unwrap();
-    let polls = |finding: &Finding| matches!(finding, Finding::Polls { .. });
-    assert!(health.findings.iter().any(polls), "{health:?}");
+    let no_messages = |finding: &Finding| matches!(finding, Finding::NoHandoffMessages { .. });
+    assert!(health.findings.iter().any(no_messages), "{health:?}");
     assert_eq!(logs::warnings_about(&[&proxy.address()]).len(), 2);
     tidy::end(&server, "boleto:d05", timing::lease(), 0).await;
 }

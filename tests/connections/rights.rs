@@ -169,7 +169,7 @@ async fn without_channel_rights_the_queue_polls() {
                 .findings
                 .iter()
                 .find_map(|finding| {
-                    let Finding::Polls { rights, .. } = finding else {
+                    let Finding::NoHandoffMessages { rights, .. } = finding else {
                         return None;
                     };
                     Some(rights.clone())

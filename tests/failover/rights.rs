@@ -98,7 +98,7 @@ async fn a_cluster_has_users_and_says_what_is_missing() {
         health
             .findings
             .iter()
-            .any(|finding| matches!(finding, Finding::Polls { .. }))
+            .any(|finding| matches!(finding, Finding::NoHandoffMessages { .. }))
     })
     .await;
 }

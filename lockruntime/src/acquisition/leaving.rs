@@ -130,20 +130,23 @@ impl Leaving {
         self.awaited_until.take_if(|until| now >= *until).is_some()
     }
 
-    /// The request to send now, if there is one. `until`: when it times out.
+    /// The request to send now, if there is one. `until`: when it times out if the caller sends it.
     pub(super) fn request(&mut self, now: Moment, until: Moment) -> Option<Request> {
         if self.flight.is_some() || now < self.due {
             return None;
         }
         self.repeated |= self.tries > 0;
-        self.flight = Some((now, until));
         let left = self.keep_until.map_or(Duration::ZERO, |end| end.since(now));
         // the server counts in milliseconds
         let keep = (!self.kept && left >= Duration::from_millis(1)).then_some(left);
-        Some(match self.cleanup {
+        let request = match self.cleanup {
             Cleanup::Release => Request::Release { keep },
             Cleanup::Withdraw => Request::Withdraw,
-        })
+        };
+        // the watchdog sends all other requests, and reports their timeouts
+        let is_plain = request == Request::Release { keep: None };
+        self.flight = Some((now, if is_plain { until } else { Moment::END }));
+        Some(request)
     }
 
     /// The request that was sent at `sent` got no reply in time. The next one follows at once, over another connection.

@@ -1,7 +1,7 @@
 //! One acquisition of one lock: a single state, from the first request until nothing of it is left in the storage.
 //!
 //! ```text
-//!              acquired                  polled                  left, or the watchdog's thread ended
+//!              acquired                  polled                  left
 //!  Acquiring ------------> Granted ----------------> Held --------------------------------------+
 //!    |    ^                 ^   |                     |                                         |
 //!    |    | not in the      |   | not polled in time  | lease over, or somebody else            |
@@ -11,6 +11,8 @@
 //!  queued   |      handoff      +---------------------------------------------------------------+
 //!           +--- refused, timed out, cancelled (also from Acquiring) ---------------------------+
 //! ```
+//!
+//! `Granted` also goes back to `Acquiring`: after a reconnect, or if too little of the lease is left to start the function.
 //!
 //! Everything that happens is an [`Input`]. [`Acquisition::step`] changes the state while it holds a mutex, without I/O, clock or wakers.
 //! It returns [`Effects`], which the calling thread performs after it has unlocked the mutex. The code for that is in `crate::watchdog`,

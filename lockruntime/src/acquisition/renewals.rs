@@ -111,7 +111,9 @@ impl Renewals {
 
     /// Extends the lock to `length` from now on. With a watchdog, later renewals request the same length.
     pub(super) fn extend(&mut self, length: Duration) {
-        self.full = if self.renews() {
+        // the next renewal also confirms the extensions before this one
+        let unconfirmed = self.extensions.confirmed < self.extensions.requested;
+        self.full = if self.renews() || unconfirmed {
             self.full.max(length)
         } else {
             length
@@ -301,5 +303,15 @@ mod tests {
         assert_eq!(renewals.send(at(1_001)), None);
         renewals.confirmed(at(1_000), at(1_002));
         assert!(renewals.send(at(1_002)).is_some());
+    }
+
+    #[test]
+    fn a_shorter_extension_does_not_replace_one_that_is_unconfirmed() {
+        let mut renewals = renewals(3_000, 3_000, false);
+        renewals.extend(MS * 2_000);
+        renewals.send(at(2_500));
+        renewals.failed(at(2_500), at(2_501));
+        renewals.extend(MS * 200);
+        assert_eq!(renewals.send(at(2_502)), Some(MS * 2_000));
     }
 }

@@ -23,6 +23,8 @@ use crate::token::FencingToken;
 
 /// The shortest pause between two requests of one ticket.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+/// A call gives up after it got its lock too late this often. Otherwise it would keep the lock from all others, and never use it.
+const MOST_LATE_GRANTS: u8 = 5;
 
 #[derive(Debug)]
 enum Phase {
@@ -85,6 +87,8 @@ pub(super) struct State {
     /// The storage has replied to this call.
     answered: bool,
     failures: Option<Box<Failures>>,
+    /// How often the lock came with too little of its lease left.
+    late_grants: u8,
     rank: Option<u64>,
     /// The ticket's number in the table of queues.
     listed: Option<u64>,
@@ -120,6 +124,7 @@ impl State {
             acquire_again: false,
             answered: false,
             failures: None,
+            late_grants: 0,
             rank: None,
             listed: None,
             requeued: false,
@@ -356,8 +361,7 @@ impl<'a> Step<'a> {
             }
             // too little time is left for a renewal
             if self.now < self.wait_ends() {
-                // another acquire request sets the full lease
-                self.state.phase = Phase::Acquiring { next: self.now };
+                self.granted_late(lease);
                 self.advance(false);
             } else {
                 self.miss();
@@ -518,15 +522,30 @@ impl<'a> Step<'a> {
 
     fn grant(&mut self, lease: Lease) {
         if self.now >= lease.start_by() {
-            // the reply took too long; another acquire request sets the full lease
-            self.state.phase = Phase::Acquiring { next: self.now };
-            return;
+            return self.granted_late(lease);
         }
         let claim = (self.now + self.timing.claim_timeout).min(lease.deadline());
         self.state.phase = Phase::Granted { lease, claim };
         self.state.failures = None;
         self.state.acquire_again = false;
         self.wake();
+    }
+
+    /// Too little of the lease is left to start the function. Another acquire request sets the full lease.
+    fn granted_late(&mut self, lease: Lease) {
+        self.state.phase = Phase::Acquiring { next: self.now };
+        self.state.late_grants += 1;
+        if self.state.late_grants == MOST_LATE_GRANTS {
+            let spec = &self.acquisition.spec;
+            let message = format!(
+                "a lease of {} ms is too short, because the lock took {} ms to reach this call; use a longer lease",
+                spec.lease.as_millis(),
+                self.now
+                    .since(lease.from.max(self.acquisition.since))
+                    .as_millis()
+            );
+            self.refuse(spec.failed(BackendError::new(BackendErrorKind::Timeout, message)));
+        }
     }
 
     fn queued(&mut self, number: u64, rank: u64, left: Duration, sent: Moment) {
@@ -1064,7 +1083,7 @@ impl<'a> Step<'a> {
                     leaving.outcome = leaving.outcome.or(Some(ReleaseOutcome::Unconfirmed));
                     self.effects.changed = true;
                 }
-                // invariant 2
+                // invariant 2; a renewal may still be under way (invariant 5)
                 if !idle {
                     return;
                 }

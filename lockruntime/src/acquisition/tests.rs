@@ -499,7 +499,7 @@ fn a_storage_that_never_answered_is_not_waited_for() {
     }
 }
 
-/// The runtime is blocked while the lock is handed over, until the call's wait is over. Nothing would wake the caller again.
+/// The runtime is blocked while the lock is handed off, until the call's wait is over. Nothing would wake the caller again.
 #[test]
 fn a_caller_that_comes_after_its_wait_has_missed_the_lock() {
     let mut bench = Bench::new(spec(Mode::Queue, Some(1_500)));
@@ -926,4 +926,16 @@ fn nobody_waits_for_a_thread_that_has_ended() {
         bench.acquisition.outcome(),
         Some(ReleaseOutcome::Unconfirmed)
     );
+}
+
+/// The watchdog sends this release, and reports its timeout. The failure of a second one would end `min_hold` early.
+#[test]
+fn only_one_release_with_a_minimum_is_under_way() {
+    let mut bench = Bench::held(capped(None, 60_000));
+    let (awaited, direct) = (true, true);
+    assert_eq!(
+        bench.step(Input::Left { awaited, direct }, 12),
+        keep(59_990)
+    );
+    assert_eq!(bench.tick(900), None);
 }

@@ -150,6 +150,7 @@ impl KeyQueue {
             None if now.since(self.confirmed.0) >= timing.presence() => u64::MAX,
             None => return Vec::new(),
         };
+        // invariant 7 of `acquisition`
         let passed: Vec<_> = (self.waiting.range(..(first, OwnerToken::ALL)))
             .map(|(place, _)| *place)
             .take(AT_ONCE)

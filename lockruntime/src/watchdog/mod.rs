@@ -129,9 +129,11 @@ impl Watchdog {
 
     /// Completes after this time. Unlike a tokio timer, this works without a runtime.
     pub(crate) async fn sleep(&self, time: Duration) {
+        // if this future is dropped, the thread stops sleeping too
+        let (_waiting, dropped) = oneshot::channel::<()>();
         let sleep = move |_: &dyn Backend| -> BoxFuture<Result<(), BackendError>> {
             Box::pin(async move {
-                clock::sleep(time).await;
+                let _ended = clock::within(time, dropped).await;
                 Ok(())
             })
         };

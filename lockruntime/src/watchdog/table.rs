@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
-use std::collections::{BinaryHeap, HashMap, HashSet};
+use std::collections::{BinaryHeap, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -61,9 +61,15 @@ pub(super) enum TableState {
 /// of a cancelled call before it.
 #[derive(Default)]
 struct Gate {
-    /// Negative for a moment if the effects of two steps arrive in the wrong order.
-    blocked_by: isize,
-    waiting: Vec<Arc<Acquisition>>,
+    /// 1 for each ticket that is being released. -1 for a moment if the effects of two steps arrive in the wrong order.
+    releasing: ByToken<i8>,
+    /// In the order of their arrival. A call only waits for the releases before it, because there may always be later ones.
+    entries: VecDeque<GateEntry>,
+}
+
+enum GateEntry {
+    Release(OwnerToken),
+    Call(Arc<Acquisition>),
 }
 
 /// What a new call may do.
@@ -152,13 +158,29 @@ impl TableInner {
     }
 
     /// One call more or less holds up the others. Returns those that can start now.
-    fn move_gate(&mut self, record: &Arc<str>, blocks_key: bool) -> Vec<Arc<Acquisition>> {
+    fn move_gate(&mut self, acquisition: &Acquisition, blocks_key: bool) -> Vec<Arc<Acquisition>> {
+        let (record, ticket) = (&acquisition.spec.record, acquisition.ticket);
         let gate = self.gates.entry(Arc::clone(record)).or_default();
-        gate.blocked_by += if blocks_key { 1 } else { -1 };
-        if gate.blocked_by != 0 {
-            return Vec::new();
+        let count = gate.releasing.entry(ticket).or_default();
+        *count += if blocks_key { 1 } else { -1 };
+        if *count == 0 {
+            gate.releasing.remove(&ticket);
+        } else if *count > 0 {
+            gate.entries.push_back(GateEntry::Release(ticket));
         }
-        self.gates.remove(record).unwrap_or_default().waiting
+        let mut started = Vec::new();
+        while let Some(first) = gate.entries.front() {
+            match first {
+                GateEntry::Release(ticket) if gate.releasing.contains_key(ticket) => break,
+                GateEntry::Release(_) => {}
+                GateEntry::Call(call) => started.push(Arc::clone(call)),
+            }
+            gate.entries.pop_front();
+        }
+        if gate.releasing.is_empty() {
+            self.gates.remove(record);
+        }
+        started
     }
 }
 
@@ -181,9 +203,9 @@ impl Table {
         }
         if !inner.gates.is_empty()
             && let Some(gate) = inner.gates.get_mut(&acquisition.spec.record)
-            && gate.blocked_by > 0
+            && !gate.entries.is_empty()
         {
-            gate.waiting.push(Arc::clone(acquisition));
+            (gate.entries).push_back(GateEntry::Call(Arc::clone(acquisition)));
             return (Admission::Waits, changed);
         }
         (Admission::Starts, changed)
@@ -222,9 +244,7 @@ impl Table {
             changed.wakes_thread |= inner.change_queue(acquisition, change, (now, timing));
         }
         if let Some(blocks_key) = effects.blocks_key {
-            let started = inner
-                .move_gate(&acquisition.spec.record, blocks_key)
-                .into_iter();
+            let started = inner.move_gate(acquisition, blocks_key).into_iter();
             let started = started.map(|acquisition| (acquisition, Input::Started { last: None }));
             changed.others = started.collect();
         }
@@ -247,6 +267,8 @@ impl Table {
             inner.acquisitions.remove(&acquisition.ticket);
             if inner.acquisitions.is_empty() {
                 inner.timers.clear();
+                // a runtime that has ended would stay there forever
+                inner.blocked.clear();
                 // a shutdown waits for this
                 changed.wakes_thread |= inner.state == TableState::ShuttingDown;
             }
@@ -438,5 +460,26 @@ mod tests {
             let (entered, _) = table.enter(&new_call(), None);
             assert_eq!(entered, Admission::Starts, "{blocks_key}");
         }
+    }
+
+    /// If calls time out all the time, there is always one that is leaving.
+    #[test]
+    fn a_call_only_waits_for_those_that_left_before_it() {
+        let (table, timing) = (Table::default(), Timing::default());
+        let started = |call, blocks_key| {
+            let mut effects = Effects::default();
+            effects.blocks_key = Some(blocks_key);
+            let changed = table.apply(call, &effects, (Moment::ZERO, &timing));
+            changed.others.len()
+        };
+        let [first, second, later] = [(); 3].map(|()| new_call());
+        started(&first, true);
+        started(&second, true);
+        assert_eq!(table.enter(&new_call(), None).0, Admission::Waits);
+        started(&later, true);
+        assert_eq!(started(&second, false), 0);
+        assert_eq!(started(&first, false), 1);
+        assert_eq!(started(&later, false), 0);
+        assert!(lock(&table.inner).gates.is_empty());
     }
 }

@@ -226,6 +226,10 @@ impl Thread {
                 self.step_all(|| Input::Reconnected);
             }
             Message::Notification(Notification::RoundTrip(time)) => {
+                // the address is right, even if connecting takes longer than the first call's timeout
+                self.shared
+                    .known
+                    .fetch_or(!time.is_zero(), Ordering::Relaxed);
                 self.shared.set_round_trip(time);
             }
             Message::Reply(acquisition, input, sent) => self.reply(&acquisition, input, sent),
@@ -393,19 +397,19 @@ impl Thread {
     }
 
     fn send_heartbeats(&mut self, mut due: Vec<(Arc<str>, bool, Duration)>, now: Moment) {
-        let presence = self.shared.general_timing().presence();
+        let timing = self.shared.general_timing();
         let process = self.shared.settings.process;
         while !due.is_empty() {
             let rest = due.split_off(due.len().min(BATCH));
             let records: Vec<_> = due.iter().map(|(record, ..)| Arc::clone(record)).collect();
             let batch = due
                 .into_iter()
-                .map(|(record, shares, timeout)| HeartbeatRequest {
+                .map(|(record, shares, interval)| HeartbeatRequest {
                     record,
                     process,
                     shares,
-                    presence,
-                    timeout,
+                    presence: timing.presence(),
+                    timeout: interval.max(timing.round_trip * 2),
                 })
                 .collect();
             self.send_batch(
@@ -553,5 +557,37 @@ impl Drop for Thread {
                 acquisition.step(Input::WatchdogEnded, now, &self.shared.timing(&acquisition));
             drop(self.shared.apply(&acquisition, &mut effects, now));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::backend::memory::MemoryBackend;
+    use crate::options::Timing;
+    use crate::token::ProcessId;
+    use crate::watchdog::{Settings, Watchdog};
+
+    #[tokio::test]
+    async fn a_sleep_that_is_dropped_leaves_nothing_in_the_thread() {
+        let settings = Settings {
+            process: ProcessId::random(),
+            channel: "channel".into(),
+            timing: Timing::default(),
+            observer: Arc::default(),
+            direct: false,
+            longest_lease: Duration::MAX,
+        };
+        let (watchdog, mut thread) = Watchdog::new(Arc::new(MemoryBackend::new()), settings);
+        assert_eq!(
+            watchdog.sleep(Duration::from_secs(3_600)).now_or_never(),
+            None
+        );
+        let message = thread.inbox.try_recv().unwrap();
+        thread.receive(message);
+        drop(thread.requests.next().now_or_never());
+        assert!(thread.requests.is_empty());
     }
 }

@@ -101,7 +101,7 @@ pub(super) struct RightsCheck {
     pub(super) now: Option<u64>,
     /// What locks can't work without.
     pub(super) missing: Option<Missing>,
-    /// The missing right to publish handoff messages. Without it, waiters poll.
+    /// The missing right to publish handoff messages. Without it, waiters depend on heartbeats.
     pub(super) unpublished: Option<String>,
     /// The server refuses writes because it is a replica.
     pub(super) replica: bool,
@@ -326,8 +326,8 @@ mod tests {
     #[test]
     fn every_command_of_every_script_is_tried() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/backend/redis/scripts");
-        let folders =
-            ["", "/shared", "/quorum"].map(|inner| std::fs::read_dir(format!("{folder}{inner}")));
+        let folders = ["", "/shared", "/quorum", "/once"]
+            .map(|inner| std::fs::read_dir(format!("{folder}{inner}")));
         let files = folders
             .into_iter()
             .flat_map(Result::unwrap)

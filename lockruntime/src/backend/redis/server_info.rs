@@ -149,7 +149,7 @@ fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
 /// Adds the rights that were found missing while connecting. If a lock couldn't work without one, there would be no connection.
 fn rights(info: &mut ServerInfo, connection: &Connection) {
     let mut findings = connection.findings.iter();
-    match findings.find(|found| matches!(found, Finding::Polls { .. })) {
+    match findings.find(|found| matches!(found, Finding::NoHandoffMessages { .. })) {
         Some(found) => info.add("rights", Warning, found.to_string()),
         None => info.add("rights", Good, "everything that locks need"),
     }

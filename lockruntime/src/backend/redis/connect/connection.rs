@@ -157,7 +157,7 @@ pub(in crate::backend::redis) struct Connection {
     round_trip: AtomicU64,
     /// One bit for each script whose text was sent on this connection.
     scripts: AtomicU64,
-    /// Whether handoff messages arrive. If not, waiters poll.
+    /// Whether handoff messages arrive. If not, waiters depend on heartbeats.
     subscribed: Arc<AtomicBool>,
     /// What was found while connecting.
     pub(in crate::backend::redis) findings: Vec<Finding>,
@@ -328,7 +328,7 @@ impl Connection {
         answer
     }
 
-    /// Whether handoff messages arrive. If not, waiters poll.
+    /// Whether handoff messages arrive. If not, waiters depend on heartbeats.
     pub(in crate::backend::redis) fn is_subscribed(&self) -> bool {
         self.subscribed.load(Ordering::Relaxed)
     }

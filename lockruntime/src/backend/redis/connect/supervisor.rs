@@ -480,9 +480,9 @@ impl Supervisor {
         }
         let begun = clock::now();
         let inner = endpoint.connect(config).await?;
-        // more than one round trip, but callers need an estimate before they time out
+        // more than one round trip, but callers need an estimate before they time out; the checks below can take as long again
         let connecting = clock::now().since(begun);
-        if connecting >= CONNECT_TIMEOUT {
+        if connecting >= CONNECT_TIMEOUT * 2 / 5 {
             self.report_round_trip(connecting, notifier);
         }
         let [by_hash, script] = self.rights_requests(channel);
@@ -538,7 +538,7 @@ impl Supervisor {
             Arc::clone(&liveness),
             subscription.active,
             round_trip,
-            polls(rights.unpublished, subscription.refused),
+            no_handoff_messages(rights.unpublished, subscription.refused),
         );
         connection.set_server_time(rights.now.unwrap_or(0), received);
         let (run, uptime) = run?;
@@ -623,14 +623,14 @@ async fn until_broken(liveness: &Liveness, background: impl Future<Output = ()>)
     }
 }
 
-/// The finding that waiters poll, because the user lacks these rights.
-fn polls(unpublished: Option<String>, unsubscribed: Option<String>) -> Vec<Finding> {
+/// The finding that waiters depend on heartbeats, because the user lacks these rights.
+fn no_handoff_messages(unpublished: Option<String>, unsubscribed: Option<String>) -> Vec<Finding> {
     let mut rights: Vec<_> = unpublished.into_iter().chain(unsubscribed).collect();
     rights.dedup();
     if rights.is_empty() {
         return Vec::new();
     }
-    vec![Finding::Polls { rights }]
+    vec![Finding::NoHandoffMessages { rights }]
 }
 
 async fn send(connection: &MultiplexedConnection, command: &Cmd) -> Result<Value, RedisError> {

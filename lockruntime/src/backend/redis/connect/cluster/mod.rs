@@ -32,7 +32,7 @@ use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::supervisor::{Source, Supervisor};
 use super::topology::Addressed;
-use crate::backend::{BackendError, BackendErrorKind, Notifier};
+use crate::backend::{BackendError, BackendErrorKind, Notification, Notifier};
 use crate::clock;
 use crate::health::{Finding, Health};
 use crate::mutex::lock;
@@ -314,6 +314,7 @@ impl Cluster {
 
 /// Runs each supervisor until its server leaves the cluster.
 async fn run_all(mut made: mpsc::UnboundedReceiver<Member>, channel: &str, notifier: &Notifier) {
+    let round_trips = &RoundTrips::default();
     let mut running: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
     // so that the stream never ends
     running.push(future::pending().boxed());
@@ -322,15 +323,37 @@ async fn run_all(mut made: mpsc::UnboundedReceiver<Member>, channel: &str, notif
         match future::select(next, running.select_next_some()).await {
             future::Either::Left((Some(member), _)) => running.push(
                 async move {
-                    let run = pin!(member.supervisor.run(channel, notifier));
+                    let notifier = round_trips.notifier(member.supervisor.name(), notifier.clone());
+                    let run = pin!(member.supervisor.run(channel, &notifier));
                     future::select(run, pin!(member.end.notified())).await;
                     member.supervisor.stopped();
+                    notifier.round_trip(Duration::ZERO);
                 }
                 .boxed(),
             ),
             future::Either::Left((None, _)) => return,
             future::Either::Right(_) => {}
         }
+    }
+}
+
+/// The round trips to slow servers, by address. A manager has the same timeouts for all keys, so the longest round trip counts.
+#[derive(Default)]
+struct RoundTrips(Arc<Mutex<HashMap<String, Duration>>>);
+
+impl RoundTrips {
+    /// The notifier for the supervisor of one server.
+    fn notifier(&self, address: &str, manager: Notifier) -> Notifier {
+        let (all, address) = (Arc::clone(&self.0), address.to_owned());
+        Notifier::new(move |notification| {
+            let Notification::RoundTrip(time) = notification else {
+                return manager.notify(notification);
+            };
+            let mut all = lock(&all);
+            all.insert(address.clone(), time);
+            all.retain(|_, time| !time.is_zero());
+            manager.round_trip(all.values().copied().max().unwrap_or_default());
+        })
     }
 }
 
@@ -351,4 +374,25 @@ fn endpoint_at(address: &str, server: &Endpoint) -> Result<Endpoint, Failure> {
     let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) = parts.ok_or(Failure::NoAnswer { tls: false })?;
     server.at(host, port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_round_trip_counts() {
+        let (sender, reported) = std::sync::mpsc::channel();
+        let manager = Notifier::new(move |notification| {
+            if let Notification::RoundTrip(time) = notification {
+                sender.send(time.as_millis()).unwrap();
+            }
+        });
+        let all = RoundTrips::default();
+        let [far, near] = ["a:1", "b:1"].map(|address| all.notifier(address, manager.clone()));
+        far.round_trip(Duration::from_millis(600));
+        near.round_trip(Duration::from_millis(15));
+        far.round_trip(Duration::ZERO);
+        assert_eq!(Vec::from_iter(reported.try_iter()), [600, 600, 15]);
+    }
 }
