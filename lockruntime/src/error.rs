@@ -130,8 +130,8 @@ pub enum LockError {
         /// What is wrong, and what to do.
         reason: String,
     },
-    /// A call with `once`: the function has succeeded before, and this is its stored value. The call returns the value and not this error,
-    /// so you only see it in events and spans.
+    /// A call with `once`: the function has succeeded before, and this is its stored value. The call returns the value and not this error.
+    /// The call emits [`Event::Replayed`](crate::Event::Replayed), and its span has the outcome `replayed`.
     #[error("lock {key:?}: the function has already succeeded, and its result is stored")]
     #[non_exhaustive]
     AlreadyDone {

@@ -97,8 +97,8 @@ impl<'a> LockRequest<'a> {
     }
 
     /// Keeps the key locked for at least this time from the start of the work, even if the work is shorter. You can set up to 24 h, on a
-    /// quorum up to 60 s. With more, the call returns [`LockError::InvalidLease`]. Your call doesn't wait for that time: the server frees
-    /// the key when it is over, even if this process has died. A lock that was lost isn't kept.
+    /// quorum up to 60 s. With more, the call returns [`LockError::InvalidLease`]. Your call doesn't wait for `min_hold` to pass. The
+    /// server frees the key when `min_hold` has passed, even if this process has died. A lock that was lost isn't kept.
     pub fn min_hold(mut self, least: Duration) -> Self {
         self.options.min_hold = Some(least);
         self
