@@ -10,6 +10,7 @@
 mod announced;
 mod confirmed;
 mod examples;
+mod far;
 mod forgotten;
 mod frozen;
 mod killed;

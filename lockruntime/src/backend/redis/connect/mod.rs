@@ -10,6 +10,8 @@ mod endpoint;
 mod failure;
 pub(super) mod health_check;
 mod plain_connection;
+#[cfg(any(feature = "cluster", feature = "sentinel"))]
+mod queries;
 mod route;
 mod runtime_connections;
 #[cfg(feature = "sentinel")]

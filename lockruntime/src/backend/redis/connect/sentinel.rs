@@ -26,6 +26,7 @@ use tokio::sync::{Notify, watch};
 
 use super::endpoint::{self, Endpoint};
 use super::failure::Failure;
+use super::queries::Queries;
 use super::subscriber;
 use super::supervisor::CONNECT_TIMEOUT;
 use crate::backend::BackendErrorKind;
@@ -33,8 +34,6 @@ use crate::backend::redis::{reply, server_error};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 
-/// How long the sentinels may take to answer.
-const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the rest may still take once most have answered.
 const STRAGGLERS: Duration = Duration::from_millis(50);
 /// How often the sentinels are queried, in case an announcement was missed, and pinged.
@@ -62,6 +61,7 @@ pub(in crate::backend::redis) struct Sentinels {
     known: watch::Sender<Known>,
     /// An announcement should be checked soon.
     check: Notify,
+    queries: Queries,
 }
 
 /// What is known about the master.
@@ -167,6 +167,7 @@ impl Sentinels {
             server,
             known: watch::Sender::default(),
             check: Notify::new(),
+            queries: Queries::default(),
         }
     }
 
@@ -266,25 +267,10 @@ impl Sentinels {
     /// Queries all sentinels at once.
     async fn query_all(&self) -> Result<Vec<Master>, Failure> {
         let sentinels = self.sentinels();
-        let mut queries: FuturesUnordered<_> =
-            sentinels.iter().map(|one| self.query(one)).collect();
-        let mut until = clock::now() + QUERY_TIMEOUT;
-        let mut masters = Vec::new();
-        let (mut answered, mut failure) = (0, None);
-        while let Some(Some(answer)) =
-            clock::within(until.since(clock::now()), queries.next()).await
-        {
-            match answer {
-                Ok(master) => {
-                    answered += 1;
-                    if answered == sentinels.len() / 2 + 1 {
-                        until = until.min(clock::now() + STRAGGLERS);
-                    }
-                    masters.extend(master);
-                }
-                Err(error) => failure = Some(error),
-            }
-        }
+        let queries = sentinels.iter().map(|one| self.query(one)).collect();
+        let (replies, failure) = self.queries.run(queries, STRAGGLERS).await;
+        let answered = replies.len();
+        let masters: Vec<_> = replies.into_iter().flatten().collect();
         if masters.is_empty() {
             return Err(match failure {
                 _ if answered > 0 => Failure::UnknownMaster,
@@ -391,7 +377,8 @@ impl Sentinels {
                     .await?;
                 Ok::<_, Failure>(connection)
             };
-            if let Some(Ok(connection)) = clock::within(CONNECT_TIMEOUT, connecting).await {
+            let limit = CONNECT_TIMEOUT.max(self.queries.timeout());
+            if let Some(Ok(connection)) = clock::within(limit, connecting).await {
                 self.add(&sentinel);
                 subscriber::listen(connection, Some(CHECK), |message| self.receive(message)).await;
             }

@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::RedisError;
 use redis::aio::MultiplexedConnection;
 
@@ -12,17 +11,16 @@ use super::endpoint_at;
 use super::slots::Slots;
 use crate::backend::redis::connect::endpoint::{Endpoint, without_timeouts};
 use crate::backend::redis::connect::failure::Failure;
-use crate::clock;
+use crate::backend::redis::connect::queries::Queries;
 use crate::mutex::lock;
 
-/// How long the servers may take to answer.
-const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the rest may still take once most have answered.
 const STRAGGLERS: Duration = Duration::from_millis(30);
 
 /// Keeps one connection to each server for `CLUSTER SLOTS`.
 pub(super) struct TopologyProbe {
     seeds: Vec<Arc<str>>,
+    queries: Queries,
     connections: Mutex<HashMap<Arc<str>, MultiplexedConnection>>,
 }
 
@@ -30,6 +28,7 @@ impl TopologyProbe {
     pub(super) fn new(seeds: Vec<Arc<str>>) -> Self {
         Self {
             seeds,
+            queries: Queries::default(),
             connections: Mutex::default(),
         }
     }
@@ -43,27 +42,12 @@ impl TopologyProbe {
         let mut servers = known.clone();
         servers.extend(self.seeds.iter().cloned());
         lock(&self.connections).retain(|address, _| servers.contains(address));
-        let mut queries: FuturesUnordered<_> = servers
+        let queries = servers
             .iter()
             .map(|address| self.query_one(address, server))
             .collect();
-        let mut until = clock::now() + QUERY_TIMEOUT;
-        let mut maps = Vec::new();
-        let mut failure = Failure::NoAnswer { tls: false };
-        while let Some(Some(answer)) =
-            clock::within(until.since(clock::now()), queries.next()).await
-        {
-            match answer {
-                Ok(map) => {
-                    maps.push(map);
-                    if maps.len() == servers.len() / 2 + 1 {
-                        until = until.min(clock::now() + STRAGGLERS);
-                    }
-                }
-                Err(error) => failure = error,
-            }
-        }
-        Slots::of_most(&maps).ok_or(failure)
+        let (maps, failure) = self.queries.run(queries, STRAGGLERS).await;
+        Slots::of_most(&maps).ok_or(failure.unwrap_or(Failure::NoAnswer { tls: false }))
     }
 
     async fn query_one(
