@@ -130,8 +130,8 @@ pub enum LockError {
         /// What is wrong, and what to do.
         reason: String,
     },
-    /// A call with `once`: the function has succeeded before, and this is its stored value. The call returns the value and not this error.
-    /// The call emits [`Event::Replayed`](crate::Event::Replayed), and its span has the outcome `replayed`.
+    /// You don't need to handle this variant. The library uses it internally when a call with `once` finds a stored value. Your call then
+    /// returns the stored value. It emits [`Event::Replayed`](crate::Event::Replayed), and its span has the outcome `replayed`.
     #[error("lock {key:?}: the function has already succeeded, and its result is stored")]
     #[non_exhaustive]
     AlreadyDone {

@@ -53,8 +53,9 @@ impl LockManager {
     /// Deletes the stored result of a function with `once`, so that the next call runs its function again. Returns whether there was one. A
     /// function that runs at the moment still stores its result. Dropping the future doesn't undo the deletion.
     ///
-    /// Write the key as for [`lock`](Self::lock). If that key has no result, this method reads your text as an escaped key, such as
-    /// [`list`](Self::list) returns. For example, `a%3Ab` then means the value `a:b` of a placeholder.
+    /// Write the key as for [`lock`](Self::lock), or in the escaped form that [`list`](Self::list) returns. For example, if the template is
+    /// `boleto:<id>` and `id` is `a:b`, write `boleto:a%3Ab`. This method tries the two forms in that order, and deletes only the first
+    /// result that it finds.
     ///
     /// # Errors
     ///
