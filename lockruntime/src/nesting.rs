@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use futures_util::future::{Either, select};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+use tokio::task;
 
 use crate::acquisition::CallSpec;
 use crate::clock::{self, Moment};
@@ -24,7 +25,8 @@ use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
 
 tokio::task_local! {
-    static CHAIN: Arc<ChainEntry>;
+    /// With the task that polls the function. Other tasks see this value too if the function polls them, with `block_on` or a `LocalSet`.
+    static CHAIN: (Option<task::Id>, Arc<ChainEntry>);
 }
 
 /// One key of a running function, and the function that called it. A function of several keys has an entry for each.
@@ -86,7 +88,7 @@ impl ChainEntry {
 
     /// Runs one poll of the function, or drops it.
     pub(crate) fn run<T>(self: &Arc<Self>, run: impl FnOnce() -> T) -> T {
-        CHAIN.sync_scope(Arc::clone(self), run)
+        CHAIN.sync_scope((task::try_id(), Arc::clone(self)), run)
     }
 
     /// Waits for the turn of a nested call, which then runs under this lock. `taken`: the turns of its other keys.
@@ -165,7 +167,8 @@ impl ChainEntry {
 }
 
 fn innermost() -> Option<Arc<ChainEntry>> {
-    CHAIN.try_with(Arc::clone).ok()
+    let (owner, entry) = CHAIN.try_with(Clone::clone).ok()?;
+    (owner == task::try_id()).then_some(entry)
 }
 
 /// The lock of the running function, the innermost if calls are nested. `None` outside of a locked function, and in a task that the
@@ -185,7 +188,7 @@ fn innermost() -> Option<Arc<ChainEntry>> {
 /// ```
 #[must_use]
 pub fn current() -> Option<HeldLock> {
-    CHAIN.try_with(|entry| entry.lock.clone()).ok()
+    innermost().map(|entry| entry.lock.clone())
 }
 
 /// The innermost function of this call chain that holds this key of this manager. A function that released the key, or runs on after a

@@ -117,3 +117,20 @@ async fn a_foreign_value_at_our_key() {
         .unwrap();
     assert_eq!(logs::panics(), Vec::<String>::new());
 }
+
+#[tokio::test]
+async fn a_foreign_value_ends_the_wait_of_a_queued_call() {
+    let (server, key) = (RedisServer::start(), "boleto:overwritten");
+    let (locks, raw) = (server.manager(), server.raw());
+    let _holder = locks.lock(key).acquire().await.unwrap();
+    let overwrite = async {
+        timing::until("it waits", timing::timeout(), || raw.has(&wire::queue(key))).await;
+        raw.run::<()>(&["SET", &wire::record(key), "not a lock"]);
+    };
+    let waiter = timing::soon("the wait ends", locks.lock(key).acquire());
+    let error = tokio::join!(waiter, overwrite).0.unwrap_err();
+    let LockError::Backend { source, .. } = error else {
+        panic!("{error}")
+    };
+    assert_eq!(source.kind(), BackendErrorKind::Foreign);
+}

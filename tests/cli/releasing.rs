@@ -150,3 +150,28 @@ async fn a_stored_result_is_forgotten() {
     }
     assert!(!pay().await.unwrap().unwrap().replayed);
 }
+
+/// A key means what it does in logs, even if the same text without escapes has a result too.
+#[tokio::test]
+async fn a_result_is_forgotten_by_its_escaped_key() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    for key in ["discount:5%", "discount:5%25"] {
+        let call = locks.lock(key).once(timing::timeout());
+        call.run(async { Ok::<_, ()>(1) }).await.unwrap().unwrap();
+    }
+    for code in [SUCCESS, NOT_HELD] {
+        assert_eq!(
+            lockctl(&server.url(), &["forget", "discount:5%25"]).code,
+            code
+        );
+    }
+    assert!(locks.stored_result("discount:5%").await.unwrap().is_none());
+    assert!(
+        locks
+            .stored_result("discount:5%25")
+            .await
+            .unwrap()
+            .is_some()
+    );
+}

@@ -44,10 +44,12 @@ pub(crate) fn run(bench: &mut Bench) {
         (one, "instructions, raw commands, 1", None),
         (one, "instructions, guard, 1", None),
         (one, "instructions, attribute, 1", limit(46e3, 46e3)),
+        (one, "instructions, Unix socket, 1", limit(46e3, 48e3)),
         (one, "instructions, in memory, 1", limit(17e3, 17e3)),
         (many, "instructions, raw commands, 64", None),
         (many, "instructions, guard, 64", None),
         (many, "instructions, attribute, 64", limit(38e3, 38e3)),
+        (many, "instructions, Unix socket, 64", limit(38e3, 43e3)),
         (server, "instructions of the server, raw commands", None),
         (
             server,

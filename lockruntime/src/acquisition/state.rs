@@ -534,15 +534,18 @@ impl<'a> Step<'a> {
     /// Too little of the lease is left to start the function. Another acquire request sets the full lease.
     fn granted_late(&mut self, lease: Lease) {
         self.state.phase = Phase::Acquiring { next: self.now };
+        self.count_late_grant(lease.from);
+    }
+
+    /// Ends the call if its lock came too late too often. `sent`: the request from which the lease counts.
+    fn count_late_grant(&mut self, sent: Moment) {
         self.state.late_grants += 1;
         if self.state.late_grants == MOST_LATE_GRANTS {
             let spec = &self.acquisition.spec;
             let message = format!(
                 "a lease of {} ms is too short, because the lock took {} ms to reach this call; use a longer lease",
                 spec.lease.as_millis(),
-                self.now
-                    .since(lease.from.max(self.acquisition.since))
-                    .as_millis()
+                self.now.since(sent.max(self.acquisition.since)).as_millis()
             );
             self.refuse(spec.failed(BackendError::new(BackendErrorKind::Timeout, message)));
         }
@@ -557,6 +560,11 @@ impl<'a> Step<'a> {
         if before != Some(rank) {
             let joined = before.is_none();
             self.effects.event = Some(PendingEvent::Waiting { rank, joined });
+        }
+        // the ticket has probably had the lock, and its lease was over before this request arrived
+        let lost_its_place = before.is_some() && self.state.listed != Some(number);
+        if lost_its_place && self.acquisition.spec.lease < self.timing.round_trip {
+            self.count_late_grant(sent);
         }
     }
 
@@ -583,11 +591,18 @@ impl<'a> Step<'a> {
         match self.state.phase {
             // invariant 3
             Phase::Queued { number } if number == handoff.number && handoff.token.get() > 0 => {
-                self.grant(Lease {
-                    token: handoff.token,
+                let token = handoff.token;
+                let lease = Lease {
+                    token,
                     from,
                     length,
-                });
+                };
+                // on a slow network, a short first lease can end before the reply to its renewal
+                let renewed = self.now + self.timing.round_trip * 5 / 4;
+                if length < self.acquisition.spec.lease && renewed >= lease.deadline() {
+                    return self.granted_late(lease);
+                }
+                self.grant(lease);
             }
             Phase::Acquiring { .. } | Phase::Queued { .. } => self.state.acquire_again = true,
             Phase::Granted { .. }
@@ -889,6 +904,9 @@ impl<'a> Step<'a> {
         match reply {
             Ok(Released::Kept) => {
                 leaving.is_kept();
+                if let Some(once) = &self.acquisition.spec.once {
+                    once.mark_stored();
+                }
                 leaving.outcome = Some(ReleaseOutcome::Released);
                 self.effects.changed = true;
                 self.block_key(false);

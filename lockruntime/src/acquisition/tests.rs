@@ -55,6 +55,7 @@ struct Bench {
     timer: Option<Moment>,
     queue: Option<QueueChange>,
     done: bool,
+    timing: Timing,
 }
 
 impl Bench {
@@ -72,6 +73,7 @@ impl Bench {
             timer: None,
             queue: None,
             done: false,
+            timing: Timing::default(),
         };
         let request = bench.step(input, 0);
         (bench, request)
@@ -101,7 +103,7 @@ impl Bench {
     }
 
     fn step(&mut self, input: Input, now: u64) -> Option<Request> {
-        let effects = self.acquisition.step(input, at(now), &Timing::default());
+        let effects = self.acquisition.step(input, at(now), &self.timing);
         self.perform(effects)
     }
 
@@ -115,9 +117,9 @@ impl Bench {
     }
 
     fn poll_with(&mut self, waker: &Waker, now: u64) -> (Poll<AcquirePoll>, Option<Request>) {
-        let (turn, effects) =
-            self.acquisition
-                .poll_acquire(None, at(now), &Timing::default(), waker);
+        let (turn, effects) = self
+            .acquisition
+            .poll_acquire(None, at(now), &self.timing, waker);
         (turn, self.perform(effects))
     }
 
@@ -938,4 +940,39 @@ fn only_one_release_with_a_minimum_is_under_way() {
         keep(59_990)
     );
     assert_eq!(bench.tick(900), None);
+}
+
+/// The short lease of a handoff would end before the reply to its first renewal.
+#[test]
+fn a_handoff_on_a_slow_network_needs_the_full_lease_first() {
+    let mut bench = Bench::queue();
+    bench.timing.round_trip = ms(900);
+    bench.reply(queued(7), 0, 900);
+    assert_eq!(bench.handoff(7, 9, 0, 1_200), Some(Request::Acquire));
+    bench.reply(held(9), 1_200, 2_100);
+    assert!(matches!(
+        bench.poll(2_100),
+        Poll::Ready(AcquirePoll::Held(_))
+    ));
+}
+
+/// Each time, the lease is over before the ticket's next request reaches the server.
+#[test]
+fn a_lease_shorter_than_the_round_trip_does_not_queue_forever() {
+    let mut bench = Bench::new(CallSpec {
+        lease: ms(100),
+        ..spec(Mode::Queue, None)
+    });
+    bench.timing.round_trip = ms(300);
+    bench.reply(queued(0), 0, 300);
+    for turn in 1..=5 {
+        let sent = turn * 1_000;
+        assert_eq!(bench.step(Input::NotQueued, sent), Some(Request::Acquire));
+        bench.reply(queued(turn), sent, sent + 300);
+    }
+    let error = bench.refusal(6_000).to_string();
+    assert!(
+        error.contains("100 ms") && error.contains("300 ms"),
+        "{error}"
+    );
 }

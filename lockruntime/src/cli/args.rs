@@ -105,7 +105,7 @@ Example:
     /// Delete the stored result of a function with `once`, so that the next call runs it again
     #[command(after_help = "Exit code 3: there is no stored result.")]
     Forget {
-        /// The key, without app and environment: boleto:42
+        /// The key as logs show it, with its escapes: boleto:42, or boleto:a%3Ab for the value a:b
         key: String,
     },
     /// Check whether the storage is fit for locks: version, memory, persistence, replicas, clock, rights, expiry, round trip

@@ -55,7 +55,7 @@ pub(super) async fn release(
 
 /// `lockctl forget`.
 pub(super) async fn forget(locks: &LockManager, key: &str, screen: &mut Screen<'_>) -> Outcome {
-    let forgotten = locks.forget_result(key).await?;
+    let forgotten = locks.listed_result(key, true).await?.is_some();
     if screen.json {
         let value = serde_json::json!({ "key": key, "forgotten": forgotten });
         writeln!(screen.out, "{value}")?;

@@ -33,7 +33,7 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
     } else {
         SUCCESS
     };
-    let result = locks.stored_result(key).await?;
+    let result = locks.listed_result(key, false).await?;
     if screen.json {
         let mut value = report::snapshot(key, &snapshot);
         if let (Some(left), Some(fields)) = (result, value.as_object_mut()) {

@@ -201,10 +201,16 @@ impl HeldLock {
     /// If a nested call runs under the lock of an outer function, `release` does nothing in the nested call. The outer function releases
     /// that lock.
     ///
+    /// In a function with `once`, `release` does nothing either. The lock is held until the result is stored, so that no other call runs
+    /// the function again.
+    ///
     /// # Errors
     ///
     /// As [`LockGuard::release`](crate::LockGuard::release).
     pub async fn release(&self) -> Result<(), LockError> {
+        if self.first.acquisition.spec.once.is_some() {
+            return Ok(());
+        }
         // without a guard there is no lock, and without a lock no watchdog
         let Some(watchdog) = self.watchdog.upgrade() else {
             return Ok(());

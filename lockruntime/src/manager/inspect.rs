@@ -47,37 +47,40 @@ impl LockManager {
     ///
     /// As [`snapshot`](Self::snapshot).
     pub async fn stored_result(&self, key: &str) -> Result<Option<Duration>, LockError> {
-        self.result(key, false).await
+        self.result(self.key_by_hand(key)?, false).await
     }
 
     /// Deletes the stored result of a function with `once`, so that the next call runs its function again. Returns whether there was one. A
     /// function that runs at the moment still stores its result. Dropping the future doesn't undo the deletion.
     ///
-    /// Write the key as for [`lock`](Self::lock), or in the escaped form that [`list`](Self::list) returns. For example, if the template is
-    /// `boleto:<id>` and `id` is `a:b`, write `boleto:a%3Ab`. This method tries the two forms in that order, and deletes only the first
-    /// result that it finds.
+    /// Write the key as for [`lock`](Self::lock). If the value of a placeholder contains a `:`, use `lockctl forget` instead.
     ///
     /// # Errors
     ///
     /// As [`snapshot`](Self::snapshot).
     pub async fn forget_result(&self, key: &str) -> Result<bool, LockError> {
-        Ok(self.result(key, true).await?.is_some())
+        Ok(self.result(self.key_by_hand(key)?, true).await?.is_some())
     }
 
-    async fn result(&self, key: &str, forget: bool) -> Result<Option<Duration>, LockError> {
+    /// The result of a key as lists and logs show it. Never tries a second reading of the text, which could delete another key's result.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn listed_result(
+        &self,
+        key: &str,
+        forget: bool,
+    ) -> Result<Option<Duration>, LockError> {
         let (key, listed) = self.named(key)?;
-        for key in std::iter::once(key).chain(listed) {
-            let record = self.inner.naming.record(&key);
-            let kept = self
-                .watchdog()
-                .call(move |backend| backend.result(&record, forget))
-                .await
-                .map_err(|source| LockError::from_backend(key, Mode::Queue, source))?;
-            if kept.is_some() {
-                return Ok(kept);
-            }
-        }
-        Ok(None)
+        // a longer text isn't from a list, because lists show it shortened
+        let listed = listed.filter(|listed| listed.as_str().len() <= self.key_limit());
+        self.result(listed.unwrap_or(key), forget).await
+    }
+
+    async fn result(&self, key: LockKey, forget: bool) -> Result<Option<Duration>, LockError> {
+        let record = self.inner.naming.record(&key);
+        self.watchdog()
+            .call(move |backend| backend.result(&record, forget))
+            .await
+            .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
     async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {

@@ -118,7 +118,8 @@ async fn take(
             .filter(|_| runs_function || spec.mode == Mode::Queue);
         if let Some(outer) = outer {
             let entered = if runs_function {
-                outer.enter(&spec, &taken.permits).await
+                let turn = outer.enter(&spec, &taken.permits);
+                next(manager, turn, taken.own.as_ref(), unrenewed).await
             } else {
                 Err(spec.self_deadlock(outer.sharing))
             };
@@ -136,8 +137,10 @@ async fn take(
             continue;
         }
         spec.stoppable = runs_function;
-        match next(manager, spec, taken.own.as_ref(), unrenewed).await {
-            Ok(key) => {
+        let acquiring = manager.watchdog().acquire(Box::new(spec));
+        match next(manager, acquiring, taken.own.as_ref(), unrenewed).await {
+            Ok((acquisition, token)) => {
+                let key = KeyHold::new(acquisition, token);
                 taken.keys.push(NewEntry {
                     key: key.clone(),
                     permit: None,
@@ -163,16 +166,16 @@ async fn take(
     Ok(taken)
 }
 
-/// Acquires one more key while the others are held. `unrenewed`: the lease of the others if the watchdog doesn't renew it, so that this
+/// Waits for one more key while the others are held. `unrenewed`: the lease of the others if the watchdog doesn't renew it, so that this
 /// function has to.
-async fn next(
+async fn next<T>(
     manager: &LockManager,
-    spec: CallSpec,
+    acquiring: impl Future<Output = Result<T, LockError>>,
     held: Option<&LockGuard>,
     unrenewed: Option<Duration>,
-) -> Result<KeyHold, LockError> {
+) -> Result<T, LockError> {
     let watchdog = manager.watchdog();
-    let mut acquiring = pin!(watchdog.acquire(Box::new(spec)));
+    let mut acquiring = pin!(acquiring);
     let lock = held.map(LockGuard::held_lock);
     let mut lost = pin!(async {
         match &lock {
@@ -182,7 +185,7 @@ async fn next(
     });
     let mut renewing = pin!(async {
         if let (Some(lock), Some(lease)) = (&lock, unrenewed) {
-            loop {
+            while lock.is_held() {
                 watchdog.sleep(lease / 3).await;
                 for key in lock.keys() {
                     watchdog.step(&key.acquisition, Input::Extended(lease));
@@ -201,8 +204,7 @@ async fn next(
         }
         // this never completes
         let _ = renewing.as_mut().poll(context);
-        (acquiring.as_mut().poll(context))
-            .map_ok(|(acquisition, token)| KeyHold::new(acquisition, token))
+        acquiring.as_mut().poll(context)
     })
     .await
 }

@@ -166,7 +166,11 @@ fn a_second_runtime_of_the_thread_has_a_time_that_goes_on() {
 async fn the_keys_of_a_nested_call_share_one_wait() {
     let test = TestLocks::new();
     let (locks, second) = (test.manager(), Duration::from_secs(1));
-    let hold = |key, time| locks.lock(key).run(crate::clock::sleep(time));
+    let hold = |key, time| {
+        locks
+            .lock(key)
+            .run(async move { tokio::time::sleep(time).await })
+    };
     let both = locks.lock_all(["a", "b"]).wait(second * 3).run(async {});
     let body = async { tokio::join!(hold("a", second * 2), hold("b", second * 4), both) };
     let (.., both) = locks.lock_all(["a", "b"]).run(body).await.unwrap();
@@ -177,11 +181,46 @@ async fn the_keys_of_a_nested_call_share_one_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_result_is_forgotten_by_its_key_as_lists_show_it() {
+async fn a_result_is_stored_although_the_function_releases_early() {
+    let test = TestLocks::new();
+    for replayed in [false, true] {
+        let call = test.manager().lock("boleto:42").once(MINUTE);
+        let done = call.run(async { crate::nesting::current().unwrap().release().await });
+        assert_eq!(done.await.unwrap().unwrap().replayed, replayed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forgotten_result_does_not_come_back_after_min_hold() {
     let test = TestLocks::new();
     let locks = test.manager();
-    let call = locks.lock("discount:5%").once(MINUTE);
+    let call = locks.lock("boleto:42").min_hold(MINUTE).once(MINUTE * 10);
     call.run(async { Ok::<_, ()>(7) }).await.unwrap().unwrap();
-    assert!(locks.forget_result("discount:5%25").await.unwrap());
-    assert_eq!(locks.stored_result("discount:5%").await.unwrap(), None);
+    assert!(locks.forget_result("boleto:42").await.unwrap());
+    tokio::time::sleep(MINUTE * 2).await;
+    assert_eq!(locks.stored_result("boleto:42").await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_are_renewed_while_a_nested_call_waits_for_its_turn() {
+    let test = TestLocks::new();
+    let locks = test.manager();
+    let slow = locks.lock("b").run(tokio::time::sleep(MINUTE * 2));
+    let both = locks.lock_all(["a", "b"]).watchdog(false).lease(MINUTE);
+    let body = async { tokio::join!(slow, both.run(async {})) };
+    let (_, both) = locks.lock("b").run(body).await.unwrap();
+    both.unwrap();
+}
+
+/// The function polls the other task itself, as it does if it blocks on a runtime.
+#[tokio::test(start_paused = true)]
+async fn a_task_of_a_local_set_is_not_nested() {
+    let test = TestLocks::new();
+    let (locks, tasks) = (test.manager().clone(), tokio::task::LocalSet::new());
+    let other = tasks.spawn_local(async move {
+        assert!(crate::nesting::current().is_none());
+        locks.lock("k").wait(MINUTE).run(async {}).await
+    });
+    let other = test.manager().lock("k").run(tasks.run_until(other)).await;
+    assert!(other.unwrap().unwrap().unwrap_err().is_busy());
 }

@@ -13,6 +13,7 @@ local function heartbeat()
   extend_presence(ARGV[1], ARGV[2], true)
   local first, arrival, entry, ends, more = head()
   local record = redis.call('GET', L)
+  if record and not is_ours(record) then return { 'ERROR' } end
   if record and owner_of(record) == ALL then return { 'SHARED' } end
   if first and not record then
     if grant(first, arrival, entry, ends)[1] == 'SHARED' then return { 'SHARED' } end
