@@ -39,6 +39,8 @@ enum Phase {
     /// The ticket has the lock. If its caller isn't polled until `claim`, the lock is released.
     Granted {
         lease: Lease,
+        /// From then on, too little of the lease is left to start the function.
+        start_by: Moment,
         claim: Moment,
     },
     /// The caller holds the lock. `stop`: the function has to stop, but may block while it is dropped, and the lock is renewed until then.
@@ -355,8 +357,11 @@ impl<'a> Step<'a> {
     pub(super) fn poll_acquire(&mut self, waker: &Waker) -> Poll<AcquirePoll> {
         // don't wake the task that is being polled
         self.effects.wake = None;
-        if let Phase::Granted { lease, .. } = self.state.phase {
-            if self.now < lease.start_by() {
+        if let Phase::Granted {
+            lease, start_by, ..
+        } = self.state.phase
+        {
+            if self.now < start_by {
                 return Poll::Ready(AcquirePoll::Held(self.hold(lease)));
             }
             // too little time is left for a renewal
@@ -502,8 +507,10 @@ impl<'a> Step<'a> {
             length,
         };
         match &mut self.state.phase {
-            Phase::Acquiring { .. } | Phase::Queued { .. } => self.grant(new),
-            Phase::Granted { lease, .. } if token >= lease.token => *lease = new,
+            Phase::Acquiring { .. } | Phase::Queued { .. } => self.grant(new, new.start_by()),
+            Phase::Granted {
+                lease, start_by, ..
+            } if token >= lease.token => (*lease, *start_by) = (new, new.start_by()),
             Phase::Held { renewals, .. } if token == renewals.lease.token => {
                 renewals.lease.renewed(sent, length);
                 self.raise_deadline();
@@ -520,12 +527,16 @@ impl<'a> Step<'a> {
         }
     }
 
-    fn grant(&mut self, lease: Lease) {
-        if self.now >= lease.start_by() {
+    fn grant(&mut self, lease: Lease, start_by: Moment) {
+        if self.now >= start_by {
             return self.granted_late(lease);
         }
         let claim = (self.now + self.timing.claim_timeout).min(lease.deadline());
-        self.state.phase = Phase::Granted { lease, claim };
+        self.state.phase = Phase::Granted {
+            lease,
+            start_by,
+            claim,
+        };
         self.state.failures = None;
         self.state.acquire_again = false;
         self.wake();
@@ -597,12 +608,7 @@ impl<'a> Step<'a> {
                     from,
                     length,
                 };
-                // on a slow network, a short first lease can end before the reply to its renewal
-                let renewed = self.now + self.timing.round_trip * 5 / 4;
-                if length < self.acquisition.spec.lease && renewed >= lease.deadline() {
-                    return self.granted_late(lease);
-                }
-                self.grant(lease);
+                self.grant(lease, self.handoff_start_by(lease));
             }
             Phase::Acquiring { .. } | Phase::Queued { .. } => self.state.acquire_again = true,
             Phase::Granted { .. }
@@ -611,6 +617,19 @@ impl<'a> Step<'a> {
             | Phase::Leaving(_)
             | Phase::Done(_) => {}
         }
+    }
+
+    /// The lease of a handoff counts from the last heartbeat, so a part of it is already over.
+    fn handoff_start_by(&self, lease: Lease) -> Moment {
+        let spec = &self.acquisition.spec;
+        let latest = if spec.watchdog || lease.length < spec.lease {
+            // the rest must last until the reply to the first renewal
+            lease.deadline() - self.timing.round_trip * 5 / 4
+        } else {
+            // there is no renewal, and the function may need its whole lease
+            lease.from + spec.lease / 10
+        };
+        latest.min(lease.start_by())
     }
 
     fn acquire_failed(&mut self, error: BackendError, sent: Moment, known: bool) {

@@ -976,3 +976,26 @@ fn a_lease_shorter_than_the_round_trip_does_not_queue_forever() {
         "{error}"
     );
 }
+
+/// The lease of a handoff counts from the last heartbeat, and this one is never renewed.
+#[test]
+fn a_handoff_does_not_shorten_a_lease_without_a_watchdog() {
+    let mut bench = Bench::new(CallSpec {
+        lease: ms(2_000),
+        watchdog: false,
+        ..spec(Mode::Queue, None)
+    });
+    bench.reply(queued(7), 0, 1);
+    assert_eq!(bench.handoff(7, 9, 0, 490), Some(Request::Acquire));
+}
+
+#[test]
+fn a_handoff_is_checked_again_when_its_caller_is_polled() {
+    let mut bench = Bench::queue();
+    bench.timing.round_trip = ms(700);
+    bench.reply(queued(7), 0, 700);
+    assert_eq!(bench.handoff(7, 9, 0, 1_050), None);
+    let (polled, request) = bench.poll_with(Waker::noop(), 1_350);
+    assert!(polled.is_pending());
+    assert_eq!(request, Some(Request::Acquire));
+}

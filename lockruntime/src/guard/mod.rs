@@ -12,6 +12,7 @@ pub(crate) use key_hold::KeyHold;
 
 use crate::acquisition::{Acquisition, Input};
 use crate::blocking::block_on;
+use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::key::LockKey;
 use crate::token::{FencingToken, OwnerToken};
@@ -71,6 +72,13 @@ impl LockGuard {
                 self.watchdog.step(acquisition, Input::WorkStarts);
             }
         }
+    }
+
+    /// Whether a release is worth waiting for: a key is still held, or a result has to be stored.
+    pub(crate) fn needs_release(&self) -> bool {
+        let now = clock::now();
+        let mut all = self.lock.keys().map(|key| &key.acquisition);
+        all.any(|one| one.is_held(now) || one.spec.result_kept_until().is_some())
     }
 
     /// The lock's data, to pass to other functions. It doesn't keep the lock.

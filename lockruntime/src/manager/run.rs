@@ -176,8 +176,7 @@ impl LockedCall {
             && let Stage::Running(entered) = std::mem::replace(&mut self.stage, Stage::Over)
         {
             let Entered { guard, .. } = entered;
-            // there is no release to confirm for a lost lock
-            if let Some(guard) = guard.filter(|guard| guard.is_held()) {
+            if let Some(guard) = guard.filter(LockGuard::needs_release) {
                 self.stage = Stage::Releasing(Box::pin(async move { drop(guard.release().await) }));
             }
         }

@@ -224,3 +224,15 @@ async fn a_task_of_a_local_set_is_not_nested() {
     let other = test.manager().lock("k").run(tasks.run_until(other)).await;
     assert!(other.unwrap().unwrap().unwrap_err().is_busy());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_waits_for_the_release_of_the_keys_that_it_still_has() {
+    let (test, delay) = (TestLocks::new(), Duration::from_millis(50));
+    test.slow_down(delay);
+    let call = test.manager().lock_all(["a", "b"]).run(async {
+        let lock = crate::nesting::current().unwrap();
+        lock.of("a").unwrap().release().await.unwrap();
+        Instant::now()
+    });
+    assert!(call.await.unwrap().elapsed() >= delay);
+}

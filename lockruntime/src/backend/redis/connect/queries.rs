@@ -12,6 +12,9 @@ use crate::mutex::lock;
 /// The timeout on a fast network, and on the slowest one. It includes the time to connect.
 const SHORTEST: Duration = Duration::from_millis(500);
 const LONGEST: Duration = Duration::from_secs(4);
+/// After a reply, this many timeouts in a row count as an outage, in which a longer timeout would only delay the recovery. After that,
+/// the servers that are left may be far away.
+const OUTAGE: u8 = 20;
 
 /// Runs queries, with a timeout that follows the network.
 #[derive(Default)]
@@ -20,8 +23,8 @@ pub(super) struct Queries(Mutex<Timeout>);
 #[derive(Default)]
 struct Timeout {
     length: Duration,
-    /// A server has replied before. Then silence means an outage, and a longer timeout would only delay the recovery.
-    measured: bool,
+    /// How many more queries may time out before the timeout grows.
+    outage: u8,
 }
 
 impl Queries {
@@ -54,10 +57,35 @@ impl Queries {
         let mut timeout = lock(&self.0);
         if let Some(fastest) = fastest {
             // the next query may have to connect first, which takes up to four more round trips with TLS
-            (timeout.length, timeout.measured) = (fastest * 6, true);
-        } else if !timeout.measured && !queries.is_empty() {
-            timeout.length = limit * 2;
+            (timeout.length, timeout.outage) = (fastest * 6, OUTAGE);
+        } else if !queries.is_empty() {
+            match timeout.outage.checked_sub(1) {
+                Some(left) => timeout.outage = left,
+                None => timeout.length = limit * 2,
+            }
         }
         (replies, failure)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn far_servers_are_reached_after_the_near_one_has_gone() {
+        let queries = Queries::default();
+        let replies = async |time| {
+            let one = FuturesUnordered::from_iter([clock::sleep(time).map(Ok)]);
+            !queries.run(one, Duration::ZERO).await.0.is_empty()
+        };
+        assert!(replies(Duration::ZERO).await);
+        let far = queries.timeout() * 5 / 4;
+        for _ in 0..=OUTAGE {
+            assert!(!replies(far).await);
+        }
+        assert!(replies(far).await);
     }
 }

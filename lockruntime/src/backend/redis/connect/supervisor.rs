@@ -480,10 +480,14 @@ impl Supervisor {
         }
         let begun = clock::now();
         let inner = endpoint.connect(config).await?;
-        // more than one round trip, but callers need an estimate before they time out; the checks below can take as long again
+        // more than one round trip, but callers need an estimate before they time out
         let connecting = clock::now().since(begun);
-        if connecting >= CONNECT_TIMEOUT * 2 / 5 {
+        if connecting >= CONNECT_TIMEOUT {
             self.report_round_trip(connecting, notifier);
+        } else if connecting >= CONNECT_TIMEOUT * 2 / 5 {
+            // The checks below can take as long again, and a first call must not take that for a wrong address. This is a low estimate,
+            // because a server that loads its data is slow too.
+            self.report_round_trip(connecting / 4, notifier);
         }
         let [by_hash, script] = self.rights_requests(channel);
         let sent = clock::now();
