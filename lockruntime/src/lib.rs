@@ -45,7 +45,7 @@
 //!
 //! - `redis://user:password@host:6379/2` names user, password and database. With a Unix socket they are parameters:
 //!   `redis+unix:///run/redis.sock?user=u&pass=p&db=2`.
-//! - `?app=payments&env=staging` keeps systems apart that share a Redis. Without it, all programs on a Redis share their locks.
+//! - `?app=payments&env=staging` separates systems that share a Redis. Without it, all programs on a Redis share their locks.
 //! - `rediss://host:6380?tls_ca=ca.pem&tls_cert=client.pem&tls_key=client.key` trusts only this authority, and presents this client
 //!   certificate. Without these parameters, the machine's trusted authorities apply.
 //! - `?protocol=2` uses RESP2, for proxies that don't support RESP3.

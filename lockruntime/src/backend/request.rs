@@ -46,7 +46,7 @@ impl AcquireRequest {
     }
 }
 
-/// Keeps all tickets of one process alive that wait for one lock.
+/// Keeps a process's tickets alive in the queue of one lock.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct HeartbeatRequest {

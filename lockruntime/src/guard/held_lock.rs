@@ -109,15 +109,15 @@ impl HeldLock {
         self.keys().find(matches).map(|key| self.one(key))
     }
 
-    /// The fencing token. It is greater than those of all earlier holders of the key. With several keys it is that of the first; each key
-    /// has its own, see [`each`](Self::each).
+    /// The fencing token. It is greater than those of all earlier holders of the key. With several keys, this returns the first key's
+    /// token. Each key has its own token, see [`each`](Self::each).
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.first.token
     }
 
-    /// The owner in the lock's record, for example for [`LockManager::evict`](crate::LockManager::evict). With several keys it is that of
-    /// the first.
+    /// The owner in the lock's record, for example for [`LockManager::evict`](crate::LockManager::evict). With several keys, this returns
+    /// the first key's owner.
     #[must_use]
     pub fn owner_token(&self) -> OwnerToken {
         self.first.acquisition.ticket

@@ -174,8 +174,8 @@ impl<'a> LockRequest<'a> {
     ///
     /// # Errors
     ///
-    /// [`LockError`] if the lock can't be acquired. With several keys, none is held then. Inside a function that already holds the lock it
-    /// is [`LockError::SelfDeadlock`].
+    /// [`LockError`] if the lock can't be acquired. With several keys, none is held then. If the calling function already holds the lock,
+    /// the error is [`LockError::SelfDeadlock`].
     pub async fn acquire(self) -> Result<LockGuard, LockError> {
         self.take(Mode::Queue).await
     }
