@@ -208,6 +208,34 @@ async fn a_held_lock_is_busy_with_a_master_down() {
     drop(second.lock(KEY).try_acquire().await.unwrap());
 }
 
+/// A ticket that has only reached a minority of the masters can't keep others out, so it doesn't count as waiting yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ticket_waits_when_a_majority_has_it() {
+    const KEY: &str = "boleto:quorum:minority";
+    let masters = Masters::start(3);
+    let (near, cut_off) = (masters.manager(), masters.fragile_manager());
+    let guard = near
+        .lock(KEY)
+        .lease(timing::long_lease())
+        .acquire()
+        .await
+        .unwrap();
+    let is_held = |server: &RedisServer| server.raw().has(&wire::record(KEY));
+    let reached = masters.servers.iter().position(is_held).unwrap();
+    let raw = masters.servers[reached].raw();
+    for other in [1, 2] {
+        masters.proxies[(reached + other) % 3].black_hole();
+    }
+    tokio::select! {
+        ended = cut_off.lock(KEY).wait(timing::timeout()).acquire() => panic!("{ended:?}"),
+        snapshot = async {
+            timing::until("one has it", timing::timeout(), || raw.has(&wire::queue(KEY))).await;
+            near.snapshot(KEY).await.unwrap()
+        } => assert_eq!(snapshot.waiting, []),
+    }
+    guard.release().await.unwrap();
+}
+
 /// A master that restarts without its data grants nothing for the time of the longest lease. Otherwise three of five masters could form a
 /// second majority.
 #[tokio::test(flavor = "multi_thread")]

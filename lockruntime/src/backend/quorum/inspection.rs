@@ -60,10 +60,13 @@ impl Quorum {
             owner(snapshot).is_some() && same.count() >= majority(self.nodes.len())
         });
         let held = held.and_then(|snapshot| snapshot.held.clone());
-        let queues = seen.into_iter().map(|snapshot| snapshot.waiting);
+        // a ticket only keeps others out when a majority has it
+        let mut queues: Vec<_> = seen.into_iter().map(|snapshot| snapshot.waiting).collect();
+        queues.sort_by_key(Vec::len);
+        let waiting = queues.into_iter().nth_back(majority(self.nodes.len()) - 1);
         Ok(Snapshot {
             held,
-            waiting: queues.max_by_key(Vec::len).unwrap_or_default(),
+            waiting: waiting.unwrap_or_default(),
             ..Snapshot::default()
         })
     }
