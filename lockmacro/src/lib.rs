@@ -4,7 +4,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `args` | parses the attribute's arguments |
-//! | `value`, `duration`, `template` | parse their values |
+//! | `value`, `duration`, `template` | parse the values of the attribute's arguments |
 //! | `words`, `spelling` | suggest the right name for a wrong one |
 //! | `signature`, `boxed` | parse the function |
 //! | `parameter`, `pattern` | move the function's arguments into its new body |

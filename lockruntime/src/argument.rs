@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::error::LockError;
 use crate::manager::{Call, LockManager};
 
-/// The value of the argument `manager`: a [`LockManager`], a reference to one, or an `Arc` of one.
+/// The value of the argument `manager`: a [`LockManager`], a reference to a manager, or an `Arc<LockManager>`.
 #[diagnostic::on_unimplemented(
     message = "`manager` must be a `LockManager`, and this is a `{Self}`",
     label = "not a lock manager",

@@ -38,7 +38,7 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
-        /// How long the holder's lease still lasts, if known. Renewals extend it.
+        /// How long the holder's lease still lasts, if known. Renewals extend the lease.
         remaining: Option<Duration>,
         /// How many callers wait, if `max_waiters` was reached.
         waiting: Option<u64>,
@@ -53,10 +53,10 @@ pub enum LockError {
         mode: Mode,
         /// How long the call waited.
         waited: Duration,
-        /// How many callers were in the queue before this one, if known.
+        /// How many callers were in the queue ahead of this call, if known.
         rank: Option<u64>,
     },
-    /// The lock was lost while it was held. Its function was stopped. The exception is [`blocking_run`](crate::LockRequest::blocking_run):
+    /// The lock was lost while it was held. The function was stopped. The exception is [`blocking_run`](crate::LockRequest::blocking_run):
     /// it can't stop its function, and returns this error after the function has ended.
     #[error("lock {key:?} was lost: {reason}")]
     #[non_exhaustive]
@@ -68,11 +68,11 @@ pub enum LockError {
         /// How the loss was noticed.
         reason: LossReason,
     },
-    /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed (`watchdog = false`). Its
-    /// function was stopped. The lock was held until the limit, so it doesn't count as lost.
+    /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed (`watchdog = false`). The
+    /// function was stopped. The lock was held until the limit, so the lock doesn't count as lost.
     ///
     /// `blocking_run` can't stop its function, and returns this error after the function has ended. If you use `blocking_run` with
-    /// `watchdog(false)`, the function runs on even after its lease has ended, so another call may run at the same time.
+    /// `watchdog(false)`, the function keeps running even after its lease has ended, so another call may run at the same time.
     #[error("lock {key:?} was held for {} ms, which is its limit", .cap.as_millis())]
     #[non_exhaustive]
     HoldCapReached {
@@ -83,8 +83,8 @@ pub enum LockError {
         /// The limit that was reached.
         cap: Duration,
     },
-    /// The call is inside a function that already holds the key, and it can't run under that lock. For example, it requests a guard, it has
-    /// `reentrant = false`, or it wants to write while the outer function only reads. No request was sent.
+    /// The call is inside a function that already holds the key, and the call can't run under that function's lock. For example, the call
+    /// requests a guard, has `reentrant = false`, or wants to write while the outer function only reads. No request was sent.
     #[error("lock {key:?} is held by {}", outer_call(*.held))]
     #[non_exhaustive]
     SelfDeadlock {
@@ -92,10 +92,11 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
-        /// How the outer call holds it. A reader can't become a writer.
+        /// How the outer call holds the key. A reader can't become a writer.
         held: Sharing,
     },
-    /// The key's holders use another number of permits, or are readers. All callers that share a key must do so in the same way.
+    /// The key's holders and this call differ in their number of permits, or one side uses permits and the other side reads. All callers
+    /// that share a key must do so in the same way.
     #[error(
         "lock {key:?} is held with {present}, and this call uses {requested}; all callers of a key must use the same"
     )]
@@ -105,9 +106,9 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
-        /// What this call uses.
+        /// How this call wants to share the key.
         requested: Sharing,
-        /// What the holders use.
+        /// How the holders share the key.
         present: Sharing,
     },
     /// The call has `permits = 0`. No request was sent.
@@ -131,7 +132,7 @@ pub enum LockError {
         reason: String,
     },
     /// You don't need to handle this variant. The library uses it internally when a call with `once` finds a stored value. Your call then
-    /// returns the stored value. It emits [`Event::Replayed`](crate::Event::Replayed), and its span has the outcome `replayed`.
+    /// returns the stored value. The call also emits [`Event::Replayed`](crate::Event::Replayed), and its span has the outcome `replayed`.
     #[error("lock {key:?}: the function has already succeeded, and its result is stored")]
     #[non_exhaustive]
     AlreadyDone {
@@ -142,7 +143,7 @@ pub enum LockError {
         /// The stored value.
         value: StoredValue,
     },
-    /// A call with `once`: the function has succeeded before for this key, but with another `fingerprint`. It didn't run again.
+    /// A call with `once`: the function has succeeded before for this key, but with another `fingerprint`. The function didn't run again.
     #[error(
         "lock {key:?}: the function has already succeeded with another fingerprint, so this is another request with the same key"
     )]
@@ -153,7 +154,7 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// A call with `once`: a result is stored, so the function didn't run; but the result can't be returned. To let the function run,
+    /// A call with `once`: a result is stored, so the function didn't run. But the result can't be returned. To let the function run,
     /// delete the result with `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result).
     #[error(
         "lock {key:?}: a result is stored, so the function didn't run; but the result can't be returned: {reason}. To let the \
@@ -178,9 +179,9 @@ pub enum LockError {
         mode: Mode,
         /// What is too short or too long: `lease`, `min_hold`, `once`, or `extend`.
         what: &'static str,
-        /// The length.
+        /// The duration that was refused.
         lease: Duration,
-        /// The longest that this storage allows: 24 h, or 60 s on a quorum. For `once` a year.
+        /// The longest duration that this storage allows: 24 h, or 60 s on a quorum. For `once`, the limit is a year.
         longest: Duration,
     },
     /// No lock manager is set for this call.
@@ -227,7 +228,7 @@ pub enum LockError {
         /// The error.
         source: BackendError,
     },
-    /// Too few masters of a quorum replied. If some of them granted the lock, it is released in the background.
+    /// Too few masters of a quorum replied. If some of them granted the lock, the manager releases the lock in the background.
     #[error("lock {key:?} has no quorum: {source}")]
     #[non_exhaustive]
     NoQuorum {
@@ -235,10 +236,10 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
-        /// How many replied, and why the others failed.
+        /// How many masters replied, and why the others failed.
         source: BackendError,
     },
-    /// Too few replicas confirmed the lock in time (`confirm_replicas`). It is released in the background.
+    /// Too few replicas confirmed the lock in time (`confirm_replicas`). The manager releases the lock in the background.
     #[error("lock {key:?} was not confirmed by enough replicas: {source}")]
     #[non_exhaustive]
     NotReplicated {
@@ -246,10 +247,10 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
-        /// How many replicas confirmed it.
+        /// How many replicas confirmed the lock.
         source: BackendError,
     },
-    /// This manager's storage doesn't support this.
+    /// This manager's storage doesn't support an option of the call.
     #[error("lock {key:?}: this backend has no {what}")]
     #[non_exhaustive]
     Unsupported {
@@ -268,17 +269,17 @@ pub enum LockError {
 pub enum LossReason {
     /// The lease ended before a renewal was confirmed. The storage couldn't be reached, or this process was paused.
     LeaseOver,
-    /// A renewal found that the lock is gone or held by somebody else. It was deleted or evicted, or the storage lost its data.
+    /// A renewal found that the lock is gone or held by somebody else. The lock was deleted or evicted, or the storage lost its data.
     Taken,
-    /// The manager was shut down, and the time for running functions was over.
+    /// The manager was shut down, and the function didn't finish in the time that the shutdown allows.
     ShutDown,
-    /// The watchdog, the thread that renews leases, ended unexpectedly. Or this process was forked from the one that has the lock, and has
-    /// no such thread.
+    /// The watchdog, the thread that renews leases, ended unexpectedly. Or this process was forked from the process that has the lock. A
+    /// fork doesn't inherit the watchdog.
     WatchdogEnded,
-    /// It was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed. Calls return
+    /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed. Calls return
     /// [`LockError::HoldCapReached`] then.
     CapReached,
-    /// It wasn't lost, but already released.
+    /// The lock wasn't lost. It has already been released.
     Released,
 }
 
@@ -354,7 +355,8 @@ impl LockError {
 
     /// Whether the same call may succeed later, without a change of code or configuration.
     ///
-    /// This is also true for a lost lock and a reached `max_hold`. You have to decide whether the half-done work may be repeated.
+    /// This method also returns `true` if the lock was lost or `max_hold` was reached. You have to decide whether the half-done work may be
+    /// repeated.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         if let Self::Backend { source, .. }
@@ -450,7 +452,7 @@ pub enum BackendErrorKind {
     Foreign,
     /// The server's reply couldn't be understood.
     Protocol,
-    /// The storage doesn't support this.
+    /// The storage doesn't support the request.
     Unsupported,
 }
 

@@ -1,9 +1,9 @@
 //! From the first lock to production.
 //!
 //! - [`choosing`]: how to choose lease, wait, limits, mode and storage.
-//! - [`once`]: how to keep a repeated request from doing its work again, also for jobs.
+//! - [`once`]: how to keep a repeated request or job from doing its work again.
 //! - [`fencing`]: how your database rejects late writes.
-//! - [`cancellation`]: what stops a function, what dropping its future does, and why it must not block.
+//! - [`cancellation`]: what stops a function, what dropping its future does, and why the function must not block.
 //! - [`shutdown`]: how to stop a service without leaving locks behind.
 //! - [`oncall`]: what to do when something is wrong.
 //! - [`leader`]: how to have one process of a service do a job all the time.

@@ -6,9 +6,9 @@ use std::fmt;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
-    /// The server's name and version, such as `Redis 7.0.15`, if the user may read it.
+    /// The server's name and version, such as `Redis 7.0.15`, if the Redis user may read them.
     pub server: Option<String>,
-    /// Problems, and what couldn't be checked.
+    /// The problems that were found, and the checks that couldn't run.
     pub findings: Vec<Finding>,
 }
 
@@ -30,7 +30,7 @@ impl Health {
         }
     }
 
-    /// Whether there are no problems. What couldn't be checked doesn't count.
+    /// Whether there are no problems. A check that couldn't run doesn't count as a problem.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         !self.findings.iter().any(Finding::is_warning)
@@ -41,7 +41,7 @@ impl Health {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Finding {
-    /// If the server is full, it removes keys, including locks.
+    /// If its memory is full, the server removes keys, including locks.
     #[non_exhaustive]
     Evicts {
         /// The server's `maxmemory-policy`.
@@ -50,12 +50,12 @@ pub enum Finding {
     /// The server is too old.
     #[non_exhaustive]
     TooOld {
-        /// Its version.
+        /// The server's version.
         version: String,
     },
     /// The server is a replica and refuses writes, so locks don't work.
     Replica,
-    /// The user lacks rights that every lock needs, so locks don't work.
+    /// The Redis user lacks rights that every lock needs, so locks don't work.
     #[non_exhaustive]
     MissingRights {
         /// The missing rights as in an ACL rule, such as `+hset`.
@@ -64,10 +64,10 @@ pub enum Finding {
     /// The server lacks commands that every lock needs, so locks don't work.
     #[non_exhaustive]
     MissingCommands {
-        /// Their names. They are disabled or renamed, or a proxy doesn't support them.
+        /// The names of the missing commands. These commands are disabled or renamed, or a proxy doesn't support them.
         commands: Vec<String>,
     },
-    /// Messages about handoffs can't be sent or received. Waiters find their lock with the next heartbeat.
+    /// Handoff messages can't be sent or received. So a waiting call only notices at the next heartbeat that it has got the lock.
     #[non_exhaustive]
     NoHandoffMessages {
         /// The missing rights as in an ACL rule.
@@ -76,10 +76,10 @@ pub enum Finding {
     /// Some slots of a cluster have no master, so locks in these slots don't work.
     #[non_exhaustive]
     Uncovered {
-        /// How many, of 16,384.
+        /// How many of the 16,384 slots have no master.
         slots: u16,
     },
-    /// The user may not read the server's version, role and memory policy.
+    /// The Redis user isn't allowed to read the server's version, role and memory policy.
     #[non_exhaustive]
     Unchecked {
         /// The missing right as in an ACL rule.
@@ -88,7 +88,7 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// Whether this is a problem, and not only something that couldn't be checked.
+    /// Whether this finding is a problem. `false` for a check that couldn't run.
     #[must_use]
     pub fn is_warning(&self) -> bool {
         !matches!(self, Self::Unchecked { .. })

@@ -23,7 +23,7 @@ const HASH_DIGITS: usize = 64;
 /// Braces, `%` and control characters are escaped as in a URL (`%7B`). In the value of a placeholder, `:` is escaped too, so (`"a:b"`,
 /// `"c"`) and (`"a"`, `"b:c"`) are two keys. A key of more than 512 bytes is shortened to a prefix and the SHA-256 of the whole key.
 ///
-/// `Display` writes the key. `Debug`, which errors use, writes what [`Redact`](crate::Redact) allows.
+/// `Display` writes the key. `Debug` writes only what [`Redact`](crate::Redact) allows. Error messages use `Debug`.
 #[derive(Clone)]
 pub struct LockKey {
     key: Arc<str>,
@@ -55,13 +55,13 @@ impl LockKey {
         })
     }
 
-    /// The escaped text of the key, as on the server after `lib_lock:app:env:`.
+    /// The escaped text of the key, as it appears on the server after the prefix `lib_lock:app:env:`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.key
     }
 
-    /// What logs, spans and errors show.
+    /// The key as it appears in logs, spans and errors.
     #[must_use]
     pub fn shown(&self) -> &str {
         self.shown.as_ref().map_or(&self.key, |shown| &shown.text)

@@ -20,15 +20,15 @@
 //!
 //! (A boleto is a Brazilian payment slip.)
 //!
-//! - The function runs under a lock in Redis. The lock is renewed while the function runs, and released on every way out.
+//! - The function runs under a lock in Redis. The lock is renewed while the function runs, and released however the function ends.
 //! - `mode = "queue"` waits in a queue that all processes share, first in, first out. `mode = "reject"` returns an error at once if the
-//!   lock is held. `mode = "skip"` doesn't run the function then; use it for jobs that many processes start.
+//!   lock is held. `mode = "skip"` skips the function if the lock is held. Use `skip` for jobs that many processes start.
 //! - `permits = 3` and `access = "read"` let several calls share a lock.
 //! - A function that loses its lock is **stopped at its next `.await`**.
-//! - Each holder gets a [`FencingToken`], so that your database can reject late writes. A function gets its own from [`current`].
+//! - Each holder gets a [`FencingToken`], so that your database can reject late writes. A function gets its token from [`current`].
 //! - Without the attribute, [`LockManager::lock`] returns a [`LockGuard`]. [`LockRequest::blocking_run`] is for code that isn't async.
 //!
-//! The [`guide`] says how to [choose lease and `wait`](guide::choosing), [shut down a service](guide::shutdown), and what to do [on
+//! The [`guide`] says how to [choose lease and `wait`](guide::choosing), how to [shut down a service](guide::shutdown), and what to do [on
 //! call](guide::oncall).
 //!
 //! # Storage
@@ -36,20 +36,20 @@
 //! | URL | storage | order of waiters |
 //! | --- | --- | --- |
 //! | `memory://` | this process, for tests and single programs | first in, first out |
-//! | `redis://`, `rediss://`, `redis+unix://` | one Redis, 6.2 or later; the second with TLS, the third over a Unix socket | first in, first out |
+//! | `redis://`, `rediss://`, `redis+unix://` | one Redis, 6.2 or later; `rediss://` uses TLS, and `redis+unix://` uses a Unix socket | first in, first out |
 //! | `redis+sentinel://` | the master that the sentinels name, also after a failover | first in, first out |
 //! | `redis+cluster://` | a Redis Cluster; each lock is on the master of its slot | first in, first out |
 //! | `redlock://` | a majority of independent masters | roughly first in, first out |
 //!
 //! A URL can have these parts:
 //!
-//! - `redis://user:password@host:6379/2` names user, password and database. With a Unix socket they are parameters:
+//! - `redis://user:password@host:6379/2` names user, password and database. With a Unix socket, write all three as parameters:
 //!   `redis+unix:///run/redis.sock?user=u&pass=p&db=2`.
-//! - `?app=payments&env=staging` separates systems that share a Redis. Without it, all programs on a Redis share their locks.
-//! - `rediss://host:6380?tls_ca=ca.pem&tls_cert=client.pem&tls_key=client.key` trusts only this authority, and presents this client
-//!   certificate. Without these parameters, the machine's trusted authorities apply.
+//! - `?app=payments&env=staging` separates systems that share a Redis. Without these parameters, all programs on a Redis share their locks.
+//! - `rediss://host:6380?tls_ca=ca.pem&tls_cert=client.pem&tls_key=client.key` trusts only the certificate authority in `ca.pem`, and
+//!   presents the certificate in `client.pem`. Without these parameters, the machine's trusted authorities apply.
 //! - `?protocol=2` uses RESP2, for proxies that don't support RESP3.
-//! - `?subscribe=no` is for proxies that close the connection upon `SUBSCRIBE`. Waiting calls then notice a free lock up to 500 ms later.
+//! - `?subscribe=no` is for proxies that close the connection upon `SUBSCRIBE`. Waiting calls then take up to 500 ms to notice a free lock.
 //!
 //! In a user, a password or a parameter, write `#` as `%23`, `/` as `%2F`, `?` as `%3F` and `@` as `%40`. Otherwise the manager refuses the
 //! URL. Only a file path in a parameter can keep its `/`. A parameter without a value counts as not given.
@@ -70,7 +70,7 @@
 //! | `tracing` | | a span for each locked call, and log events |
 //! | `metrics` | | counters, histograms and a gauge for the crate `metrics` 0.24; your program installs the exporter |
 //! | `cli` | | the program `lockctl`, which shows who holds a lock and who waits |
-//! | `dashboard` | | the same as a live web page, as an axum router; with `cli` also `lockctl serve` |
+//! | `dashboard` | | an axum router for a live web page that shows holders and waiters; with `cli` also `lockctl serve` |
 //! | `testing` | | the module `testing`: locks in memory for your tests, with virtual time and faults |
 //!
 #![doc = include_str!("docs/guarantees.md")]

@@ -171,8 +171,8 @@ fn innermost() -> Option<Arc<ChainEntry>> {
     (owner == task::try_id()).then_some(entry)
 }
 
-/// The lock of the running function, the innermost if calls are nested. `None` outside of a locked function, and in a task that the
-/// function spawned.
+/// The lock of the running function. If calls are nested, this returns the innermost call's lock. `None` outside of a locked function, and
+/// in a task that the function spawned.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {

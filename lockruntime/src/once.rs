@@ -10,7 +10,7 @@ use crate::clock;
 use crate::error::LockError;
 use crate::stored::OnceCall;
 
-/// The return type of a function with `once`: `Result<T, E>`, of which `T` is stored as JSON, or `()` with `mode = "skip"`.
+/// The return type of a function with `once`: `Result<T, E>`, or `()` with `mode = "skip"`. The value `T` is stored as JSON.
 #[diagnostic::on_unimplemented(
     message = "with `once`, a function returns a `Result`, and `{Self}` is none",
     label = "no value that could be stored",
@@ -57,7 +57,7 @@ impl OnceOutput for () {
     }
 }
 
-/// A value that `once` can store: one with `serde::Serialize` and `serde::Deserialize`, without borrowed parts.
+/// A value that `once` can store. Its type must implement `serde::Serialize` and `serde::Deserialize`, and must not borrow data.
 #[diagnostic::on_unimplemented(
     message = "`once` can't store a `{Self}`: it needs `serde::Serialize` and `serde::Deserialize`",
     label = "`{Self}` can't be stored",

@@ -12,7 +12,8 @@ pub enum Mode {
     Queue,
     /// Return [`LockError::Busy`](crate::LockError::Busy) at once.
     Reject,
-    /// Don't run the function, and return no error. For jobs that many processes start at the same time, but only one should do.
+    /// Don't run the function, and return no error. Use this mode if many processes start a job at the same time, but only one process
+    /// should run the job.
     Skip,
 }
 
@@ -27,8 +28,8 @@ impl fmt::Display for Mode {
 }
 
 /// Who may hold a lock at the same time, from the arguments `permits` and `access`. On one key, all calls with `permits` must use the same
-/// number, and you can't mix `permits` with `access = "read"`. Calls with neither can use the key too. They wait until all holders have
-/// released it, and then hold it alone.
+/// number, and you can't mix `permits` with `access = "read"`. A call with neither argument can use the key too. That call waits until all
+/// holders have released the key, and then holds the key alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Sharing {
@@ -87,9 +88,9 @@ pub enum OnLost {
     /// [`LockError::Lost`](crate::LockError::Lost).
     #[default]
     Cancel,
-    /// The function runs on without the lock, and the call returns its value. Somebody else may have the lock by then, so have your
-    /// database compare fencing tokens. Use this if half-done work is worse than work that is done twice. The function can check
-    /// [`HeldLock::is_held`](crate::HeldLock::is_held). `max_hold` and a shutdown of the manager still stop it.
+    /// The function keeps running without the lock, and the call returns the function's value. Somebody else may have the lock by then, so
+    /// have your database compare fencing tokens. Use this if half-done work is worse than work that is done twice. The function can check
+    /// [`HeldLock::is_held`](crate::HeldLock::is_held). `max_hold` and a shutdown of the manager still stop the function.
     Continue,
 }
 

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 /// Controls which part of a key appears in logs, spans, error messages and HTTP responses. Keys can contain personal data, such as a tax
 /// number.
 ///
-/// These always show the whole key: the server, `lockctl`, the dashboard, [`LockError::key`] and the `Display` of a
+/// The whole key is always visible in the storage, in `lockctl`, in the dashboard, in [`LockError::key`] and in the `Display` of a
 /// [`LockKey`](crate::LockKey).
 ///
 /// [`LockError::key`]: crate::LockError::key
@@ -48,8 +48,8 @@ impl Redact {
         }
     }
 
-    /// Also shows the key in HTTP error responses, in the same form as in logs: in the field `lock` of their JSON. By default they don't
-    /// have this field.
+    /// Also shows the key in HTTP error responses, in the JSON field `lock`. The key has the same form as in logs. By default, responses
+    /// don't have this field.
     #[must_use]
     pub const fn in_problems(self) -> Self {
         Self {

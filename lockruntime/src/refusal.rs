@@ -3,7 +3,8 @@
 use crate::error::LockError;
 use crate::telemetry;
 
-/// A return type of annotated functions: one with room for a [`LockError`], such as `Result<T, E>` where `E: From<LockError>`.
+/// A type that an annotated function can return. The type must be able to hold a [`LockError`]. An example is `Result<T, E>` where
+/// `E: From<LockError>`.
 #[diagnostic::on_unimplemented(
     message = "a locked function needs a return type with room for a `LockError`, and `{Self}` has none",
     label = "no room for a `LockError`",
@@ -20,8 +21,8 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
     }
 }
 
-/// The error type of an annotated function, which must implement `From<LockError>`. The trait only exists so that the compiler can show a
-/// helpful error.
+/// The error type of an annotated function. The type must implement `From<LockError>`. The trait only exists so that the compiler can show
+/// a helpful error.
 #[diagnostic::on_unimplemented(
     message = "a locked function needs an error type with `From<LockError>`, and `{Self}` has none",
     label = "`{Self}` has no `From<LockError>`",
@@ -39,11 +40,11 @@ impl<E: From<LockError>> FromRefusal for E {
     }
 }
 
-/// A return type of annotated functions with `mode = "skip"`: one with a value for calls that don't run.
+/// A type that an annotated function with `mode = "skip"` can return. The type must have a value for calls that don't run.
 ///
-/// These are `()`, `Option<T>`, `Result<(), E>` and `Result<Option<T>, E>` where `E: From<LockError>`. If the lock is held, the call
-/// returns `()`, `None`, `Ok(())` or `Ok(None)`. Any other error is returned as `Err`. `()` and `Option<T>` have no room for it. With the
-/// feature `tracing` it is logged as a warning; without it, you see nothing.
+/// These types are `()`, `Option<T>`, `Result<(), E>` and `Result<Option<T>, E>` where `E: From<LockError>`. If the lock is held, the call
+/// returns `()`, `None`, `Ok(())` or `Ok(None)`. Any other error is returned as `Err`. `()` and `Option<T>` can't hold an error. For these
+/// two types, the feature `tracing` logs the error as a warning. Without that feature, you see nothing.
 #[diagnostic::on_unimplemented(
     message = "with `mode = \"skip\"`, a function needs a return value for calls that don't run, and `{Self}` has none",
     label = "no value for a call that doesn't run",

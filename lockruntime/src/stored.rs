@@ -41,7 +41,7 @@ struct Kept {
 pub struct StoredResult {
     /// The result. A backend stores these bytes and returns them unchanged. Only the manager parses them.
     pub text: Arc<[u8]>,
-    /// How long it has to be kept from now on.
+    /// How long the storage must keep the result, from now on.
     pub keep: Duration,
 }
 

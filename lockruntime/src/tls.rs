@@ -5,8 +5,8 @@ use std::fmt;
 /// Certificates for `rediss://` as PEM text, for [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls). You can also name files in
 /// the URL: `rediss://host:6380?tls_ca=/etc/ca.pem&tls_cert=/etc/client.pem&tls_key=/etc/client.key`.
 ///
-/// The server's certificate and host name are always checked, with one exception. If the server has a self-signed certificate, as `openssl
-/// req -x509` creates it, use that certificate itself as `ca` or `tls_ca`. Then the host name isn't checked. `Debug` doesn't show the
+/// The server's certificate and host name are always checked, with one exception. If the server has a self-signed certificate (for example,
+/// from `openssl req -x509`), use that certificate itself as `ca` or `tls_ca`. Then the host name isn't checked. `Debug` doesn't show the
 /// private key.
 ///
 /// ```
@@ -27,7 +27,8 @@ impl TlsSettings {
         Self::default()
     }
 
-    /// Trusts the certificate authorities in `pem` instead of the machine's. A server is also trusted if its own certificate is in `pem`.
+    /// Trusts the certificate authorities in `pem` instead of the machine's authorities. A server is also trusted if its own certificate is
+    /// in `pem`.
     pub fn ca(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.ca = Some(pem.into());
         self

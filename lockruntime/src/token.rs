@@ -9,7 +9,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use crate::identity;
 
-/// Identifies a lock manager of one process. The owner tokens of all its calls begin with this.
+/// Identifies a lock manager of one process. The owner tokens of all the manager's calls begin with this id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessId(u64);
 
@@ -31,10 +31,10 @@ impl fmt::Debug for ProcessId {
     }
 }
 
-/// Identifies the holder of a lock. It has 32 hexadecimal digits, and the first 16 identify the lock manager. Each acquisition gets a new
-/// token.
+/// Identifies the holder of a lock. The token has 32 hexadecimal digits, and the first 16 identify the lock manager. Each acquisition gets
+/// a new token.
 ///
-/// The server checks it for each renewal and release, so nobody can release somebody else's lock.
+/// The server checks the token for each renewal and release, so nobody can release somebody else's lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 // without the padding that an alignment of 16 adds to each timer and table entry
 #[repr(Rust, packed(8))]
@@ -122,11 +122,11 @@ impl fmt::Debug for OwnerToken {
     }
 }
 
-/// A number that is greater for each later holder of the same key. This is also true after the server lost its data, unless its clock was
-/// set back, or the clock of a new master is behind.
+/// A number that grows with each new holder of a key. The number keeps growing even after the server has lost its data, unless the server's
+/// clock was set back, or a new master's clock is behind the old master's clock.
 ///
-/// Store it next to the data that the lock protects, and reject writes with a smaller one. Then a holder that lost its lock can't overwrite
-/// the data of a later holder. The [guide](crate::guide::fencing) shows how.
+/// Store the token next to the data that the lock protects, and reject writes with a token that is smaller than the stored token. Then a
+/// holder that lost its lock can't overwrite the data of a later holder. The [guide](crate::guide::fencing) shows how.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {
@@ -138,8 +138,8 @@ impl fmt::Debug for OwnerToken {
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
 ///
-/// It converts to `u64` and `i64` for a database column, to a number in JSON (feature `serde`), and to a `HeaderValue` (features `axum` and
-/// `actix`).
+/// The token converts to `u64` and `i64` for a database column, to a number in JSON (feature `serde`), and to a `HeaderValue` (features
+/// `axum` and `actix`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(
     feature = "serde",

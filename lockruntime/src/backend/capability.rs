@@ -10,9 +10,9 @@ use crate::options::LONGEST_LEASE;
 pub struct Capabilities {
     /// Excludes other processes, not only other tasks.
     pub across_processes: bool,
-    /// Serves queue mode in the order of arrival.
+    /// Gives the lock to waiting calls in the order of their arrival.
     pub fifo: bool,
-    /// Sends handoff messages. Otherwise waiters find their lock with the next heartbeat.
+    /// Sends handoff messages. Otherwise a waiting call only notices at the next heartbeat that it has got the lock.
     pub wakeups: bool,
     /// Supports permits and readers: several holders of one key at the same time.
     pub shares: bool,
@@ -23,7 +23,7 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// For backends: all flags are `false`, which describes a backend whose locks only work within this process.
+    /// For backends: creates capabilities with all flags `false`. They describe a backend whose locks only work within this process.
     #[must_use]
     pub const fn new() -> Self {
         Self {

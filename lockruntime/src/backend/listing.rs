@@ -84,9 +84,9 @@ pub struct Listed {
     pub key: String,
     /// Who holds the lock.
     pub state: LockState,
-    /// How many tickets wait, dead ones included.
+    /// How many tickets wait, including dead tickets.
     pub waiting: u64,
-    /// How long the first fifty of these tickets have waited, the longest first.
+    /// How long each of the first fifty tickets has waited, with the longest wait first.
     pub waits: Vec<Duration>,
 }
 
@@ -94,11 +94,11 @@ pub struct Listed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockState {
-    /// Somebody holds it. A newer version of this crate may have written the record, see [`Held::version`](super::Held::version).
+    /// Somebody holds the lock. A newer version of this crate may have written the record, see [`Held::version`](super::Held::version).
     Held(Held),
-    /// Nobody holds it at the moment, but tickets wait.
+    /// Nobody holds the lock at the moment, but tickets wait.
     Free,
-    /// The lock's key contains something else than a record, or a record that can't be read. It is never deleted.
+    /// The lock's key contains an unreadable record, or data that isn't a record. This crate never deletes that key.
     Broken {
         /// A description of the content.
         what: String,
@@ -139,7 +139,7 @@ pub enum CheckState {
     Warning,
     /// Locks can't be acquired, or get lost.
     Bad,
-    /// The check couldn't be run, for example because the user lacks a right.
+    /// The check couldn't be run, for example because the Redis user lacks a right.
     Unknown,
 }
 

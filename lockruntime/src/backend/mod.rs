@@ -2,18 +2,18 @@
 //!
 //! # The contract
 //!
-//! A *ticket* is one attempt to get a lock: it waits in the queue, and later owns the lock. Every request is atomic, and can safely be
-//! executed twice or late:
+//! A *ticket* is one attempt to get a lock. The ticket waits in the queue, and later owns the lock. A ticket is *alive* while its process
+//! keeps sending heartbeats (see below), and *dead* otherwise. Every request is atomic, and can safely be executed twice or late:
 //!
-//! * **acquire** gives the ticket the lock if the lock is free and no living ticket waits before it. Otherwise, in queue mode, the ticket
-//!   joins the queue, or keeps its place. It doesn't join if [`AcquireRequest::max_waiters`] living tickets wait already (dead tickets may
-//!   still be counted, until the next few requests have removed them). In reject mode the ticket is refused, and the storage keeps nothing
-//!   of it. If the ticket holds the lock already, its lease is lengthened, never shortened. [`AcquireRequest::valid`] says how long the
-//!   request is valid after it was sent. An expired request changes nothing.
-//! * **heartbeat** keeps all tickets of one process alive in one queue. It gives a free lock to the first living ticket.
-//! * **renew** lengthens the lease of a ticket that holds the lock under this fencing token. It never creates a lock.
-//! * **release** gives the lock of this ticket to the first living ticket, or frees it. Somebody else's lock is untouched. With
-//!   [`ReleaseRequest::keep`], the key stays locked instead, and the lock expires after that time.
+//! * **acquire** gives the ticket the lock if the lock is free and no living ticket is ahead in the queue. Otherwise, in queue mode, the
+//!   ticket joins the queue, or keeps its place. The ticket doesn't join if the queue already has [`AcquireRequest::max_waiters`] living
+//!   tickets. Dead tickets may still be counted until the next few requests have removed them. In reject mode the storage refuses the
+//!   ticket instead, and doesn't store it. If the ticket holds the lock already, its lease is lengthened, never shortened.
+//!   [`AcquireRequest::valid`] says how long the request is valid after it was sent. An expired request changes nothing.
+//! * **heartbeat** keeps one process's tickets alive in one queue. If the lock is free, the heartbeat gives it to the first living ticket.
+//! * **renew** lengthens the lease of a ticket that holds the lock under the request's fencing token. A renewal never creates a lock.
+//! * **release** gives the lock to the first living ticket, or frees the lock. A release never changes another ticket's lock. With
+//!   [`ReleaseRequest::keep`], the key stays locked for the given time instead, and then the lock expires.
 //! * **withdraw** removes the ticket from the queue. If the ticket got the lock meanwhile, the storage releases that lock.
 //!
 //! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the
@@ -24,24 +24,25 @@
 //!
 //! A lock may be shared, depending on [`AcquireRequest::sharing`]: by any number of readers, or by as many holders as there are permits.
 //! All tickets wait in one queue. With each release, withdrawal, heartbeat and acquire request, the storage goes through the queue from the
-//! front. It gives the lock to each ticket that may share it with the holders, and stops at the first one that may not. So readers don't
-//! overtake a waiting writer, and a writer doesn't overtake waiting readers. Each holder has its own token and lease. A request that would
-//! share the lock in another way than its holders do is refused with [`Acquired::SharingDiffers`].
+//! front. Each ticket that may share the lock with the holders becomes a holder too. The storage stops at the first ticket that may not
+//! share the lock. So readers don't overtake a waiting writer, and a writer doesn't overtake waiting readers. Each holder has its own
+//! fencing token and lease. If a request and the holders want to share the lock in different ways (for example, 3 permits and 5 permits),
+//! the storage refuses the request with [`Acquired::SharingDiffers`].
 //!
-//! Numbers (places in the queue and fencing tokens) grow strictly per key and are never used twice, even if the storage lost its data. A
-//! lock that nobody renews ends with its lease, and all other data expires too.
+//! Arrival numbers (places in the queue) and fencing tokens grow strictly per key and are never used twice, even if the storage lost its
+//! data. If nobody renews a lock, the lock expires when its lease ends. All other data expires too.
 //!
 //! If another process's request gives a ticket the lock, the storage sends a handoff message to the channel in the ticket's acquire
-//! request, and the backend reports it through the [`Notifier`]. If the message is lost, the next heartbeat shows that the ticket has left
-//! the queue, and the manager repeats the acquire request.
+//! request. The backend reports the message through the [`Notifier`]. If the message is lost, the next heartbeat shows that the ticket has
+//! left the queue, and the manager repeats the acquire request.
 //!
-//! After this handoff the first lease is short, whether the message arrives or not. Its length is the time for which the new holder's
-//! process still counts as alive, or the requested lease if that is shorter. A renewal or an acquire request extends the lease; a heartbeat
-//! doesn't.
+//! After this handoff the first lease is short, whether the message arrives or not. This lease lasts as long as the new holder's process
+//! still counts as alive, but no longer than the requested lease. A renewal or an acquire request extends the lease. A heartbeat doesn't
+//! extend it.
 //!
-//! Every call returns within its request's timeout, plus the time to connect if there is no connection. After an error the outcome is
+//! Every method returns within its request's timeout, plus the time to connect if there is no connection. After an error the outcome is
 //! unknown, so the manager repeats the request or undoes it. If an acquire request fails, set [`AcquireReply::last`] to the latest time at
-//! which the storage may still execute it. Set the field to 0 if the request wasn't sent, or can't be executed any more.
+//! which the storage may still execute the request. Set the field to 0 if the request wasn't sent, or can't be executed any more.
 //!
 //! The conformance suite in `tests/conformance` runs over every backend.
 
@@ -85,9 +86,9 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 
 /// A storage for locks. The module's documentation has the contract for implementations.
 ///
-/// All methods are called on the thread of the manager's watchdog, inside its tokio runtime (with time and I/O), and their futures are
-/// polled and dropped there. A future that is dropped before it is ready counts as one that ended with an error: its outcome is unknown.
-/// The example `custom_backend` of the repository shows a backend that wraps another backend.
+/// All methods are called on the thread of the manager's watchdog, inside its tokio runtime (with time and I/O). The returned futures are
+/// polled and dropped there. If a future is dropped before it is ready, the outcome of its request is unknown, as after an error. The
+/// example `custom_backend` of the repository shows a backend that wraps another backend.
 pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// What this backend can do.
     fn capabilities(&self) -> Capabilities;
@@ -98,14 +99,14 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Runs the backend's own work: it connects, and listens to the `channel` of this process. Called once, before any request. The
-    /// watchdog polls the future until the manager ends, and then drops it.
+    /// watchdog polls the future until the manager ends, and then drops the future.
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()>;
 
     /// Returns which part of the storage has this lock, as a number from 0 to 15.
     ///
     /// If your storage spreads its locks over several servers, you can divide the locks into up to 16 parts. For example, in a Redis
     /// Cluster each part is a range of 1,024 slots. The manager limits the pending requests for each part separately, so a part that
-    /// doesn't reply can't delay the others. By default, there is only one part.
+    /// doesn't reply can't delay the other parts. By default, there is only one part.
     fn part(&self, record: &str) -> usize {
         let _ = record;
         0
@@ -115,7 +116,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply>;
 
     /// Keeps the tickets of this process alive, with one request for each queue. Report each reply as soon as you have it, so that a slow
-    /// server doesn't delay the others.
+    /// server doesn't delay the other replies.
     fn heartbeat(
         &self,
         batch: Vec<HeartbeatRequest>,
@@ -125,7 +126,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Renews leases. Report each reply as soon as you have it.
     fn renew(&self, batch: Vec<RenewRequest>, replies: Replies<Renewed>) -> BoxFuture<()>;
 
-    /// Hands the lock to the next ticket, or frees it.
+    /// Hands the lock to the next ticket, or frees the lock.
     fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>>;
 
     /// Removes the ticket from the queue, and releases the lock if the ticket got it meanwhile.
@@ -139,13 +140,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Completes when all background work for earlier requests is done. Called when the manager ends. Backends without background work
-    /// don't need it.
+    /// don't need to implement this method.
     fn finish(&self) -> BoxFuture<()> {
         Box::pin(std::future::ready(()))
     }
 
-    /// Lists the locks that somebody holds or waits for, sorted by key. Only read, in small steps, so that no request has to wait. If some
-    /// servers don't reply, say so in [`Inventory::gaps`]. Return an error if no server replies.
+    /// Lists the locks that somebody holds or waits for, sorted by key. Don't write to the storage. Read in small steps, so that no other
+    /// request has to wait. If some servers don't reply, say so in [`Inventory::gaps`]. Return an error if no server replies.
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         drop(listing);
         Box::pin(std::future::ready(Err(unsupported("list of its locks"))))
@@ -153,14 +154,15 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// Checks each server, for operators. The default implementation returns an empty list.
     ///
-    /// If a check reads keys, `listing` selects the locks whose keys it reads. For example, the Redis backend checks that these keys
+    /// Some checks examine stored locks, and `listing` selects those locks. For example, the Redis backend checks that their Redis keys
     /// expire.
     fn server_info(&self, listing: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {
         drop(listing);
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// How long the stored result of this lock is still kept; `None` if there is none. `forget` deletes it.
+    /// Returns the time until this lock's stored result expires, or `None` if no result is stored. If `forget` is `true`, also deletes the
+    /// result.
     fn result(
         &self,
         record: &str,

@@ -12,7 +12,7 @@ use crate::token::{FencingToken, OwnerToken};
 pub struct Handoff {
     /// The new owner.
     pub ticket: OwnerToken,
-    /// The arrival number under which it waited.
+    /// The arrival number that the ticket had in the queue.
     pub number: u64,
     /// The fencing token of the new owner. Zero means that the ticket doesn't have the lock, but should try to acquire it now.
     pub token: FencingToken,
@@ -53,13 +53,13 @@ impl Notifier {
         (self.0)(notification);
     }
 
-    /// A ticket of this process has got its lock. You may report a handoff late or twice, or one for an unknown ticket.
+    /// A ticket of this process has got its lock. You may report a handoff late, twice, or for an unknown ticket.
     pub fn handoff(&self, handoff: Handoff) {
         (self.0)(Notification::Handoff(handoff));
     }
 
-    /// The round trip to the storage. Report it when it rises to 10 ms or more, and when it falls below that again. The manager adapts its
-    /// timeouts.
+    /// Reports the round-trip time to the storage. Call this method when the time rises to 10 ms or more, and when the time falls below
+    /// 10 ms again. The manager adapts its timeouts.
     pub fn round_trip(&self, time: Duration) {
         (self.0)(Notification::RoundTrip(time));
     }

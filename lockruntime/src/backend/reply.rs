@@ -11,7 +11,7 @@ use crate::token::FencingToken;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct AcquireReply {
-    /// What happened to the ticket, or why that is unknown.
+    /// What happened to the ticket, or why the outcome is unknown.
     pub outcome: Result<Acquired, BackendError>,
     /// If there was no reply, the storage may still execute the request until this time, in milliseconds of the storage's clock. A
     /// withdrawal before this time may have to be repeated, because the request could still be executed after the withdrawal. Zero if the
@@ -35,31 +35,32 @@ pub enum Acquired {
     Held {
         /// The fencing token.
         token: FencingToken,
-        /// How long the lock lasts without a renewal, counted from when the storage executed the request. The request's lease, or less.
+        /// How long the lock lasts without a renewal, counted from when the storage executed the request. This time is at most the
+        /// requested lease.
         lease: Duration,
     },
     /// The ticket waits.
     Queued {
-        /// Its arrival number. A handoff is meant for this ticket only if it names this number.
+        /// The ticket's arrival number. A handoff is meant for this ticket only if the handoff names this number.
         number: u64,
-        /// How many tickets are before it.
+        /// How many tickets are ahead of this ticket.
         rank: u64,
         /// How long the holder's lease still lasts.
         left: Duration,
     },
-    /// Somebody else holds the lock or waits for it, or too many tickets wait. The storage keeps nothing of this ticket.
+    /// Somebody else holds the lock or waits for it, or too many tickets wait. The storage doesn't store this ticket.
     Busy {
         /// How long the holder's lease still lasts, if there is a holder.
         left: Option<Duration>,
         /// The length of the queue, if the ticket was refused because of `max_waiters`. Otherwise `None`.
         waiting: Option<u64>,
     },
-    /// The holders share the lock in another way than this ticket wants to. The storage keeps nothing of this ticket.
+    /// This ticket and the holders want to share the lock in different ways. The storage doesn't store this ticket.
     SharingDiffers {
-        /// How they share it.
+        /// How the holders share the lock.
         present: Sharing,
     },
-    /// The call has `once`, and a result is stored. The storage keeps nothing of this ticket.
+    /// The call has `once`, and a result is stored. The storage doesn't store this ticket.
     Done {
         /// The result, as it was stored.
         result: Arc<[u8]>,
@@ -75,7 +76,8 @@ pub struct HeartbeatReply {
     pub first: Option<u64>,
     /// How long the holder's lease still lasts.
     pub left: Duration,
-    /// Dead tickets are still at the front of the queue, because one request only removes a limited number. The next heartbeat continues.
+    /// Dead tickets are still at the front of the queue, because one request only removes a limited number of them. The next heartbeat
+    /// removes more.
     pub more: bool,
 }
 
@@ -103,11 +105,11 @@ pub enum Renewed {
 pub enum Released {
     /// The lock is free.
     Free,
-    /// A ticket of another process has the lock now, or several tickets that share it.
+    /// A ticket of another process has the lock now, or several tickets share the lock now.
     HandedOff,
-    /// A ticket of this process has the lock now, for its whole lease.
+    /// A ticket of this process has the lock now, for the full lease that the ticket requested.
     HandedOffHere(Handoff),
-    /// The key stays locked for the time in the request.
+    /// The key stays locked for the time in the request's `keep`.
     Kept,
     /// The ticket no longer held the lock.
     NotHeld,

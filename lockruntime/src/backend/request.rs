@@ -15,7 +15,7 @@ use crate::token::{FencingToken, OwnerToken, ProcessId};
 pub struct AcquireRequest {
     /// The record's full key, `lib_lock:app:env:key`.
     pub record: Arc<str>,
-    /// The ticket: the name of this acquisition, and the owner of the lock later.
+    /// The ticket: the name of this acquisition. When the ticket gets the lock, this value is the lock's owner token.
     pub ticket: OwnerToken,
     /// Queue or reject.
     pub mode: Mode,
@@ -23,7 +23,7 @@ pub struct AcquireRequest {
     pub sharing: Sharing,
     /// In queue mode: refuse this ticket if this many living tickets wait already.
     pub max_waiters: Option<u32>,
-    /// The call has `once`: if a result is stored for this lock, the reply is that result, and the storage keeps nothing of this ticket.
+    /// The call has `once`: if a result is stored for this lock, the reply is that result, and the storage doesn't store this ticket.
     pub once: bool,
     /// How long the lock lasts without a renewal.
     pub lease: Duration,
@@ -70,9 +70,9 @@ pub struct RenewRequest {
     pub record: Arc<str>,
     /// The holder's ticket.
     pub ticket: OwnerToken,
-    /// As in its acquire request.
+    /// The same value as in the ticket's acquire request.
     pub sharing: Sharing,
-    /// The token under which it holds the lock.
+    /// The fencing token under which the ticket holds the lock.
     pub token: FencingToken,
     /// The lease must last for at least this time from now on.
     pub lease: Duration,
@@ -88,16 +88,17 @@ pub struct ReleaseRequest {
     pub record: Arc<str>,
     /// The holder's ticket.
     pub ticket: OwnerToken,
-    /// As in its acquire request. If an operator releases the lock, the real value isn't known, and this field is [`Sharing::Read`]. So a
-    /// request with `Read` must release the ticket's lock even if the ticket isn't a reader.
+    /// The same value as in the ticket's acquire request. If an operator releases the lock, the real value isn't known, and this field is
+    /// [`Sharing::Read`]. So a request with `Read` must release the ticket's lock even if the ticket isn't a reader.
     pub sharing: Sharing,
     /// Keeps the key locked for exactly this time, because the lock was held for less than `min_hold`.
     pub keep: Option<Duration>,
-    /// The result of a call with `once`. It is stored even if this ticket's lease has ended, but not if another ticket has the lock by now.
+    /// The result of a call with `once`. The result is stored even if this ticket's lease has ended, but not if another ticket has the lock
+    /// by now.
     ///
-    /// When you store the result, remove all tickets with `once` from the queue. Then send one handoff message with the token 0 to each
-    /// manager that had a ticket removed, on its channel. The message can name any of that manager's removed tickets. The manager then gets
-    /// the result, and passes it to its other waiting calls.
+    /// When you store the result, remove all tickets with `once` from the queue. Then send one handoff message with the fencing token 0 to
+    /// the channel of each manager whose tickets you removed. The message can name any of that manager's removed tickets. The manager then
+    /// gets the result, and passes it to its other waiting calls.
     pub result: Option<StoredResult>,
     /// How long the reply may take.
     pub timeout: Duration,
@@ -111,11 +112,11 @@ pub struct WithdrawRequest {
     pub record: Arc<str>,
     /// The ticket.
     pub ticket: OwnerToken,
-    /// As in its acquire request.
+    /// The same value as in the ticket's acquire request.
     pub sharing: Sharing,
     /// How long the reply may take.
     pub timeout: Duration,
-    /// As in its acquire request, for the ticket's name.
+    /// The same value as in the ticket's acquire request. The ticket's name is built from this value.
     pub holder: Holder,
 }
 
@@ -138,7 +139,7 @@ impl<T> Replies<T> {
     }
 
     /// Reports the reply to the request at this index of the batch. A request without a report counts as timed out. If a reply arrives
-    /// after you have reported a timeout, you may report it too.
+    /// after you have reported a timeout, you may still report the reply.
     pub fn report(&self, index: usize, reply: Result<T, BackendError>) {
         (self.0)(index, reply);
     }

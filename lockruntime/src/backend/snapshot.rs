@@ -10,7 +10,7 @@ use crate::token::{Digits, FencingToken, OwnerToken};
 /// The version of the record that this library writes. Records of newer versions are shown and never deleted.
 pub(crate) const RECORD_VERSION: u32 = 1;
 
-/// Information about a caller, for people who read the record. The protocol doesn't use it.
+/// Information about a caller, for people who read the record. The protocol doesn't use this information.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
@@ -66,7 +66,7 @@ impl Holder {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Snapshot {
-    /// The holder, if there is one. If several share the lock, the one whose lease ends first.
+    /// The holder, if there is one. If the lock is shared, this is the holder whose lease ends first.
     pub held: Option<Held>,
     /// The other holders if the lock is shared; at most the first thousand.
     pub other_holders: Vec<Held>,
@@ -88,12 +88,12 @@ pub struct Held {
     pub left: Duration,
     /// Information about the holder, if the record could be read.
     pub holder: Option<Holder>,
-    /// The full length of the lease, if the record contains it.
+    /// The full length of the lease, if the record contains the length.
     pub lease: Option<Duration>,
     /// How long ago the lock was granted, by the storage's clock.
     pub age: Duration,
-    /// The version of the record's format. This crate writes version 1. The number is greater if a newer crate wrote the record, or if the
-    /// record contains a value that this version doesn't know.
+    /// The version of the record's format. This crate writes version 1. The number is greater than 1 if a newer release of this crate wrote
+    /// the record, or if the record contains an unknown value.
     pub version: u32,
 }
 
@@ -101,16 +101,17 @@ pub struct Held {
 const SETTLED: Duration = Duration::from_secs(10);
 
 impl Held {
-    /// When the lock was granted, by the storage's clock: RFC 3339 in UTC. This is computed from the fencing token, which is roughly the
-    /// storage's time in microseconds.
+    /// When the lock was granted, by the storage's clock: RFC 3339 in UTC. The time is computed from the fencing token, which is roughly
+    /// the storage's time in microseconds.
     #[must_use]
     pub fn since(&self) -> String {
         let since = std::time::UNIX_EPOCH + Duration::from_micros(self.token.get());
         humantime::format_rfc3339_millis(since).to_string()
     }
 
-    /// Whether this stands for several holders. [`LockManager::list`](crate::LockManager::list) returns one entry for all holders of a
-    /// shared lock, with an owner token that no holder has. [`LockManager::snapshot`](crate::LockManager::snapshot) returns each holder.
+    /// Whether this entry stands for several holders. [`LockManager::list`](crate::LockManager::list) returns one entry for all holders of
+    /// a shared lock. That entry's owner token belongs to none of the holders. [`LockManager::snapshot`](crate::LockManager::snapshot)
+    /// returns each holder.
     #[must_use]
     pub fn is_of_several(&self) -> bool {
         self.owner == OwnerToken::ALL
@@ -140,8 +141,9 @@ impl Held {
 pub enum RenewalState {
     /// The lock was acquired or renewed less than half a lease ago, so the process was alive then.
     Renewed,
-    /// No renewal for more than half of the lease, although a renewal is due after each third. The process is dead, stopped or cut off.
-    /// Locks with `watchdog = false`, and those that `min_hold` keeps, aren't renewed either.
+    /// The lock wasn't renewed for more than half of its lease. For example, a lease of 30 s should be renewed every 10 s, and is overdue
+    /// after 15 s. The process is dead, stopped or cut off. A lock also isn't renewed if it has `watchdog = false`, or if only `min_hold`
+    /// keeps it locked.
     #[non_exhaustive]
     Overdue {
         /// Time since the last renewal.
@@ -155,13 +157,13 @@ pub enum RenewalState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WaitingTicket {
-    /// Its name, `host:thread:process:ticket`.
+    /// The ticket's name, `host:thread:process:ticket`.
     pub name: String,
-    /// Its arrival number.
+    /// The ticket's arrival number.
     pub number: u64,
-    /// How long its process still counts as alive without another heartbeat. `None` if it counts as dead.
+    /// How long the ticket's process still counts as alive without another heartbeat. `None` if the process counts as dead.
     pub alive_for: Option<Duration>,
-    /// How long it has waited, by the storage's clock.
+    /// How long the ticket has waited, by the storage's clock.
     pub waited: Duration,
     /// Information about the caller, if the storage has it.
     pub holder: Option<Holder>,

@@ -19,8 +19,8 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// The lock of a running function, as [`current`](crate::current) returns it. Cheap to clone. A clone doesn't keep the key locked: after
 /// the release, [`is_held`](Self::is_held) returns `false`.
 ///
-/// If a call locks several keys, this stands for all of them: it is held while all are, and lost when one is. [`each`](Self::each) and
-/// [`of`](Self::of) give the lock of one key.
+/// If a call locks several keys, one `HeldLock` stands for all the keys. It counts as held while all keys are held, and as lost when any
+/// key is lost. [`each`](Self::each) and [`of`](Self::of) give the lock of one key.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {
@@ -82,13 +82,14 @@ impl HeldLock {
         &self.first.acquisition.spec.key
     }
 
-    /// The lock of each key, in the order in which the call names them.
+    /// The lock of each key, in the order in which the call names the keys.
     pub fn each(&self) -> impl Iterator<Item = Self> + '_ {
         self.keys().map(|key| self.one(key))
     }
 
-    /// The lock of this key; `None` if the call doesn't lock it. Write the key as for [`LockManager::lock`](crate::LockManager::lock), or
-    /// as [`LockKey::as_str`] returns it. If the key was shortened (by default, above 512 bytes), you must use the text from `as_str`.
+    /// The lock of this key; `None` if the call doesn't lock the key. Pass the key that you would pass to
+    /// [`LockManager::lock`](crate::LockManager::lock), or the text from [`LockKey::as_str`]. If the key was shortened (by default, above
+    /// 512 bytes), you must use the text from `as_str`.
     ///
     /// ```
     /// # async fn body() -> Result<(), lockruntime::LockError> {
@@ -109,7 +110,7 @@ impl HeldLock {
         self.keys().find(matches).map(|key| self.one(key))
     }
 
-    /// The fencing token. It is greater than those of all earlier holders of the key. With several keys, this returns the first key's
+    /// The fencing token. It is greater than the tokens of all earlier holders of the key. With several keys, this returns the first key's
     /// token. Each key has its own token, see [`each`](Self::each).
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
@@ -123,8 +124,8 @@ impl HeldLock {
         self.first.acquisition.ticket
     }
 
-    /// How long the lock is held if no further renewal succeeds, but no longer than `max_hold` allows. Zero once it is lost or released.
-    /// With several keys the shortest time.
+    /// How long the lock is held if no further renewal succeeds, but no longer than `max_hold` allows. Zero once the lock is lost or
+    /// released. With several keys, this returns the shortest of their remaining times.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         let now = clock::now();
@@ -132,14 +133,14 @@ impl HeldLock {
         left.min().unwrap_or_default()
     }
 
-    /// Whether the lock is held now, by this machine's clock; with several keys, all of them.
+    /// Whether the lock is held now, by this machine's clock. With several keys, `true` only if all keys are held.
     #[must_use]
     pub fn is_held(&self) -> bool {
         let now = clock::now();
         self.keys().all(|key| key.acquisition.is_held(now))
     }
 
-    /// Completes when the lock is lost. With several keys, it completes as soon as any of them is lost. Completes at once if the lock was
+    /// Completes when the lock is lost. With several keys, completes as soon as any key is lost. Completes at once if the lock was
     /// released. Cancel safe.
     pub async fn lost(&self) -> LossReason {
         let lost = self
@@ -148,20 +149,22 @@ impl HeldLock {
         futures_util::future::select_all(lost).await.0
     }
 
-    /// Extends the lease to `length`, counted from this call. After `Ok`, you can rely on the lock for that time, minus 1 % and 2 ms
-    /// because clocks run at different speeds. This is true even if the storage can't be reached from then on, or this thread blocks. If
-    /// the lease already lasts longer, it stays as it is.
+    /// Extends the lease to `length`, counted from this call. After `Ok`, you can rely on the lock for `length` minus a margin, because
+    /// clocks run at different speeds. The margin is 1 % plus 2 ms, so 10 s gives you 9.898 s. You keep the lock for that time even if the
+    /// storage can't be reached from then on, or this thread blocks. If the lease already lasts longer than `length`, the lease doesn't
+    /// change.
     ///
-    /// Later renewals use the longer length. For example, if you extend a lease of 30 s to 2 minutes, each renewal requests 2 minutes. If
-    /// you pass 10 s instead, renewals still request 30 s. With `watchdog(false)`, the lease is extended once and not renewed after that.
+    /// Later renewals request `length` or the previous lease, whichever is longer. For example, if you extend a lease of 30 s to 2 minutes,
+    /// each renewal requests 2 minutes. If you pass 10 s instead, renewals still request 30 s. With `watchdog(false)`, the lease is
+    /// extended once and not renewed after that.
     ///
     /// `max_hold` still applies. `extend` waits for the storage's reply. If the storage can't be reached, `extend` waits until the present
-    /// lease ends, and then returns an error. Dropping the future doesn't take the request back.
+    /// lease ends, and then returns an error. Dropping the future doesn't cancel the extension.
     ///
     /// # Errors
     ///
     /// [`LockError::InvalidLease`] if `length` is less than 100 ms or more than 24 h (on a quorum 60 s); [`LockError::Lost`] or
-    /// [`LockError::HoldCapReached`] if the lock ended first.
+    /// [`LockError::HoldCapReached`] if the lock ended before the extension was confirmed.
     pub async fn extend(&self, length: Duration) -> Result<(), LockError> {
         let watchdog = self.watchdog.upgrade();
         let longest = watchdog.as_ref().map(Watchdog::longest_lease);
@@ -195,8 +198,9 @@ impl HeldLock {
         Ok(())
     }
 
-    /// Releases the lock early and waits for the reply, at most for the manager's `release_timeout`. The function runs on without the lock;
-    /// nested calls that run under it are stopped. Calling `release` again does nothing. Dropping the future still releases the lock.
+    /// Releases the lock early and waits for the storage's reply. The manager's `release_timeout` limits the wait. The function keeps
+    /// running without the lock. Nested calls that run under this lock are stopped. Calling `release` again does nothing. Dropping the
+    /// future still releases the lock.
     ///
     /// If a nested call runs under the lock of an outer function, `release` does nothing in the nested call. The outer function releases
     /// that lock.

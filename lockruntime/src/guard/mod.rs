@@ -18,14 +18,14 @@ use crate::key::LockKey;
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::Watchdog;
 
-/// A held lock, or several that were taken together. The watchdog renews their leases until the guard is dropped.
+/// A held lock, or several locks that were taken together. The watchdog renews their leases until the guard is dropped.
 ///
-/// Dropping the guard releases the lock in the background. That never blocks, and works during a panic, in an aborted task and outside of
-/// any runtime. [`release`](Self::release) waits for the reply.
+/// Dropping the guard releases the lock in the background. Dropping never blocks, and works during a panic, in an aborted task and outside
+/// of any runtime. [`release`](Self::release) waits for the storage's reply.
 ///
 /// A guard can't stop the code around it when the lock is lost, or when `max_hold` is over. Watch [`lost`](Self::lost), or run the work
-/// with [`LockRequest::run`](crate::LockRequest::run) or the attribute, which stop it. A guard that is never dropped (`mem::forget`, a
-/// reference cycle) holds its lock until the process ends.
+/// with [`LockRequest::run`](crate::LockRequest::run) or the attribute. `run` and the attribute do stop the work. A guard that is never
+/// dropped (`mem::forget`, a reference cycle) holds its lock until the process ends.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {
@@ -81,7 +81,7 @@ impl LockGuard {
         all.any(|one| one.is_held(now) || one.spec.result_kept_until().is_some())
     }
 
-    /// The lock's data, to pass to other functions. It doesn't keep the lock.
+    /// The lock's data, to pass to other functions. The returned `HeldLock` doesn't keep the key locked.
     #[must_use]
     pub fn held_lock(&self) -> HeldLock {
         self.lock.clone()
@@ -93,12 +93,12 @@ impl LockGuard {
         self.lock.key()
     }
 
-    /// The lock of each key, in the order in which the call names them.
+    /// The lock of each key, in the order in which the call names the keys.
     pub fn each(&self) -> impl Iterator<Item = HeldLock> + '_ {
         self.lock.each()
     }
 
-    /// The fencing token. It is greater than those of all earlier holders of the key; see [`HeldLock::fencing_token`].
+    /// The fencing token. It is greater than the tokens of all earlier holders of the key; see [`HeldLock::fencing_token`].
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.lock.fencing_token()
@@ -110,13 +110,13 @@ impl LockGuard {
         self.lock.owner_token()
     }
 
-    /// How long the lock is held if no further renewal succeeds; zero once it is lost.
+    /// How long the lock is held if no further renewal succeeds; zero once the lock is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.lock.remaining()
     }
 
-    /// Whether the lock is held now, by this machine's clock; with several keys, all of them.
+    /// Whether the lock is held now, by this machine's clock. With several keys, `true` only if all keys are held.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.lock.is_held()
@@ -136,22 +136,22 @@ impl LockGuard {
         self.lock.extend(length).await
     }
 
-    /// Releases the lock and waits for the reply, at most for the manager's `release_timeout` (1 s by default). If there is no reply by
-    /// then, the watchdog keeps trying to release the lock in the background, until that is confirmed or the lease is over. It also does
-    /// this if you drop the future.
+    /// Releases the lock and waits for the storage's reply. The manager's `release_timeout` (1 s by default) limits the wait. If there is
+    /// no reply by then, the watchdog keeps trying to release the lock in the background, until the release is confirmed or the lease is
+    /// over. The watchdog also keeps trying if you drop the future.
     ///
     /// # Errors
     ///
-    /// [`LockError::Lost`] if the lock was no longer held, [`LockError::HoldCapReached`] if it was held for as long as `max_hold` allows,
-    /// [`LockError::Backend`] if there was no reply in time, or [`LockError::NoQuorum`] on a quorum. [`LockError::Permission`] if the user
-    /// may not release it.
+    /// [`LockError::Lost`] if the lock was no longer held. [`LockError::HoldCapReached`] if the lock was held for as long as `max_hold`
+    /// allows. [`LockError::Backend`] (on a quorum, [`LockError::NoQuorum`]) if there was no reply in time. [`LockError::Permission`] if
+    /// the Redis user isn't allowed to release the lock.
     pub async fn release(mut self) -> Result<(), LockError> {
         let released = self.lock.release_with(&self.watchdog).await;
         self.released = true;
         released
     }
 
-    /// [`release`](Self::release) for code that isn't async: blocks this thread until the reply is there.
+    /// [`release`](Self::release) for code that isn't async: blocks this thread until the storage's reply arrives.
     ///
     /// ```
     /// # fn main() -> Result<(), lockruntime::LockError> {
@@ -168,7 +168,7 @@ impl LockGuard {
     ///
     /// # Panics
     ///
-    /// In async code, where it would block the runtime. The lock is released in the background then.
+    /// In async code, where this method would block the runtime. The lock is released in the background then.
     #[track_caller]
     pub fn blocking_release(self) -> Result<(), LockError> {
         block_on("release", self.release())

@@ -14,10 +14,10 @@ use crate::nesting;
 use crate::options::{AcquireOptions, Mode, OnLost, Sharing};
 use crate::telemetry::NO_TEMPLATE;
 
-/// A request for one lock or several. [`LockManager::lock`] and [`LockManager::lock_all`] create it.
+/// A request for one lock or several. [`LockManager::lock`] and [`LockManager::lock_all`] create the request.
 ///
-/// Nothing happens until you await [`acquire`](Self::acquire), [`run`](Self::run) or one of their variants. All of them are cancel safe: if
-/// you drop the future, the call leaves the queue in the background, and releases the lock if it was just acquired.
+/// Nothing happens until you await [`acquire`](Self::acquire), [`run`](Self::run) or one of their variants. All these methods are cancel
+/// safe: if you drop the future, the call leaves the queue in the background, and releases the lock if it was just acquired.
 ///
 /// ```
 /// use std::time::Duration;
@@ -64,25 +64,25 @@ impl<'a> LockRequest<'a> {
         }
     }
 
-    /// How long the lock lasts without a renewal: 100 ms to 24 h, on a quorum at most 60 s. With another length, the call returns
-    /// [`LockError::InvalidLease`]. The lease is renewed after each third of this time.
+    /// How long the lock lasts without a renewal: 100 ms to 24 h, on a quorum at most 60 s. With a length outside this range, the call
+    /// returns [`LockError::InvalidLease`]. The lease is renewed each time a third of it has passed: a lease of 30 s is renewed every 10 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.options.lease = Some(lease);
         self
     }
 
-    /// How long to wait for the lock; with several keys, for all of them together. Zero means one attempt. The default is the manager's,
-    /// which is unlimited unless you set it. The methods `try_…` and `…_or_skip` never wait.
+    /// How long to wait for the lock. With several keys, the limit applies to all keys together. Zero means one attempt. The default is the
+    /// manager's `wait`, which is unlimited unless you set it. The methods `try_…` and `…_or_skip` never wait.
     ///
-    /// Even without a limit, a call doesn't wait forever for a storage that it can't reach. It tries for the length of its lease, and then
-    /// returns [`LockError::Backend`]. If this process has never reached the storage, the call returns that error at once.
+    /// Even without a limit, a call doesn't wait forever for a storage that it can't reach. The call tries for the length of its lease, and
+    /// then returns [`LockError::Backend`]. If this process has never reached the storage, the call returns that error at once.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.options.wait = Some(wait);
         self
     }
 
-    /// Returns [`LockError::Busy`] if this many callers wait for the key already. Zero means that the call never waits. Callers whose
-    /// process died may still be counted at first; the next few requests remove them.
+    /// The call returns [`LockError::Busy`] if this many callers are already waiting for the key. Zero means that the call never waits.
+    /// Callers whose process died may still be counted at first; the next few requests remove them.
     pub fn max_waiters(mut self, most: u32) -> Self {
         self.options.max_waiters = Some(most);
         self
@@ -97,8 +97,9 @@ impl<'a> LockRequest<'a> {
     }
 
     /// Keeps the key locked for at least this time from the start of the work, even if the work is shorter. You can set up to 24 h, on a
-    /// quorum up to 60 s. With more, the call returns [`LockError::InvalidLease`]. Your call doesn't wait for `min_hold` to pass. The
-    /// server frees the key when `min_hold` has passed, even if this process has died. A lock that was lost isn't kept.
+    /// quorum up to 60 s. With a longer time, the call returns [`LockError::InvalidLease`]. Your call doesn't wait for `min_hold` to pass.
+    /// The server frees the key when `min_hold` has passed, even if this process has died. `min_hold` doesn't apply to a lock that was
+    /// lost.
     pub fn min_hold(mut self, least: Duration) -> Self {
         self.options.min_hold = Some(least);
         self
@@ -111,7 +112,7 @@ impl<'a> LockRequest<'a> {
         self
     }
 
-    /// What happens to the function in [`run`](Self::run) if the lock is lost. By default it is stopped.
+    /// What happens to the function in [`run`](Self::run) if the lock is lost. By default the function is stopped.
     pub fn on_lost(mut self, on_lost: OnLost) -> Self {
         self.options.on_lost = on_lost;
         self
@@ -131,7 +132,7 @@ impl<'a> LockRequest<'a> {
     }
 
     /// Lets up to this many callers hold the lock at the same time, across all processes. A call with neither `permits` nor `read` can lock
-    /// the same key too. It waits until all holders have released the key.
+    /// the same key too. That call waits until all holders have released the key.
     ///
     /// All calls with `permits` on one key must use the same number. The call returns:
     ///
@@ -152,19 +153,19 @@ impl<'a> LockRequest<'a> {
         self
     }
 
-    /// Excludes readers and all other callers. This is also what a lock does without `read`, `write` and `permits`.
+    /// Excludes readers and all other callers. A lock is also exclusive if you call none of `read`, `write` and `permits`.
     pub fn write(mut self) -> Self {
         self.options.sharing = Sharing::Write;
         self
     }
 
-    /// A name for the caller, which the lock's record shows in the field `nameOf`.
+    /// A name for the caller. The lock's record shows this name in the field `nameOf`.
     pub fn name_of(mut self, name: &'a str) -> Self {
         self.name_of = name;
         self
     }
 
-    /// The key without its values, such as `"boleto:<id>"`. Events, spans and metrics group locks by it.
+    /// The key without its values, such as `"boleto:<id>"`. Events, spans and metrics use this template to group locks.
     pub fn template(mut self, template: &'static str) -> Self {
         self.template = template;
         self
@@ -174,17 +175,18 @@ impl<'a> LockRequest<'a> {
     ///
     /// # Errors
     ///
-    /// [`LockError`] if the lock can't be acquired. With several keys, none is held then. If the calling function already holds the lock,
-    /// the error is [`LockError::SelfDeadlock`].
+    /// [`LockError`] if the lock can't be acquired. With several keys, the call then holds none of them. If the calling function already
+    /// holds the lock, the error is [`LockError::SelfDeadlock`].
     pub async fn acquire(self) -> Result<LockGuard, LockError> {
         self.take(Mode::Queue).await
     }
 
-    /// Acquires the lock if it is free and nobody waits for it; with several keys, all of them or none. Cancel safe.
+    /// Acquires the lock if it is free and nobody waits for it. With several keys, acquires all of them or none. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`LockError::Busy`] if somebody holds the lock or waits for it. Another [`LockError`] if it can't be acquired for another reason.
+    /// [`LockError::Busy`] if somebody holds the lock or waits for it. Another [`LockError`] if the lock can't be acquired for another
+    /// reason.
     pub async fn try_acquire(self) -> Result<LockGuard, LockError> {
         self.take(Mode::Reject).await
     }
@@ -203,14 +205,14 @@ impl<'a> LockRequest<'a> {
     ///
     /// # Errors
     ///
-    /// [`LockError`] if the lock can't be acquired for another reason.
+    /// [`LockError`] if the lock can't be acquired for any reason other than being busy.
     pub async fn acquire_or_skip(self) -> Result<Option<LockGuard>, LockError> {
         unless_busy(self.take(Mode::Skip).await)
     }
 
-    /// Waits for the lock, runs `body`, releases the lock, and waits for the reply, at most for the manager's `release_timeout`. Returns
-    /// the value of `body` even if the release fails. If the lock is lost, `body` is dropped at its next await. Dropping the future drops
-    /// `body` and releases the lock.
+    /// Waits for the lock, runs `body`, and releases the lock. Then waits up to the manager's `release_timeout` for the storage to confirm
+    /// the release. Returns the value of `body` even if the release fails. If the lock is lost, `body` is dropped at its next await.
+    /// Dropping the future drops `body` and releases the lock.
     ///
     /// If the calling function already holds the lock, `body` runs under that lock. The `lease` and `max_hold` of the outer call apply
     /// then.
@@ -236,8 +238,8 @@ impl<'a> LockRequest<'a> {
     }
 
     /// [`acquire`](Self::acquire) for code that isn't async: blocks this thread until the lock is held. Works in all code that isn't async,
-    /// also in `tokio::task::spawn_blocking`, and needs no runtime. [`LockGuard::blocking_release`] releases the lock and says whether that
-    /// worked.
+    /// also in `tokio::task::spawn_blocking`, and needs no runtime. [`LockGuard::blocking_release`] releases the lock and says whether the
+    /// release succeeded.
     ///
     /// # Errors
     ///
@@ -245,18 +247,18 @@ impl<'a> LockRequest<'a> {
     ///
     /// # Panics
     ///
-    /// In async code, where it would block the runtime. Use [`acquire`](Self::acquire) there, or `spawn_blocking`.
+    /// In async code, where this method would block the runtime. Use [`acquire`](Self::acquire) there, or `spawn_blocking`.
     #[track_caller]
     pub fn blocking_acquire(self) -> Result<LockGuard, LockError> {
         block_on("acquire", self.acquire())
     }
 
-    /// [`run`](Self::run) for code that isn't async: waits for the lock, runs `function` on this thread, and releases the lock. Works where
-    /// [`blocking_acquire`](Self::blocking_acquire) does. The watchdog renews the lock while `function` blocks.
+    /// [`run`](Self::run) for code that isn't async: waits for the lock, runs `function` on this thread, and releases the lock. You can
+    /// call it wherever you can call [`blocking_acquire`](Self::blocking_acquire). The watchdog renews the lock while `function` blocks.
     ///
-    /// **If the lock is lost, nothing can stop `function`.** It runs to its end, and somebody else may have the lock meanwhile. The call
-    /// then returns [`LockError::Lost`] and drops the function's value; with [`OnLost::Continue`] it returns the value. Only fencing tokens
-    /// protect your data in this case: send the token with every write, and have the database reject older ones, see
+    /// **If the lock is lost, nothing can stop `function`.** The function runs to its end, and somebody else may have the lock meanwhile.
+    /// The call then returns [`LockError::Lost`] and drops the function's value. With [`OnLost::Continue`], the call returns the value.
+    /// Only fencing tokens protect your data in this case: send the token with every write, and have the database reject older tokens, see
     /// [`fencing`](crate::guide::fencing). In a long function, also check [`HeldLock::is_held`](crate::HeldLock::is_held) between the
     /// steps.
     ///
@@ -287,11 +289,11 @@ impl<'a> LockRequest<'a> {
     ///
     /// [`LockError`] if the lock could not be acquired; `function` hasn't run then. [`LockError::Lost`] or [`LockError::HoldCapReached`] if
     /// the lock was lost, or held for longer than `max_hold`; `function` has run to its end then. After `max_hold`, the lease is still
-    /// renewed until `function` returns, so no other call starts before that.
+    /// renewed until `function` returns, so no other call starts while `function` runs.
     ///
     /// # Panics
     ///
-    /// In async code, where it would block the runtime. Use [`run`](Self::run) there, or `spawn_blocking`.
+    /// In async code, where this method would block the runtime. Use [`run`](Self::run) there, or `spawn_blocking`.
     #[track_caller]
     pub fn blocking_run<T>(self, function: impl FnOnce() -> T) -> Result<T, LockError> {
         let function = async {

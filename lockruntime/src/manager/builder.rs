@@ -69,7 +69,7 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Uses the server of your own client, as in [`LockManager::from_client`]. Don't set a URL too.
+    /// Uses the Redis server that your `redis::Client` connects to, as in [`LockManager::from_client`]. Don't set a URL too.
     #[cfg(feature = "redis")]
     pub fn client(mut self, client: &redis::Client) -> Self {
         let backend = crate::backend::redis::RedisBackend::from_client(client);
@@ -85,7 +85,7 @@ impl LockManagerBuilder {
     }
 
     /// Stores locks on the servers of this URL, as in [`LockManager::from_url`]. Don't set a backend too. An empty string counts as not
-    /// set. That also applies to the other strings of this builder, and to the variables `LOCK_URL`, `LOCK_APP` and `LOCK_ENV`.
+    /// set. This rule also applies to the other strings of this builder, and to the variables `LOCK_URL`, `LOCK_APP` and `LOCK_ENV`.
     pub fn url(mut self, url: &str) -> Self {
         self.url = set(url);
         self
@@ -98,17 +98,17 @@ impl LockManagerBuilder {
     }
 
     /// Acquires a lock only if at least this many replicas have stored it. Otherwise the lock is released, and the call returns
-    /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the same way: if too few replicas store
-    /// them, the lock ends with its lease. In a URL, write `?confirm_replicas=1`.
+    /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the same way: if too few replicas store the
+    /// renewals, the lock is lost when its lease ends. In a URL, write `?confirm_replicas=1`.
     ///
-    /// This works with a single Redis that has replicas, with Sentinel and with Cluster. A failover can still lose the lock if it promotes
-    /// a replica that hasn't stored it. To rule that out, set this to the number of all replicas.
+    /// This setting works with a single Redis that has replicas, with Sentinel and with Cluster. A failover can still lose the lock if the
+    /// promoted replica hasn't stored the lock. To rule that out, pass the total number of replicas.
     pub fn confirm_replicas(mut self, replicas: usize) -> Self {
         self.confirm_replicas = Some(replicas);
         self
     }
 
-    /// The name of your system, which is part of every key. All programs that exclude each other must use the same name. It can have
+    /// The name of your system. The name is part of every key. All programs that share locks must use the same name. The name can contain
     /// letters, digits, `.`, `_` and `-`. If you don't set it, the manager uses the URL's parameter `app`, or else `LOCK_APP`. Without
     /// either, the name is `"app"`.
     pub fn app(mut self, app: &str) -> Self {
@@ -116,15 +116,16 @@ impl LockManagerBuilder {
         self
     }
 
-    /// The environment of your system, which is part of every key, with the same characters as [`app`](Self::app). If you don't set it, the
-    /// manager uses the URL's parameter `env`, or else `LOCK_ENV`. Without either, the environment is `"prod"`.
+    /// The environment of your system. The environment is part of every key, and can contain the same characters as [`app`](Self::app). If
+    /// you don't set the environment, the manager uses the URL's parameter `env`, or else `LOCK_ENV`. Without either, the environment is
+    /// `"prod"`.
     pub fn environment(mut self, environment: &str) -> Self {
         self.environment = set(environment);
         self
     }
 
-    /// The lease of calls that don't set one: 100 ms to 24 h, on a quorum at most 60 s. 30 s by default. If a process crashes, its locks
-    /// are free after this time.
+    /// The lease for calls that don't set their own lease: 100 ms to 24 h, on a quorum at most 60 s. 30 s by default. If a process crashes,
+    /// its locks are free after this time.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.defaults.lease = lease;
         self
@@ -136,8 +137,8 @@ impl LockManagerBuilder {
         self
     }
 
-    /// The longest queue that calls join if they don't set `max_waiters` themselves. Unlimited by default. See
-    /// [`LockRequest::max_waiters`](crate::LockRequest::max_waiters).
+    /// A call is refused if this many callers are already waiting for its key. A call's own `max_waiters` overrides this number. Unlimited
+    /// by default. See [`LockRequest::max_waiters`](crate::LockRequest::max_waiters).
     pub fn max_waiters(mut self, most: u32) -> Self {
         self.defaults.max_waiters = Some(most);
         self
@@ -147,24 +148,25 @@ impl LockManagerBuilder {
     /// for a key. If a waiting call has a short lease, the manager sends heartbeats more often: the time between them is at most 40 % of
     /// that lease.
     ///
-    /// When a call gets the lock, the storage sends it a message. If the message is lost, the call notices with the next heartbeat.
+    /// When a waiting call gets the lock, the storage sends a message to the call. If the message is lost, the call notices at the next
+    /// heartbeat that it has the lock.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
         self.defaults.timing.heartbeat = heartbeat;
         self
     }
 
-    /// How long waiting calls keep their places in the queues without a heartbeat: 100 ms to 60 s, 2 s by default. If you set less than
-    /// four times the [`heartbeat`](Self::heartbeat) interval, the manager raises the timeout to four intervals. If a process dies while
-    /// its calls are in a queue, the callers behind them are delayed by up to this timeout. If the server doesn't respond for longer than
-    /// this, calls lose their places and join the queue again.
+    /// How long a waiting call keeps its place in the queue without a heartbeat: 100 ms to 60 s, 2 s by default. If you set less than four
+    /// times the [`heartbeat`](Self::heartbeat) interval, the manager raises the timeout to four intervals. If a process dies while its
+    /// calls are in a queue, the callers behind them are delayed by up to this timeout. If the server doesn't respond for longer than this
+    /// timeout, calls lose their places and join the queue again.
     pub fn presence_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.presence_timeout = timeout;
         self
     }
 
-    /// When a waiting call gets the lock, its runtime must poll it within this time: at least 100 ms, 2 s by default. If the runtime is
-    /// blocked for longer, the next caller gets the lock, and this one joins the queue again. How long the function then takes doesn't
-    /// matter.
+    /// When a waiting call gets the lock, the runtime must poll the call within this time: at least 100 ms, 2 s by default. If the runtime
+    /// is blocked for longer than this time, the next caller gets the lock, and the blocked call joins the queue again. This timeout
+    /// doesn't limit how long your function runs.
     pub fn claim_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.claim_timeout = timeout;
         self
@@ -177,7 +179,7 @@ impl LockManagerBuilder {
     }
 
     /// The longest key in bytes, after escaping: at least 128, 512 by default. Longer keys are shortened to a prefix and a hash. Set the
-    /// same limit in all programs that share locks; otherwise they use different locks for a long key.
+    /// same limit in all programs that share locks; otherwise the programs use different locks for a long key.
     pub fn key_limit(mut self, limit: usize) -> Self {
         self.defaults.key_limit = limit;
         self
@@ -185,8 +187,8 @@ impl LockManagerBuilder {
 
     /// Calls `hook` for each event of this manager's locks, for applications that use neither `tracing` nor `metrics`.
     ///
-    /// The hook runs in the caller's task, or on the thread that renews all locks of this manager. So it must be quick and must not block.
-    /// Do longer work on another thread. A panic in the hook doesn't affect locks.
+    /// The hook runs in the caller's task, or on the thread that renews all locks of this manager. So the hook must be quick and must not
+    /// block. Do longer work on another thread. A panic in the hook doesn't affect locks.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -212,35 +214,35 @@ impl LockManagerBuilder {
         self
     }
 
-    /// How much of a key is shown in logs, spans, error messages and HTTP responses. By default, HTTP responses don't show the key, and the
-    /// others show all of it.
+    /// How much of a key is shown in logs, spans, error messages and HTTP responses. By default, HTTP responses don't show the key. Logs,
+    /// spans and error messages show the whole key.
     pub fn redact(mut self, redact: Redact) -> Self {
         self.redact = redact;
         self
     }
 
-    /// Emits an event if a call holds a lock, or waits for one, for longer than this: once while it waits, and once while it holds the
-    /// lock. 5 minutes by default.
+    /// Emits an event if a call holds a lock, or waits for a lock, for longer than this time: 5 minutes by default. Each call emits at most
+    /// one event for waiting and one for holding.
     pub fn warn_after(mut self, after: Duration) -> Self {
         self.defaults.warn_after = after;
         self
     }
 
-    /// Whether a tokio runtime that often takes locks may open its own connection to Redis. `true` by default. With `false`, requests go
-    /// through the manager's thread, which costs two thread switches per call. If the server is near, these switches take more than half of
-    /// the time that locking adds to a call. This setting only concerns a single Redis.
+    /// Whether a tokio runtime may open its own connection to Redis when the runtime makes many lock calls. `true` by default. With
+    /// `false`, requests go through the manager's thread. That path costs two thread switches per call. If the latency to Redis is low,
+    /// these switches take more than half of the time that locking adds to a call. This setting only concerns a single Redis.
     ///
-    /// In both cases the manager's thread renews leases, and releases the locks of callers that were dropped.
+    /// With either setting, the manager's thread renews leases, and releases the locks of callers that were dropped.
     ///
     /// A runtime without I/O (`enable_io`) can't open a connection: tokio panics. The panic is caught, and calls go through the manager's
-    /// thread, but the panic message appears once on standard error. With `panic = "abort"` it would end your program, so there the default
-    /// is `false`. Set `true` if all your runtimes have I/O.
+    /// thread, but the panic message appears once on standard error. With `panic = "abort"` the panic would end your program, so the
+    /// default is `false` in those builds. Set `true` if all your runtimes have I/O.
     pub fn direct(mut self, direct: bool) -> Self {
         self.direct = Some(direct);
         self
     }
 
-    /// Emits an event if more calls than this wait for one key, at most once a minute. Off by default.
+    /// Emits an event if more than `most` calls are waiting for one key. The event is emitted at most once a minute. Off by default.
     pub fn warn_queue(mut self, most: u32) -> Self {
         self.defaults.warn_queue = Some(most);
         self

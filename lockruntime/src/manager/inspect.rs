@@ -23,8 +23,8 @@ impl LockManager {
         Ok(self.inner.naming.record(&self.key_by_hand(key)?))
     }
 
-    /// Returns who holds a key and who waits for it now. Write the key as for [`lock`](Self::lock), or as [`list`](Self::list) returns it.
-    /// This method only reads.
+    /// Returns who holds a key and who waits for it now. Pass the key that you would pass to [`lock`](Self::lock), or a key from
+    /// [`list`](Self::list). This method only reads.
     ///
     /// # Errors
     ///
@@ -40,8 +40,8 @@ impl LockManager {
         }
     }
 
-    /// How long the stored result of a function with `once` is still kept. `None` if there is none, so the next call runs its function.
-    /// This method only reads.
+    /// For a function with `once`, returns the time until the stored result expires. `None` means that no result is stored, so the next
+    /// call runs its function. This method only reads.
     ///
     /// # Errors
     ///
@@ -50,10 +50,11 @@ impl LockManager {
         self.result(self.key_by_hand(key)?, false).await
     }
 
-    /// Deletes the stored result of a function with `once`, so that the next call runs its function again. Returns whether there was one. A
-    /// function that runs at the moment still stores its result. Dropping the future doesn't undo the deletion.
+    /// Deletes the stored result of a function with `once`, so that the next call runs its function again. Returns whether a result was
+    /// stored. A function that is running now will still store its result. Dropping the future doesn't undo the deletion.
     ///
-    /// Write the key as for [`lock`](Self::lock). If the value of a placeholder contains a `:`, use `lockctl forget` instead.
+    /// Pass the key that you would pass to [`lock`](Self::lock). If the value of a placeholder contains a `:`, use `lockctl forget`
+    /// instead.
     ///
     /// # Errors
     ///
@@ -91,11 +92,11 @@ impl LockManager {
             .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
-    /// Lists the locks of this manager's `app` and `environment` that somebody holds or waits for, sorted by key. In `pattern`, `*` stands
-    /// for any text and `?` for one character.
+    /// Lists the locks that somebody holds or waits for, sorted by key. The list covers this manager's `app` and `environment`. In
+    /// `pattern`, `*` stands for any text and `?` for one character.
     ///
-    /// This method only reads, in small steps, so that no other client has to wait. The user needs the right to `SCAN`. If a master of a
-    /// cluster doesn't reply, its locks are missing, and [`gaps`](Inventory::gaps) says so.
+    /// This method only reads, in small steps, so that no other client has to wait. The Redis user needs the right to `SCAN`. If a master
+    /// of a cluster doesn't reply, its locks are missing, and [`gaps`](Inventory::gaps) says so.
     ///
     /// ```
     /// # async fn list(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
@@ -109,7 +110,7 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// [`BackendError`] if no server could be read: none replied, or the user lacks the right to `SCAN`.
+    /// [`BackendError`] if no server could be read: none replied, or the Redis user lacks the right to `SCAN`.
     pub async fn list(&self, pattern: &str) -> Result<Inventory, BackendError> {
         let listing = Listing::new(self.inner.naming.prefix(), pattern);
         self.watchdog()
@@ -117,11 +118,12 @@ impl LockManager {
             .await
     }
 
-    /// Checks each server of the storage, for its operator: version, memory, replicas, clock and more. This method only reads.
+    /// Checks each server of the storage, for operators: version, memory, replicas, clock and more. This method only reads.
     ///
     /// # Errors
     ///
-    /// [`BackendError`] if no server replied. On a quorum this returns `Ok` even then, and each server's entry says why it didn't reply.
+    /// [`BackendError`] if no server replied. On a quorum this method returns `Ok` even then, and each entry says why its server didn't
+    /// reply.
     pub async fn server_info(&self) -> Result<Vec<ServerInfo>, BackendError> {
         let listing = Listing::new(self.inner.naming.prefix(), "*");
         self.watchdog()
@@ -129,14 +131,15 @@ impl LockManager {
             .await
     }
 
-    /// Releases a lock that another process holds. `owner` comes from [`snapshot`](Self::snapshot) or [`list`](Self::list); if the lock has
+    /// Releases a lock that another process holds. `owner` comes from [`snapshot`](Self::snapshot) or [`list`](Self::list). If the lock has
     /// another holder by now, nothing happens. If several callers share the lock, take the owner from `snapshot`. The next caller in the
-    /// queue gets the lock, as after any release. Returns [`Released::NotHeld`] if this owner no longer had the lock; the other values say
+    /// queue gets the lock, as after any release. Returns [`Released::NotHeld`] if this owner no longer had the lock. The other values say
     /// whether the lock is free now or went to the next caller.
     ///
-    /// **The holder isn't stopped at once.** If its process is alive, it notices with the next renewal, up to a third of its lease later,
-    /// or with `watchdog = false` when its lease ends. Until then two functions may run at the same time, and only fencing tokens protect
-    /// your data. Dropping the future doesn't undo the release.
+    /// **The holder isn't stopped at once.** If its process is alive, the holder notices the loss at its next renewal. That takes up to a
+    /// third of the lease: 10 s for a lease of 30 s. With `watchdog = false`, the holder only notices when its lease ends. Until the holder
+    /// notices, two functions may run at the same time, and only fencing tokens protect your data. Dropping the future doesn't undo the
+    /// release.
     ///
     /// # Errors
     ///

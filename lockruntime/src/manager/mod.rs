@@ -44,10 +44,10 @@ use crate::redact::Redact;
 use crate::telemetry::CallSpan;
 use crate::watchdog::Watchdog;
 
-/// Acquires locks, renews them, and releases them. It has a backend, which stores the locks, and default settings for all calls.
+/// Acquires locks, renews them, and releases them. A manager has default settings for all calls, and a backend that stores the locks.
 ///
 /// Cheap to clone; all clones are the same manager. An annotated function uses the manager of its task ([`scope`](Self::scope)). If the
-/// task has none, it uses the default of the process ([`install`](Self::install)).
+/// task has no manager, the function uses the default manager of the process ([`install`](Self::install)).
 ///
 /// Each manager has one thread. The thread ends when the last clone and the last guard are dropped and all locks are released. Before your
 /// process exits, call [`shutdown`](Self::shutdown). Otherwise locks that are still held stay locked until their leases end.
@@ -57,7 +57,7 @@ use crate::watchdog::Watchdog;
 ///
 /// * Every call returns an error at once.
 /// * If the process forked inside a locked function, the function is stopped in the new process.
-/// * Dropping the manager or its guards in the new process doesn't affect the old one.
+/// * Dropping the manager or its guards in the new process doesn't affect the original process.
 ///
 /// Don't run or drop an inherited tokio runtime either: both processes would use the same sockets.
 ///
@@ -94,7 +94,7 @@ struct Inner {
 }
 
 impl LockManager {
-    /// Locks within this process only, for tests and single-process programs.
+    /// Creates a manager whose locks only work within this process, for tests and single-process programs.
     ///
     /// # Panics
     ///
@@ -108,8 +108,8 @@ impl LockManager {
     }
 
     /// A manager for a URL: `memory://`, `redis://user:password@host:port/db`, `rediss://` or `redis+unix:///path?db=0`, or one of the
-    /// other URLs on the crate's page. If several systems share a Redis, add `app=` and `env=` to the query. Without them, `LOCK_APP` and
-    /// `LOCK_ENV` apply. The manager connects in the background, so a wrong address only shows with the first call.
+    /// other URLs on the crate's page. If several systems share a Redis, add `app=` and `env=` to the query. Without these parameters,
+    /// `LOCK_APP` and `LOCK_ENV` apply. The manager connects in the background, so you only notice a wrong address at the first call.
     ///
     /// # Errors
     ///
@@ -131,10 +131,11 @@ impl LockManager {
         Self::builder().url_of("LOCK_URL", &url).build()
     }
 
-    /// A manager for the server of your `redis::Client` (crate `redis`, version 1). It copies the client's address, user, database,
-    /// protocol and TLS settings, and opens its own connections. `LOCK_APP` and `LOCK_ENV` work as in [`from_env`](Self::from_env).
+    /// A manager for the server of your `redis::Client` (crate `redis`, version 1). The manager copies the client's address, user,
+    /// database, protocol and TLS settings, and opens its own connections. `LOCK_APP` and `LOCK_ENV` work as in
+    /// [`from_env`](Self::from_env).
     ///
-    /// If the client uses TLS, install a process-wide crypto provider of rustls. Without one every call returns an error.
+    /// If the client uses TLS, install a process-wide crypto provider of rustls. Without a provider, every call returns an error.
     ///
     /// # Errors
     ///
@@ -144,7 +145,7 @@ impl LockManager {
         Self::builder().client(client).build()
     }
 
-    /// Builds a manager with other settings than the defaults.
+    /// Builds a manager with your own settings.
     pub fn builder() -> LockManagerBuilder {
         LockManagerBuilder::default()
     }
@@ -158,27 +159,28 @@ impl LockManager {
         current::install(self.clone())
     }
 
-    /// Runs `future`. The annotated functions that it calls use this manager instead of the process's default. Tasks that it spawns don't.
+    /// Runs `future`. Inside `future`, annotated functions use this manager instead of the process's default. Spawned tasks don't inherit
+    /// this manager.
     ///
     /// Dropping the returned future drops `future`.
     pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         current::scope(self.clone(), future)
     }
 
-    /// Creates a request for the lock of this key, without the attribute, for example if you need a guard. Nothing is locked until you
-    /// await [`acquire`](LockRequest::acquire), [`run`](LockRequest::run) or one of their variants.
+    /// Creates a request for the lock of this key. Use this method instead of the attribute, for example if you need a guard. Nothing is
+    /// locked until you await [`acquire`](LockRequest::acquire), [`run`](LockRequest::run) or one of their variants.
     pub fn lock<'a>(&'a self, key: &'a str) -> LockRequest<'a> {
         LockRequest::new(self, Keys::One(key))
     }
 
     /// Creates a request for the locks of several keys: all of them or none. `wait` limits the time for all keys together. The keys are
-    /// locked in the same order in all processes, so two such calls can't block each other forever. Nested calls still can: one function
-    /// holds A and calls one that locks B, and another function does the reverse. Set `wait` in that case.
+    /// locked in the same order in all processes, so two `lock_all` calls can't block each other forever. Nested calls can still deadlock:
+    /// one function holds A and then locks B, while another function holds B and then locks A. Set `wait` in that case.
     ///
     /// Each key has its own fencing token, see [`HeldLock::each`](crate::HeldLock::each). A key that is given twice is locked once. Without
     /// any key, the call returns [`LockError::InvalidKey`].
     ///
-    /// The keys are locked one after the other. While the call waits for a key, it already holds the earlier ones.
+    /// The keys are locked one after the other. While the call waits for a key, it already holds the earlier keys.
     ///
     /// ```
     /// # async fn body() -> Result<(), lockruntime::LockError> {
@@ -195,8 +197,8 @@ impl LockManager {
         LockRequest::new(self, Keys::Several(keys.into_iter().collect()))
     }
 
-    /// Checks whether the storage can hold locks, and whether it will keep them. The manager also checks this when it first connects, and
-    /// logs each finding once. The check only reads. Dropping the future cancels the check.
+    /// Checks whether the storage can hold locks, and whether it will keep them. The manager also runs this check when it first connects,
+    /// and logs each finding once. The check only reads. Dropping the future cancels the check.
     ///
     /// ```
     /// # async fn check(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
@@ -225,16 +227,18 @@ impl LockManager {
 
     /// Ends this manager's work within `budget`:
     ///
-    /// * New calls are refused, and waiting calls end at once. Both return [`LockError::ShuttingDown`].
-    /// * Functions that hold a lock can run until one second of the budget is left. If the budget is less than 5 s, they get 80 % of it.
-    ///   Then they are stopped, and their calls return [`LockError::Lost`].
+    /// * New calls are refused, and waiting calls end at once. All these calls return [`LockError::ShuttingDown`].
+    /// * Functions that hold a lock can run until one second of the budget is left. If the budget is less than 5 s, the functions get 80 %
+    ///   of the budget. Then the functions are stopped, and their calls return [`LockError::Lost`].
     /// * The locks of all these functions are released. A [`LockGuard`] can't be stopped: its [`lost`](LockGuard::lost) completes, and its
-    ///   key stays locked until you drop the guard or its lease ends. The same is true for functions that aren't async.
+    ///   key stays locked until you drop the guard or the lease ends. A function that isn't async can't be stopped either. Its key stays
+    ///   locked until the function returns or the lease ends.
     ///
-    /// `shutdown` returns when nothing is left, or when the budget is over, even if the storage doesn't reply.
+    /// `shutdown` returns when the manager has no work left. It returns at the latest when the budget is over, even if the storage doesn't
+    /// reply.
     ///
-    /// Dropping the future doesn't stop the shutdown. You can call `shutdown` more than once. Each call waits for at most its own `budget`,
-    /// and functions are stopped at the earliest time that any of the calls sets.
+    /// Dropping the future doesn't stop the shutdown. You can call `shutdown` more than once. Each `shutdown` call waits for at most its
+    /// own `budget`. Each also sets a deadline for running functions, and the earliest deadline applies.
     pub async fn shutdown(&self, budget: Duration) {
         self.inner.watchdog.shutdown(budget).await;
     }

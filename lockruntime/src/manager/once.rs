@@ -13,7 +13,7 @@ use crate::stored::OnceCall;
 /// The longest time for which a result is kept.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// A function that runs once per key. [`LockRequest::once`] creates it.
+/// A request to run a function once per key. [`LockRequest::once`] creates the request.
 ///
 /// ```
 /// use std::time::Duration;
@@ -43,19 +43,19 @@ pub struct OnceRequest<'a> {
 pub struct Done<T> {
     /// The value.
     pub value: T,
-    /// Whether an earlier call returned it, and the function didn't run now.
+    /// Whether the value comes from an earlier call. If so, this call didn't run the function.
     pub replayed: bool,
 }
 
 impl<'a> LockRequest<'a> {
-    /// Stores the function's value for this time: 1 ms to a year, counted from the moment at which the lock was acquired. With another
-    /// length, the call returns [`LockError::InvalidLease`]. During this time, all calls with the key and with `once` return the value, in
-    /// all processes, and don't run their function. See [`guide::once`](crate::guide::once) for what happens after a failure.
+    /// Stores the function's value for this time: 1 ms to a year, counted from the moment at which the lock was acquired. With a time
+    /// outside this range, the call returns [`LockError::InvalidLease`]. While the value is stored, every `once` call for this key returns
+    /// the value without running its function, in all processes. See [`guide::once`](crate::guide::once) for what happens after a failure.
     ///
-    /// The value can have up to 256 KiB as JSON. If it is larger, the first call returns it, and later calls return
-    /// [`LockError::NoResult`]. The call must lock exactly one key, without [`permits`](Self::permits) and [`read`](Self::read), and no
-    /// outer function may hold that key. Otherwise the call returns [`LockError::InvalidKey`]. On a quorum, the call returns
-    /// [`LockError::Unsupported`]. [`on_lost`](Self::on_lost) has no effect: a function that loses its lock is always stopped.
+    /// The value can have up to 256 KiB as JSON. If the value exceeds this limit, the first call still returns the value, but later calls
+    /// return [`LockError::NoResult`]. The call must lock exactly one key, without [`permits`](Self::permits) or [`read`](Self::read). No
+    /// outer function may hold that key. If you break one of these rules, the call returns [`LockError::InvalidKey`]. On a quorum, the call
+    /// returns [`LockError::Unsupported`]. [`on_lost`](Self::on_lost) has no effect: a function that loses its lock is always stopped.
     pub fn once(self, keep: Duration) -> OnceRequest<'a> {
         OnceRequest {
             request: self,
@@ -66,7 +66,7 @@ impl<'a> LockRequest<'a> {
 }
 
 impl<'a> OnceRequest<'a> {
-    /// A text that is the same when a client repeats its request, and different for another request with the same key. For example, the
+    /// A text that is the same when a client repeats its request, and different for another request with the same key. For example, use the
     /// amount and the payee. If a result with another fingerprint is stored, the call returns [`LockError::OtherRequest`]. Only a hash of
     /// the text is stored.
     pub fn fingerprint(mut self, text: &'a str) -> Self {
@@ -74,16 +74,16 @@ impl<'a> OnceRequest<'a> {
         self
     }
 
-    /// Waits for the lock and runs `function`. Then it stores the value and releases the lock, in one step. If a value is already stored,
-    /// the call returns that value and drops `function` without running it. The same happens if another call stores a value while this call
-    /// waits.
+    /// Waits for the lock and runs `function`. Then the call stores the value and releases the lock, in one step. If a value is already
+    /// stored, the call returns that value and drops `function` without running it. The same happens if another call stores a value while
+    /// this call waits.
     ///
     /// Dropping the future drops `function` and releases the lock. Nothing is stored then, unless `function` had already ended.
     ///
     /// # Errors
     ///
     /// As [`LockRequest::run`]. Also [`LockError::OtherRequest`], and [`LockError::NoResult`] if the stored value can't be read. An error
-    /// of `function` is the inner `Err`. It isn't stored, so the next call runs its function.
+    /// of `function` is the inner `Err`. That error isn't stored, so the next call runs its function.
     pub async fn run<T: Storable, E, F>(self, function: F) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,

@@ -12,9 +12,10 @@ use crate::token::{FencingToken, OwnerToken};
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Subject<'a> {
-    /// The key with its values, which may be personal data. `Debug` shows what [`Redact`](crate::Redact) allows, `Display` shows all of it.
+    /// The key with its values, which may be personal data. `Debug` shows what [`Redact`](crate::Redact) allows. `Display` shows the whole
+    /// key.
     pub key: &'a LockKey,
-    /// The key with its placeholders, as in the attribute. `(none)` if there is none, see
+    /// The key with its placeholders, as in the attribute. `(none)` if the call has no template, see
     /// [`LockRequest::template`](crate::LockRequest::template).
     pub template: &'static str,
     /// The mode of the call.
@@ -36,7 +37,7 @@ pub enum Event<'a> {
         lock: Subject<'a>,
         /// The fencing token.
         token: FencingToken,
-        /// The time since the call.
+        /// The time since the call began.
         waited: Duration,
     },
     /// A call was refused because the lock is held, or because too many callers wait.
@@ -53,14 +54,14 @@ pub enum Event<'a> {
         /// Which lock.
         lock: Subject<'a>,
     },
-    /// A call waits in the queue. Emitted when it joins the queue, and when its rank changes.
+    /// A call waits in the queue. Emitted when the call joins the queue, and when its rank changes.
     #[non_exhaustive]
     Waiting {
         /// Which lock.
         lock: Subject<'a>,
-        /// How many callers are in the queue before it.
+        /// How many callers are in the queue ahead of this call.
         rank: u64,
-        /// It has just joined.
+        /// Whether the call has just joined the queue.
         joined: bool,
     },
     /// A call didn't get the lock within its `wait`.
@@ -68,12 +69,12 @@ pub enum Event<'a> {
     WaitTimedOut {
         /// Which lock.
         lock: Subject<'a>,
-        /// How long it waited.
+        /// How long the call waited.
         waited: Duration,
-        /// How many callers were in the queue before it, if known.
+        /// How many callers were in the queue ahead of this call, if known.
         rank: Option<u64>,
     },
-    /// A call didn't get the lock for another reason, such as an error of the storage, a missing right, or a shutdown.
+    /// A call didn't get the lock because of an error, such as a failure of the storage, a missing right, or a shutdown.
     #[non_exhaustive]
     Failed {
         /// Which lock.
@@ -82,7 +83,7 @@ pub enum Event<'a> {
         error: &'a LockError,
     },
     /// A call left the queue without the lock: its wait was over, its future was dropped, or the manager shuts down. After a timeout, this
-    /// comes in addition to [`WaitTimedOut`](Self::WaitTimedOut).
+    /// event comes in addition to [`WaitTimedOut`](Self::WaitTimedOut).
     #[non_exhaustive]
     Withdrawn {
         /// Which lock.
@@ -94,7 +95,7 @@ pub enum Event<'a> {
         /// Which lock.
         lock: Subject<'a>,
     },
-    /// A renewal failed or got no reply. It is tried again until the lease ends.
+    /// A renewal failed or got no reply. The manager tries again until the lease ends.
     #[non_exhaustive]
     RenewalFailed {
         /// Which lock.
@@ -109,12 +110,13 @@ pub enum Event<'a> {
     Released {
         /// Which lock.
         lock: Subject<'a>,
-        /// How long it was held.
+        /// How long the lock was held.
         held: Duration,
-        /// The caller didn't wait for the release: the guard was dropped, the call was cancelled, or it releases in the background.
+        /// The caller didn't wait for the release: the guard was dropped, the call was cancelled, or the call releases its lock in the
+        /// background.
         dropped: bool,
     },
-    /// A release failed or got no reply. It is tried again until the lease ends.
+    /// A release failed or got no reply. The manager tries again until the lease ends.
     #[non_exhaustive]
     ReleaseFailed {
         /// Which lock.
@@ -122,7 +124,7 @@ pub enum Event<'a> {
         /// The error.
         error: &'a BackendError,
     },
-    /// A lock had already been lost when it was released, and this wasn't noticed before.
+    /// A release found that the lock had already been lost. The manager hadn't noticed the loss before.
     #[non_exhaustive]
     NotOurs {
         /// Which lock.
@@ -135,19 +137,19 @@ pub enum Event<'a> {
         lock: Subject<'a>,
         /// The fencing token, if it is still known.
         token: Option<FencingToken>,
-        /// How it was noticed.
+        /// How the loss was noticed.
         reason: LossReason,
-        /// How long it was held.
+        /// How long the lock was held.
         held: Duration,
-        /// The function runs on without the lock (`on_lost = "continue"`). Otherwise it is stopped.
+        /// Whether the function keeps running without the lock (`on_lost = "continue"`). Otherwise the function is stopped.
         runs_on: bool,
     },
-    /// A lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed. Its function is stopped.
+    /// A lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed. The function is stopped.
     #[non_exhaustive]
     CapReached {
         /// Which lock.
         lock: Subject<'a>,
-        /// How long it was held.
+        /// How long the lock was held.
         held: Duration,
     },
     /// A call has held a lock for longer than `warn_after`. Emitted once for each call.
@@ -155,7 +157,7 @@ pub enum Event<'a> {
     StuckHold {
         /// Which lock.
         lock: Subject<'a>,
-        /// How long so far.
+        /// How long the call has held the lock so far.
         held: Duration,
     },
     /// A call has waited for longer than `warn_after`. Emitted once per call.
@@ -163,44 +165,45 @@ pub enum Event<'a> {
     StuckWait {
         /// Which lock.
         lock: Subject<'a>,
-        /// How long so far.
+        /// How long the call has waited so far.
         waited: Duration,
     },
-    /// A call has joined a queue that is longer than `warn_queue`. Emitted when a call joins, but at most once a minute per manager.
+    /// A call has joined a queue that now has more than `warn_queue` calls. Emitted when a call joins, but at most once a minute per
+    /// manager.
     #[non_exhaustive]
     LongQueue {
         /// Which lock.
         lock: Subject<'a>,
-        /// How many callers are in the queue before it.
+        /// How many callers are in the queue ahead of this call.
         rank: u64,
     },
-    /// A server became reachable or unreachable. Also emitted when the manager first reaches it.
+    /// A server became reachable or unreachable. Also emitted when the manager first reaches the server.
     #[non_exhaustive]
     Backend {
-        /// Its address.
+        /// The server's address.
         address: &'a str,
-        /// Why it can't be reached, or `None` if it can.
+        /// Why the server is unreachable, or `None` if it is reachable.
         failure: Option<&'a BackendError>,
-        /// How long it couldn't be reached, if it can be reached again.
+        /// How long the outage lasted, if the server is reachable again.
         outage: Option<Duration>,
-        /// It is one master of a quorum, so locks still work without it.
+        /// Whether the server is one master of a quorum. In that case, locks still work without this server.
         is_node: bool,
     },
     /// A health check of the storage found a problem.
     #[non_exhaustive]
     Found {
-        /// Its address.
+        /// The storage's address.
         address: &'a str,
         /// The problem.
         finding: &'a Finding,
     },
-    /// Requests to one master of a quorum have started to fail, or work again. For changes of the connection to that master, see
-    /// [`Backend`](Self::Backend).
+    /// Requests to one master of a quorum have started to fail, or have started to succeed again. For changes of the connection to that
+    /// master, see [`Backend`](Self::Backend).
     #[non_exhaustive]
     Node {
-        /// Its address.
+        /// The master's address.
         address: &'a str,
-        /// The error, or `None` if it works.
+        /// The error, or `None` if requests succeed again.
         failure: Option<&'a BackendError>,
     },
 }

@@ -16,10 +16,10 @@ use crate::manager::{LockManager, LockManagerBuilder};
 use crate::mutex::lock;
 use storage::{Faults, Storage};
 
-/// One process of a test: a manager in memory, with the test's runtime and time, and with faults that you can switch on. See the module's
-/// page for an example.
+/// A simulated process in a test. Its manager keeps locks in memory, and uses the test's runtime and time. You can switch on faults for
+/// this process. See the module's page for an example.
 ///
-/// Dropping it drops its manager. Guards and clones of the manager continue to work.
+/// Dropping a `TestLocks` drops its manager. Clones of the manager and existing guards continue to work.
 #[derive(Clone, Debug)]
 pub struct TestLocks {
     manager: LockManager,
@@ -32,8 +32,8 @@ impl TestLocks {
     ///
     /// # Panics
     ///
-    /// If this isn't called in a tokio runtime with one thread, such as that of `#[tokio::test(start_paused = true)]`. Only there can time
-    /// be virtual.
+    /// If you call `new` outside a single-threaded tokio runtime. Virtual time only works in that kind of runtime, which you get with
+    /// `#[tokio::test(start_paused = true)]`.
     #[must_use]
     pub fn new() -> Self {
         Self::with(|builder| builder).expect("the default settings can be used")
@@ -54,7 +54,7 @@ impl TestLocks {
         Self::on(MemoryBackend::new(), settings)
     }
 
-    /// Another process with the same storage and default settings. It has its own faults.
+    /// Another process that uses the same storage. The new process has default settings and its own faults.
     #[must_use]
     pub fn another_process(&self) -> Self {
         self.another_process_with(|builder| builder)
@@ -109,22 +109,23 @@ impl TestLocks {
         lock(&self.faults.now).loses_replies = true;
     }
 
-    /// From now on, each request of this process takes this long. If that is longer than its timeout, it isn't executed.
+    /// From now on, each request of this process takes this long. If `time` is longer than a request's timeout, the request isn't executed.
     pub fn slow_down(&self, time: Duration) {
         lock(&self.faults.now).slow = time;
     }
 
-    /// From now on, messages about handoffs don't reach this process. Its waiters find their locks with the next heartbeat.
+    /// From now on, messages about handoffs don't reach this process. A waiting call only notices at the next heartbeat that it has got the
+    /// lock.
     pub fn lose_handoffs(&self) {
         lock(&self.faults.now).loses_handoffs = true;
     }
 
-    /// Ends all faults of this process. It reconnects, and checks its held locks at once.
+    /// Ends all faults of this process. The process reconnects, and checks its held locks at once.
     pub fn heal(&self) {
         self.faults.heal();
     }
 
-    /// The storage loses this lock with its holders and its queue, for all processes. The holder notices with its next renewal.
+    /// The storage loses this lock with its holders and its queue, for all processes. The holder notices the loss at its next renewal.
     ///
     /// # Panics
     ///

@@ -54,7 +54,7 @@ impl From<FencingToken> for HeaderValue {
     }
 }
 
-/// Only the status, without content and `Retry-After`.
+/// Only the status, without a body or `Retry-After`.
 impl From<LockError> for StatusCode {
     fn from(error: LockError) -> Self {
         status(&Refusal::of(&error))

@@ -12,28 +12,28 @@
 //! | `impl` of the framework's trait | `impl IntoResponse` | `impl Responder` |
 //! | anything else | with `or_else` | with `or_else` |
 //!
-//! [`IdempotencyKeys`] answers repeated requests with the first response. [`WithManager`] gives handlers their manager. Without it, they
-//! use the process's default.
+//! [`IdempotencyKeys`] answers repeated requests with the first response. [`WithManager`] gives handlers their manager. Without
+//! `WithManager`, handlers use the process's default manager.
 //!
 //! | Error | Status | The handler |
 //! |---|---|---|
 //! | [`Busy`](LockError::Busy) | 409, with `Retry-After` if the rest of the holder's lease is known | didn't run |
 //! | [`WaitTimedOut`](LockError::WaitTimedOut), [`ShuttingDown`](LockError::ShuttingDown), [`Backend`](LockError::Backend), [`NoQuorum`](LockError::NoQuorum), [`NotReplicated`](LockError::NotReplicated) | 503 | didn't run |
-//! | [`Lost`](LockError::Lost) | 503 | was stopped half-way: check what it did before you repeat it |
-//! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was stopped half-way: check what it did before you repeat it |
+//! | [`Lost`](LockError::Lost) | 503 | was stopped half-way: check what it did before you repeat the request |
+//! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was stopped half-way: check what it did before you repeat the request |
 //! | [`InvalidKey`](LockError::InvalidKey), [`OtherRequest`](LockError::OtherRequest) | 422 | didn't run |
-//! | [`NoResult`](LockError::NoResult) | 500 | ran before, and not again |
+//! | [`NoResult`](LockError::NoResult) | 500 | ran for an earlier request, and didn't run again |
 //! | everything else: permission, configuration | 500 | didn't run |
 //!
-//! The response body follows RFC 9457 (`application/problem+json`), with a different `type` for each error. It contains nothing about the
-//! storage. It contains the key only if you use [`Redact::in_problems`](crate::Redact::in_problems). Your middleware finds the error itself
-//! in the response: in axum as an `Arc<LockError>` in its extensions, in actix-web with `HttpResponse::error`.
+//! The response body follows RFC 9457 (`application/problem+json`), with a different `type` for each error. The body contains nothing about
+//! the storage. It contains the key only if you use [`Redact::in_problems`](crate::Redact::in_problems). Your middleware finds the error
+//! itself in the response: in axum as an `Arc<LockError>` in the response's extensions, in actix-web with `HttpResponse::error`.
 //!
 //! # When the client disconnects
 //!
 //! A handler that is dropped leaves the queue, or releases its lock, at once. axum drops the handler when the client closes the connection.
-//! **actix-web keeps it running**, because the client may still read the response. The handler then waits for a lock, or holds it, even if
-//! the client has gone. Turn this off with `HttpServer::new(…).h1_allow_half_closed(false)`.
+//! **actix-web keeps the handler running**, because the client may still read the response. The handler then waits for a lock, or holds it,
+//! even if the client has gone. To have actix-web drop the handler, use `HttpServer::new(…).h1_allow_half_closed(false)`.
 
 #[cfg(feature = "actix")]
 mod actix;

@@ -4,8 +4,8 @@ use crate::manager::LockManager;
 
 /// Gives the handlers of an application their lock manager: a layer for axum, a middleware for actix-web.
 ///
-/// Annotated functions that a handler calls use this manager, as in [`LockManager::scope`]. It doesn't apply to tasks that a handler
-/// spawns, and to a response that is streamed after the handler has returned.
+/// When a handler calls an annotated function, the function uses this manager, as in [`LockManager::scope`]. The manager doesn't apply to
+/// tasks that a handler spawns, or to a response that is streamed after the handler has returned.
 #[cfg_attr(feature = "axum", doc = "```")]
 #[cfg_attr(not(feature = "axum"), doc = "```ignore")]
 /// use axum::{Router, routing::post};

@@ -23,7 +23,7 @@ use crate::token::{ByToken, FencingToken, OwnerToken, ProcessId};
 const DROPS: usize = 64;
 const SHOWN: usize = 1_000;
 
-/// Locks within one process. Clones share their locks. Give a clone to each manager that should exclude the others.
+/// Locks within one process. Clones share their locks. If several managers should use the same locks, give each manager a clone.
 #[derive(Clone, Default)]
 pub struct MemoryBackend {
     store: Arc<Mutex<Store>>,

@@ -1,17 +1,18 @@
-//! Locks on a quorum of independent masters (Redlock). A ticket holds a lock if a majority of the masters has granted it.
+//! Locks on a quorum of independent masters (Redlock). A ticket holds a lock if a majority of the masters has granted the lock.
 //!
-//! Each master, called a node here, stores locks in the same format as a single Redis does. These things are different:
+//! Each master, called a node here, stores locks in the same format as a single Redis. A quorum differs from a single Redis in four ways:
 //!
-//! 1. **The caller chooses the token.** It is greater than all tokens that the caller knows, and the same on all nodes. A node refuses a
-//!    token that isn't greater than its last one. Two majorities always share a node, so each holder's token is greater than the previous
-//!    holder's, even if clocks are wrong.
+//! 1. **The caller chooses the fencing token.** The token is greater than all tokens that the caller knows, and the same on all nodes. A
+//!    node refuses a token that isn't greater than the node's last token. Two majorities always share a node, so each holder's token is
+//!    greater than the previous holder's token, even if clocks are wrong.
 //! 2. **Every node has the whole queue**, sorted by the time at which the calls began. A node never hands a lock off. When the lock is
-//!    free, each node sends a message to the first ticket. The ticket tries to acquire the lock once it has messages from a majority.
-//! 3. **If only a minority grants the lock, the ticket releases it at once** on those nodes. If the release fails or the process dies, the
-//!    lock soon expires there, because the first lease is at most the presence timeout. The first renewal sets the full lease.
-//! 4. **A node that lost its data doesn't count** for the time of the longest lease, because it may have lost a lock. Together with the
-//!    nodes that never had that lock, it could form a second majority. The time begins with the first request that finds the node without
-//!    data.
+//!    free, each node sends a message to the first ticket. The ticket tries to acquire the lock once a majority of the nodes has sent this
+//!    message.
+//! 3. **If only a minority grants the lock, the ticket releases the lock at once** on those nodes. If the release fails or the process
+//!    dies, the lock soon expires there, because the first lease is at most the presence timeout. The first renewal sets the full lease.
+//! 4. **A node that lost its data doesn't count toward a majority** until the longest possible lease has passed, because the node may have
+//!    lost a lock. Together with the nodes that never had that lock, this node could form a second majority. The waiting period begins with
+//!    the first request that finds the node without data.
 //!
 //! A call returns as soon as enough nodes have replied. Requests to the other nodes continue in the background.
 
@@ -61,8 +62,8 @@ const SNAPSHOT: Duration = Duration::from_secs(1);
 
 /// Locks on a majority of independent masters (Redlock).
 ///
-/// Locks stay exclusive as long as only a minority of the masters fails. A master that lost its data doesn't count for 62 s; this works
-/// without configuration. Callers get the lock roughly in the order of their arrival.
+/// Locks stay exclusive as long as only a minority of the masters fails. If a master loses its data, it doesn't count toward a majority for
+/// 62 s. This rule needs no configuration. Callers get the lock roughly in the order of their arrival.
 pub struct QuorumBackend {
     shared: Arc<Quorum>,
 }

@@ -60,9 +60,9 @@ const SHOWN: usize = 1_000;
 
 /// Locks on a single Redis, on Redis with Sentinel, or on a Redis Cluster; version 6.2 or later, or a compatible server.
 ///
-/// It opens one connection to each server, however many locks and waiters there are. All requests share the connection, and handoff
-/// messages arrive on it (RESP3). With RESP2, a second connection receives these messages. On a single Redis, each tokio runtime that makes
-/// many lock calls opens its own connection too, see [`LockManagerBuilder::direct`](crate::LockManagerBuilder::direct).
+/// The backend opens one connection to each server, no matter how many locks and waiters there are. All requests share the connection, and
+/// handoff messages arrive on it (RESP3). With RESP2, a second connection receives these messages. On a single Redis, each tokio runtime
+/// that makes many lock calls opens its own connection too, see [`LockManagerBuilder::direct`](crate::LockManagerBuilder::direct).
 pub struct RedisBackend {
     shared: Arc<RedisShared>,
 }

@@ -30,42 +30,45 @@ const HEADER: &str = "idempotency-key";
 /// In answers that are repeated.
 const REPLAYED: &str = "idempotency-replayed";
 
-/// Answers a repeated request with the first response: a layer for axum, a middleware for actix-web. It recognizes repeated requests by
-/// their header `Idempotency-Key`, and follows the IETF draft *The Idempotency-Key HTTP Header Field*.
+/// Answers a repeated request with the first response: a layer for axum, a middleware for actix-web. The layer recognizes repeated requests
+/// by their header `Idempotency-Key`, and follows the IETF draft *The Idempotency-Key HTTP Header Field*.
 ///
-/// A client that gets no response sends its request again with the same key. The handler runs once. The layer stores the status, headers
-/// and body of its response for the time that you set.
+/// A client that gets no response sends its request again with the same idempotency key. The handler runs once. The layer stores the
+/// status, headers and body of the handler's response for the time that you set.
 ///
 /// | Request | Response |
 /// |---|---|
-/// | the first with this key | from the handler |
-/// | the same again | the first response, with the header `Idempotency-Replayed: true` |
-/// | the same while the handler still runs | 409 |
+/// | the first request with this key | from the handler |
+/// | the same request again | the first response, with the header `Idempotency-Replayed: true` |
+/// | the same request while the handler still runs | 409 |
 /// | the same key with another body, method, path or query | 422 |
 /// | with a key, and a body of more than 1 MiB | 413 |
 /// | a `POST` or `PATCH` without a key | from the handler, or 400 if you have called [`required`](Self::required) |
 /// | a `POST` or `PATCH` with an invalid key | 400 |
-/// | another method | from the handler |
+/// | a method other than `POST` or `PATCH` | from the handler |
 ///
 /// A handler runs to its end, even if its client closes the connection. So the client gets the response when it sends the request again. If
-/// you have a timeout layer, add it after this layer, so that it is the outer layer. Otherwise the timeout stops the handler half-way. When
-/// the client leaves, the handler moves to a new task. It keeps its lock manager, but loses the other task-local values of outer layers.
+/// you have a timeout layer, add it after this layer, so that the timeout is the outer layer. Otherwise the timeout stops the handler
+/// half-way. When the client leaves, the handler moves to a new task. The handler keeps its lock manager, but loses the other task-local
+/// values of outer layers.
 ///
 /// The layer doesn't store these responses, so the handler runs again for the next request:
 ///
 /// * Status 401, 408, 409, 423, 425, 429, and 5xx.
 /// * Any other 4xx status with the header `Retry-After`.
-/// * Streams, whose length isn't known in advance. But a stream with a `Content-Encoding` is stored, unless it is `text/event-stream`.
+/// * Streams, that is, responses whose length isn't known in advance. But a stream with a `Content-Encoding` is stored, unless its content
+///   type is `text/event-stream`.
 ///
-/// A response of more than about 125 KB is too large to store. Its handler doesn't run again, and later requests get status 500.
+/// A response of more than about 125 KB is too large to store. The handler doesn't run again, and later requests with the same key get
+/// status 500.
 ///
 /// The last argument of [`new`](Self::new) is a function that returns the user's name for a request. The name keeps users from getting each
 /// other's responses, so use the name that your authentication has checked. Add the authentication layer after this layer, so that
 /// authentication runs first. If several tenants or hosts share the storage, include the tenant or host in the name. In axum, put this
 /// layer on the outermost router, because nested routers don't see the whole path.
 ///
-/// Your HTTP server's graceful shutdown doesn't wait for a handler whose client has left. So call [`LockManager::shutdown`] too. It gives
-/// these handlers time to finish, and stops them when that time is nearly over.
+/// Your HTTP server's graceful shutdown doesn't wait for a handler whose client has left. So call [`LockManager::shutdown`] too. That
+/// method gives these handlers time to finish, and stops them when that time is nearly over.
 #[cfg_attr(feature = "axum", doc = "```")]
 #[cfg_attr(not(feature = "axum"), doc = "```ignore")]
 /// use std::time::Duration;
