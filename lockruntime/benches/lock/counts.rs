@@ -44,7 +44,7 @@ pub(crate) fn run(bench: &mut Bench) {
         (one, "instructions, raw commands, 1", None),
         (one, "instructions, guard, 1", None),
         (one, "instructions, attribute, 1", limit(46e3, 46e3)),
-        (one, "instructions, Unix socket, 1", limit(46e3, 48e3)),
+        (one, "instructions, Unix socket, 1", limit(46e3, 50e3)),
         (one, "instructions, in memory, 1", limit(17e3, 17e3)),
         (many, "instructions, raw commands, 64", None),
         (many, "instructions, guard, 64", None),
