@@ -95,8 +95,8 @@ pub enum LockError {
         /// How the outer call holds the key. A reader can't become a writer.
         held: Sharing,
     },
-    /// The key's holders and this call differ in their number of permits, or one side uses permits and the other side reads. All callers
-    /// that share a key must do so in the same way.
+    /// This call wants to share the key in a different way than the key's holders do. All calls with `permits` on one key must use the same
+    /// number. You also can't mix `permits` and `access = "read"` on one key.
     #[error(
         "lock {key:?} is held with {present}, and this call uses {requested}; all callers of a key must use the same"
     )]

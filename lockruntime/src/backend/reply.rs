@@ -13,9 +13,11 @@ use crate::token::FencingToken;
 pub struct AcquireReply {
     /// What happened to the ticket, or why the outcome is unknown.
     pub outcome: Result<Acquired, BackendError>,
-    /// If there was no reply, the storage may still execute the request until this time, in milliseconds of the storage's clock. A
-    /// withdrawal before this time may have to be repeated, because the request could still be executed after the withdrawal. Zero if the
-    /// request was not sent, or can't be executed any more.
+    /// If there was no reply, the storage may still execute the request until this time, in milliseconds of the storage's clock. Zero if
+    /// the request was not sent, or can't be executed any more.
+    ///
+    /// A late acquire request can bring back a ticket that the manager has already withdrawn. So if the manager withdraws the ticket before
+    /// this time, the manager may have to withdraw the ticket again.
     pub last: u64,
 }
 
