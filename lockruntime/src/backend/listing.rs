@@ -98,7 +98,8 @@ pub enum LockState {
     Held(Held),
     /// Nobody holds the lock at the moment, but tickets wait.
     Free,
-    /// The lock's key contains an unreadable record, or data that isn't a record. This crate never deletes that key.
+    /// The lock's key contains an unreadable record, a record without an expiry, or data that isn't a record. This crate never deletes that
+    /// key.
     Broken {
         /// A description of the content.
         what: String,

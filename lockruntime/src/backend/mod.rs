@@ -2,8 +2,9 @@
 //!
 //! # The contract
 //!
-//! A *ticket* is one attempt to get a lock. The ticket waits in the queue, and later owns the lock. A ticket is *alive* while its process
-//! keeps sending heartbeats (see below), and *dead* otherwise. Every request is atomic, and can safely be executed twice or late:
+//! A *ticket* is one attempt to get a lock. The ticket waits in the queue, and later owns the lock. A ticket is *alive* if its process has
+//! recently sent a heartbeat or an acquire request (see below), and *dead* otherwise. Every request is atomic, and can safely be executed
+//! twice or late:
 //!
 //! * **acquire** gives the ticket the lock if the lock is free and no living ticket is ahead in the queue. Otherwise, in queue mode, the
 //!   ticket joins the queue, or keeps its place. The ticket doesn't join if the queue already has [`AcquireRequest::max_waiters`] living
@@ -12,8 +13,9 @@
 //!   [`AcquireRequest::valid`] says how long the request is valid after it was sent. An expired request changes nothing.
 //! * **heartbeat** keeps one process's tickets alive in one queue. If the lock is free, the heartbeat gives it to the first living ticket.
 //! * **renew** lengthens the lease of a ticket that holds the lock under the request's fencing token. A renewal never creates a lock.
-//! * **release** gives the lock to the first living ticket, or frees the lock. A release never changes another ticket's lock. With
-//!   [`ReleaseRequest::keep`], the key stays locked for the given time instead, and then the lock expires.
+//! * **release** gives the lock to the first living ticket, or frees the lock. Only the holder's ticket can release a lock. A release never
+//!   changes another ticket's lock. With [`ReleaseRequest::keep`], the key stays locked for the given time instead, and then the lock
+//!   expires.
 //! * **withdraw** removes the ticket from the queue. If the ticket got the lock meanwhile, the storage releases that lock.
 //!
 //! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the

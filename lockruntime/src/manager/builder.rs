@@ -172,7 +172,7 @@ impl LockManagerBuilder {
         self
     }
 
-    /// How long a call waits until its release is confirmed. 1 s by default.
+    /// How long a call waits until its release is confirmed. 1 s by default. On a slow network, the limit is at least four round trips.
     pub fn release_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.release_timeout = timeout;
         self
@@ -221,8 +221,8 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Emits an event if a call holds a lock, or waits for a lock, for longer than this time: 5 minutes by default. Each call emits at most
-    /// one event for waiting and one for holding.
+    /// Emits an event if a call holds a lock, or waits for a lock, for longer than this time: 5 minutes by default. For each of its keys, a
+    /// call emits at most one event for waiting and one for holding.
     pub fn warn_after(mut self, after: Duration) -> Self {
         self.defaults.warn_after = after;
         self

@@ -54,8 +54,9 @@ impl<'a> LockRequest<'a> {
     ///
     /// The value can have up to 256 KiB as JSON. If the value exceeds this limit, the first call still returns the value, but later calls
     /// return [`LockError::NoResult`]. The call must lock exactly one key, without [`permits`](Self::permits) or [`read`](Self::read). No
-    /// outer function may hold that key. If you break one of these rules, the call returns [`LockError::InvalidKey`]. On a quorum, the call
-    /// returns [`LockError::Unsupported`]. [`on_lost`](Self::on_lost) has no effect: a function that loses its lock is always stopped.
+    /// outer function may hold that key. If the call has several keys, shares its key, or uses an outer function's key, the call returns
+    /// [`LockError::InvalidKey`]. On a quorum, the call returns [`LockError::Unsupported`]. [`on_lost`](Self::on_lost) has no effect: a
+    /// function that loses its lock is always stopped.
     pub fn once(self, keep: Duration) -> OnceRequest<'a> {
         OnceRequest {
             request: self,
