@@ -8,9 +8,10 @@
 //!
 //! * **acquire** gives the ticket the lock if the lock is free and no living ticket is ahead in the queue. Otherwise, in queue mode, the
 //!   ticket joins the queue, or keeps its place. The ticket doesn't join if the queue already has [`AcquireRequest::max_waiters`] living
-//!   tickets. Dead tickets may still be counted until the next few requests have removed them. In reject mode the storage refuses the
-//!   ticket instead, and doesn't store it. If the ticket holds the lock already, its lease is lengthened, never shortened.
-//!   [`AcquireRequest::valid`] says how long the request is valid after it was sent. An expired request changes nothing.
+//!   tickets. Dead tickets may count towards this limit too, because one request may remove only some of them from the queue. In reject
+//!   mode a ticket never joins the queue: the storage refuses a ticket that can't get the lock. If the ticket holds the lock already, its
+//!   lease is lengthened, never shortened. [`AcquireRequest::valid`] says how long the request is valid after it was sent. An expired
+//!   request changes nothing.
 //! * **heartbeat** keeps one process's tickets alive in one queue. If the lock is free, the heartbeat gives it to the first living ticket.
 //! * **renew** lengthens the lease of a ticket that holds the lock under the request's fencing token. A renewal never creates a lock.
 //! * **release** gives the lock to the first living ticket, or frees the lock. Only the holder's ticket can release a lock. A release never
