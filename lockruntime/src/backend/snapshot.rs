@@ -93,7 +93,7 @@ pub struct Held {
     /// How long ago the lock was granted, by the storage's clock.
     pub age: Duration,
     /// The version of the record's format. This crate writes version 1. The number is greater than 1 if a newer release of this crate wrote
-    /// the record, or if the record contains an unknown value.
+    /// the record. It is also greater than 1 if this crate doesn't understand the value of the record's field `permits` or `access`.
     pub version: u32,
 }
 

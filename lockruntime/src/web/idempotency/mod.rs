@@ -80,7 +80,7 @@ const REPLAYED: &str = "idempotency-replayed";
 /// #[derive(Clone)]
 /// struct User(String);
 ///
-/// /// Your authentication has put the user there.
+/// /// Your authentication middleware has stored the user in the request's extensions.
 /// fn user(request: &Parts) -> String {
 ///     request.extensions.get().map_or(String::new(), |User(name)| name.clone())
 /// }
@@ -101,7 +101,7 @@ const REPLAYED: &str = "idempotency-replayed";
 /// use lockruntime::LockManager;
 /// use lockruntime::web::IdempotencyKeys;
 ///
-/// /// Your authentication has put the user's name there.
+/// /// Your authentication middleware has stored the user's name in the request's extensions.
 /// fn user(request: &HttpRequest) -> String {
 ///     request.extensions().get::<String>().cloned().unwrap_or_default()
 /// }
