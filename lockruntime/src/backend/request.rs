@@ -27,7 +27,7 @@ pub struct AcquireRequest {
     pub once: bool,
     /// How long the lock lasts without a renewal.
     pub lease: Duration,
-    /// In queue mode: how long the ticket's process counts as alive on this lock from now on.
+    /// In queue mode: how long this process's tickets in this queue stay alive without a heartbeat, counted from now.
     pub presence: Duration,
     /// How long the reply may take, counted from when the request is sent. If the storage executes the request after this time, the request
     /// must not change anything.
@@ -56,7 +56,7 @@ pub struct HeartbeatRequest {
     pub process: ProcessId,
     /// Whether one of the tickets wants to share the lock.
     pub shares: bool,
-    /// How long the process counts as alive on this lock from now on.
+    /// How long the process's tickets in this queue stay alive without another heartbeat, counted from now.
     pub presence: Duration,
     /// How long the reply may take.
     pub timeout: Duration,
