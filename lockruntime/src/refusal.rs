@@ -43,8 +43,11 @@ impl<E: From<LockError>> FromRefusal for E {
 /// A type that an annotated function with `mode = "skip"` can return. The type must have a value for calls that don't run.
 ///
 /// These types are `()`, `Option<T>`, `Result<(), E>` and `Result<Option<T>, E>` where `E: From<LockError>`. If the lock is held, the call
-/// returns `()`, `None`, `Ok(())` or `Ok(None)`. Any other error is returned as `Err`. `()` and `Option<T>` can't hold an error. For these
-/// two types, the feature `tracing` logs the error as a warning. Without that feature, you see nothing.
+/// returns `()`, `None`, `Ok(())` or `Ok(None)`.
+///
+/// The call can also fail, for example if Redis is down. If the return type is a `Result`, the call then returns `Err`. The types `()` and
+/// `Option<T>` can't hold an error. For these two types, the feature `tracing` logs the error as a warning. Without that feature, you see
+/// nothing.
 #[diagnostic::on_unimplemented(
     message = "with `mode = \"skip\"`, a function needs a return value for calls that don't run, and `{Self}` has none",
     label = "no value for a call that doesn't run",

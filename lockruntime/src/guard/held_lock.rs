@@ -124,8 +124,8 @@ impl HeldLock {
         self.first.acquisition.ticket
     }
 
-    /// How long the lock is held if no further renewal succeeds, but no longer than `max_hold` allows. Zero once the lock is lost or
-    /// released. With several keys, this returns the shortest of their remaining times.
+    /// The time left until the lease ends or `max_hold` is over, whichever comes first. Renewals extend the lease. Zero once the lock is
+    /// lost or released. With several keys, this returns the shortest of their remaining times.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         let now = clock::now();

@@ -110,7 +110,7 @@ impl LockGuard {
         self.lock.owner_token()
     }
 
-    /// How long the lock is held if no further renewal succeeds; zero once the lock is lost.
+    /// The time left until the lease ends or `max_hold` is over; see [`HeldLock::remaining`]. Zero once the lock is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.lock.remaining()
