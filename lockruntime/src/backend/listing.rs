@@ -138,7 +138,7 @@ pub enum CheckState {
     Good,
     /// A problem that an operator should look at.
     Warning,
-    /// Locks can't be acquired, or get lost.
+    /// A serious problem: calls can't acquire locks, or the server can lose locks.
     Bad,
     /// The check couldn't be run, for example because the Redis user lacks a right.
     Unknown,

@@ -142,8 +142,8 @@ pub enum RenewalState {
     /// The lock was acquired or renewed less than half a lease ago, so the process was alive then.
     Renewed,
     /// The lock wasn't renewed for more than half of its lease. For example, a lease of 30 s should be renewed every 10 s, and is overdue
-    /// after 15 s. The process is dead, stopped or cut off. A lock also isn't renewed if it has `watchdog = false`, or if only `min_hold`
-    /// keeps it locked.
+    /// after 15 s. The process is dead, stopped or cut off. A lock also isn't renewed if it has `watchdog = false`, or if its call has
+    /// ended and `min_hold` still keeps the key locked.
     #[non_exhaustive]
     Overdue {
         /// Time since the last renewal.
