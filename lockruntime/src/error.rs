@@ -69,7 +69,7 @@ pub enum LockError {
         reason: LossReason,
     },
     /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed (`watchdog = false`). The
-    /// function was stopped. The lock was held until the limit, so the lock doesn't count as lost.
+    /// function was stopped. [`is_lost`](Self::is_lost) returns `false` for this error.
     ///
     /// `blocking_run` can't stop its function, and returns this error after the function has ended. If you use `blocking_run` with
     /// `watchdog(false)`, the function keeps running even after its lease has ended, so another call may run at the same time.

@@ -143,7 +143,7 @@ impl StoredValue {
     }
 }
 
-/// Without the value, which may be personal data.
+/// The output shows only the size of the value, because the value may contain personal data.
 impl fmt::Debug for StoredValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(

@@ -51,7 +51,7 @@ pub struct LockManagerBuilder {
 }
 
 impl fmt::Debug for LockManagerBuilder {
-    /// Without the URL, which may have a password.
+    /// The output leaves out the URL, because the URL may contain a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockManagerBuilder")
             .field("backend", &self.backend)

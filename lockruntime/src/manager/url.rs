@@ -106,7 +106,7 @@ const PARAMETERS: [&str; 13] = [
 const SENTINEL_PORT: u16 = 26_379;
 
 impl fmt::Debug for Location {
-    /// Without the URL, which may have a password.
+    /// The output leaves out the URL, because the URL may contain a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Location")
             .field("scheme", &self.url.scheme())
