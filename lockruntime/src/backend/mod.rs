@@ -36,9 +36,10 @@
 //! Arrival numbers (places in the queue) and fencing tokens grow strictly per key and are never used twice, even if the storage lost its
 //! data. If nobody renews a lock, the lock expires when its lease ends. All other data expires too.
 //!
-//! If another process's request gives a ticket the lock, the storage sends a handoff message to the channel in the ticket's acquire
-//! request. The backend reports the message through the [`Notifier`]. If the message is lost, the next heartbeat shows that the ticket has
-//! left the queue, and the manager repeats the acquire request.
+//! Each manager listens to its own channel, and names this channel in every acquire request ([`AcquireRequest::channel`]). A waiting ticket
+//! can get the lock through a request from another process, such as a release. The storage then sends a handoff message to the channel of
+//! the ticket's manager. The backend reports the message through the [`Notifier`]. If the message is lost, the next heartbeat shows that
+//! the ticket has left the queue, and the manager repeats the acquire request.
 //!
 //! After this handoff the first lease is short, whether the message arrives or not. This lease lasts as long as the new holder's process
 //! still counts as alive, but no longer than the requested lease. A renewal or an acquire request extends the lease. A heartbeat doesn't

@@ -62,10 +62,10 @@ const REPLAYED: &str = "idempotency-replayed";
 /// A response of more than about 125 KB is too large to store. The handler doesn't run again, and later requests with the same key get
 /// status 500.
 ///
-/// The last argument of [`new`](Self::new) is a function that returns the user's name for a request. The name keeps users from getting each
-/// other's responses, so use the name that your authentication has checked. Add the authentication layer after this layer, so that
-/// authentication runs first. If several tenants or hosts share the storage, include the tenant or host in the name. In axum, put this
-/// layer on the outermost router, because nested routers don't see the whole path.
+/// The last argument of [`new`](Self::new) is a function. It takes a request, and returns the name of the user who sent the request. The
+/// name keeps users from getting each other's responses, so use the name that your authentication has checked. Add the authentication layer
+/// after this layer, so that authentication runs first. If several tenants or hosts share the storage, include the tenant or host in the
+/// name. In axum, put this layer on the outermost router, because nested routers don't see the whole path.
 ///
 /// Your HTTP server's graceful shutdown doesn't wait for a handler whose client has left. So call [`LockManager::shutdown`] too. That
 /// method gives these handlers time to finish, and stops them when that time is nearly over.
