@@ -15,8 +15,8 @@
 //! * **heartbeat** keeps one process's tickets alive in one queue. If the lock is free, the heartbeat gives it to the first living ticket.
 //! * **renew** lengthens the lease of a ticket that holds the lock under the request's fencing token. A renewal never creates a lock.
 //! * **release** gives the lock to the first living ticket, or frees the lock. Only the holder's ticket can release a lock. A release never
-//!   changes another ticket's lock. With [`ReleaseRequest::keep`], the key stays locked for the given time instead, and then the lock
-//!   expires.
+//!   changes another ticket's lock. If [`ReleaseRequest::keep`] is set, the release doesn't hand off or free the lock. The key stays locked
+//!   for the time in `keep`, and then the lock expires.
 //! * **withdraw** removes the ticket from the queue. If the ticket got the lock meanwhile, the storage releases that lock.
 //!
 //! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the
