@@ -39,6 +39,8 @@ async fn pay(bank: Data<Bank>, id: Path<u64>) -> Result<Json<Receipt>, ApiError>
 
 /// Queue with a limit: after a second, the response is 503. The key contains a field of the JSON body. The handler returns a `LockError`
 /// directly, because it is a `ResponseError`.
+///
+/// `wait` is short for this example. In a service, make it longer than the lease, so that callers still get the lock if a holder dies.
 #[post("/refunds")]
 #[distributed_lock(key = "account:<refund.account>", lease = "30s", wait = "1s")]
 async fn refund(bank: Data<Bank>, Json(refund): Json<Refund>) -> actix_web::Result<Json<Receipt>> {

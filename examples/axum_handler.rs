@@ -45,6 +45,8 @@ async fn pay(State(bank): State<Bank>, Path(id): Path<u64>) -> Result<Json<Recei
 
 /// Queue with a limit: after a second, the response is 503. The key contains a field of the JSON body. The handler returns a `LockError`
 /// directly, because it is a response.
+///
+/// `wait` is short for this example. In a service, make it longer than the lease, so that callers still get the lock if a holder dies.
 #[distributed_lock(key = "account:<refund.account>", lease = "30s", wait = "1s")]
 async fn refund(
     State(bank): State<Bank>,

@@ -14,10 +14,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Buckets for the histograms of waits and holds, in seconds.
-const SECONDS: [f64; 7] = [0.001, 0.01, 0.1, 1.0, 10.0, 60.0, 300.0];
+const SECONDS: [f64; 11] = [
+    0.001, 0.01, 0.1, 1.0, 2.5, 5.0, 10.0, 15.0, 30.0, 60.0, 300.0,
+];
 /// Buckets for the histogram of queues, in callers.
 const CALLERS: [f64; 6] = [0.0, 1.0, 3.0, 10.0, 30.0, 100.0];
 
+/// `wait` is short, so that the metrics show timeouts. In a service, make it longer than the lease.
 #[distributed_lock(key = "boleto:<id>", mode = "queue", wait = "40ms")]
 async fn pay(id: u64) -> Result<(), LockError> {
     tokio::time::sleep(Duration::from_millis(25)).await;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tokio::time::sleep;
 
-/// At most five callers wait, each for at most a second.
-#[distributed_lock(key = "counter:<name>", wait = "1s", max_waiters = 5)]
+/// At most five callers wait, each for at most 8 s.
+#[distributed_lock(key = "counter:<name>", lease = "5s", wait = "8s", max_waiters = 5)]
 async fn serve(name: &str, caller: u32) -> Result<u32, LockError> {
     sleep(Duration::from_millis(120)).await;
     Ok(caller)

@@ -18,7 +18,7 @@ groups:
           severity: critical
         annotations:
           summary: The lock storage at {{ $labels.address }} can't be reached
-          description: "No new locks can be acquired, and held locks end with their leases. Run lockctl doctor."
+          description: "Locks that need this server can't be acquired or renewed. On a quorum, locks still work while a majority of the masters is up. Run lockctl doctor."
       - alert: LockRenewalsFail
         expr: sum by (template) (rate(lockruntime_renewals_total{result="failed"}[5m])) > 0
         for: 5m
