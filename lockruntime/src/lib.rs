@@ -12,8 +12,10 @@
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
 //! // in production: LockManager::from_env()?, which reads LOCK_URL=redis://host:6379
-//! LockManager::from_url("memory://")?.install()?;
+//! let locks = LockManager::from_url("memory://")?;
+//! locks.install()?;
 //! assert_eq!(pay(42).await?, "boleto 42 is paid");
+//! locks.shutdown(std::time::Duration::from_secs(5)).await;
 //! # Ok(()) })
 //! # }
 //! ```
