@@ -53,8 +53,9 @@ impl LockManager {
     /// Deletes the stored result of a function with `once`, so that the next call runs its function again. Returns whether a result was
     /// stored. A function that is running now will still store its result. Dropping the future doesn't undo the deletion.
     ///
-    /// Pass the key that you would pass to [`lock`](Self::lock). If the value of a placeholder contains a `:`, use `lockctl forget`
-    /// instead.
+    /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"` and the `id` 42, pass
+    /// `"boleto:42"`. If the `id` itself contains a `:`, this method can't find the result. Use `lockctl forget` instead, and write that
+    /// `:` as `%3A`.
     ///
     /// # Errors
     ///
