@@ -52,7 +52,7 @@ const REPLAYED: &str = "idempotency-replayed";
 /// half-way. When the client leaves, the handler moves to a new task. The handler keeps its lock manager, but loses the other task-local
 /// values of outer layers.
 ///
-/// The layer doesn't store these responses, so the handler runs again for the next request:
+/// Some responses aren't stored. If the handler returns one of the following, the handler runs again when the client repeats its request:
 ///
 /// * Status 401, 408, 409, 423, 425, 429, and 5xx.
 /// * Any other 4xx status with the header `Retry-After`.
