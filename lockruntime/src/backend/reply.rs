@@ -17,7 +17,7 @@ pub struct AcquireReply {
     /// the request was not sent, or can't be executed any more.
     ///
     /// A late acquire request can bring back a ticket that the manager has already withdrawn. So if the manager withdraws the ticket before
-    /// this time, the manager may have to withdraw the ticket again.
+    /// the time in `last`, the manager may have to withdraw the ticket again.
     pub last: u64,
 }
 
