@@ -25,7 +25,8 @@ use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
 
 tokio::task_local! {
-    /// With the task that polls the function. Other tasks see this value too if the function polls them, with `block_on` or a `LocalSet`.
+    /// The running function, and the id of its task. A function can poll other tasks, with `block_on` or a `LocalSet`. Those tasks see this
+    /// value too, but their calls aren't nested.
     static CHAIN: (Option<task::Id>, Arc<ChainEntry>);
 }
 

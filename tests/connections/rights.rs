@@ -149,7 +149,7 @@ async fn a_right_that_is_granted_later_is_enough() {
 
 /// Without rights to the channel or its commands, waiters get the lock through heartbeats, still in order. Each manager warns once.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_channel_rights_the_queue_polls() {
+async fn without_channel_rights_waiters_use_heartbeats() {
     let wake = format!("&lib_lock_wake:{APP}:{ENVIRONMENT}:*");
     for (rule, named) in [
         ("resetchannels", wake.as_str()),

@@ -107,6 +107,11 @@ pub(crate) enum Request {
     Withdraw,
 }
 
+impl Request {
+    /// The only request that a leaving caller sends over its own connection. The watchdog sends all others, and reports their timeouts.
+    pub(crate) const DIRECT_RELEASE: Self = Self::Release { keep: None };
+}
+
 /// A change of the ticket's place in the table of queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QueueChange {

@@ -143,9 +143,8 @@ impl Leaving {
             Cleanup::Release => Request::Release { keep },
             Cleanup::Withdraw => Request::Withdraw,
         };
-        // the watchdog sends all other requests, and reports their timeouts
-        let is_plain = request == Request::Release { keep: None };
-        self.flight = Some((now, if is_plain { until } else { Moment::END }));
+        let is_direct = request == Request::DIRECT_RELEASE;
+        self.flight = Some((now, if is_direct { until } else { Moment::END }));
         Some(request)
     }
 

@@ -147,10 +147,9 @@ impl Watchdog {
         // in a block, so that the future doesn't contain the effects
         let own = {
             let mut effects = acquisition.step(Input::Left { awaited, direct }, now, &timing);
-            let plain = Request::Release { keep: None };
             let own = effects
                 .request
-                .take_if(|request| direct && *request == plain);
+                .take_if(|request| direct && *request == Request::DIRECT_RELEASE);
             self.apply(acquisition, &mut effects, now);
             own
         };

@@ -12,9 +12,9 @@ use crate::mutex::lock;
 /// The timeout on a fast network, and on the slowest one. It includes the time to connect.
 const SHORTEST: Duration = Duration::from_millis(500);
 const LONGEST: Duration = Duration::from_secs(4);
-/// After a reply, this many timeouts in a row count as an outage, in which a longer timeout would only delay the recovery. After that,
-/// the servers that are left may be far away.
-const OUTAGE: u8 = 20;
+/// If servers stop replying, the timeout stays the same for this many queries, because a longer one would delay the recovery from a short
+/// outage. Then it doubles, because the servers that are left may be far away.
+const RETRIES: u8 = 20;
 
 /// Runs queries, with a timeout that follows the network.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(super) struct Queries(Mutex<Timeout>);
 struct Timeout {
     length: Duration,
     /// How many more queries may time out before the timeout grows.
-    outage: u8,
+    retries: u8,
 }
 
 impl Queries {
@@ -57,10 +57,10 @@ impl Queries {
         let mut timeout = lock(&self.0);
         if let Some(fastest) = fastest {
             // the next query may have to connect first, which takes up to four more round trips with TLS
-            (timeout.length, timeout.outage) = (fastest * 6, OUTAGE);
+            (timeout.length, timeout.retries) = (fastest * 6, RETRIES);
         } else if !queries.is_empty() {
-            match timeout.outage.checked_sub(1) {
-                Some(left) => timeout.outage = left,
+            match timeout.retries.checked_sub(1) {
+                Some(left) => timeout.retries = left,
                 None => timeout.length = limit * 2,
             }
         }
@@ -83,7 +83,7 @@ mod tests {
         };
         assert!(replies(Duration::ZERO).await);
         let far = queries.timeout() * 5 / 4;
-        for _ in 0..=OUTAGE {
+        for _ in 0..=RETRIES {
             assert!(!replies(far).await);
         }
         assert!(replies(far).await);

@@ -485,8 +485,8 @@ impl Supervisor {
         if connecting >= CONNECT_TIMEOUT {
             self.report_round_trip(connecting, notifier);
         } else if connecting >= CONNECT_TIMEOUT * 2 / 5 {
-            // The checks below can take as long again, and a first call must not take that for a wrong address. This is a low estimate,
-            // because a server that loads its data is slow too.
+            // A first call may time out during the checks below. After this report it tries again, instead of blaming the address.
+            // Report only a quarter, so that a server that is slow while it loads its data doesn't lengthen the waits.
             self.report_round_trip(connecting / 4, notifier);
         }
         let [by_hash, script] = self.rights_requests(channel);
