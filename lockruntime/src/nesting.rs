@@ -3,11 +3,24 @@
 //! A call chain consists of the calls that a function awaits itself. A task that it spawns has its own call chain, and competes for the
 //! lock like any other caller.
 //!
-//! Several nested calls of one key may run at the same time, in a `join!`. They take turns: one function at a time, or several readers.
-//! `wait` limits how long they wait for their turn.
+//! ```text
+//!            its turn                  the function returns, or is stopped
+//! waiting -------------> running ----------------------------------------> ended: the next call gets the turn
+//!    |
+//!    +--> refused: `wait` is over, reject mode, or it would wait for itself
+//! ```
 //!
-//! Two nested calls could hold one key each and wait for the other's key forever. So every wait is registered at the outermost call, and a
-//! wait that would close such a circle is refused.
+//! # Invariants
+//!
+//! 1. **Nested calls take turns.** A function can start several calls for its key at once, in a `join!`. One of them runs at a time, or
+//!    several readers.
+//! 2. **A nested function doesn't outlive the functions around it that hold its key.** Its future may be returned or spawned. It is not
+//!    polled again after one of those functions has ended, or after the lock has ended, whatever `on_lost` says.
+//! 3. **Turns never deadlock.** Two nested calls could have one key each and wait for the other's key. So every wait is registered at the
+//!    outermost call, and a wait that would close a circle is refused.
+//!
+//! A nested call can be dropped at any point, because it has nothing in the storage: [`WaitingCall`] removes its wait, and
+//! [`NestedPermit`] ends its turn.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -99,15 +112,16 @@ impl ChainEntry {
         taken: &[NestedPermit],
     ) -> Result<(NestedPermit, KeyHold), LockError> {
         spec.nests_in(self.sharing)?;
+        // invariant 1
         let turn = match self.try_turn(spec.sharing) {
             Some(turn) => turn,
             None => self.wait_for_turn(spec, taken).await?,
         };
-        if let Some(reason) = self.key.acquisition.ended(clock::now()) {
-            return Err(self.key.ended(reason));
+        let key = self.key.for_nested();
+        if let Some(reason) = key.stops(clock::now()) {
+            return Err(key.ended(reason));
         }
-        let permit = self.turns().hold(self.turn(), turn);
-        Ok((permit, self.key.for_nested()))
+        Ok((self.turns().hold(self.turn(), turn, key.clone()), key))
     }
 
     fn turn(&self) -> &Arc<RwLock<()>> {
@@ -217,6 +231,7 @@ fn covers(key: &KeyHold, now: Moment) -> bool {
 pub(crate) struct NestedPermit {
     pub(crate) id: u64,
     turns: Arc<Turns>,
+    key: KeyHold,
     _turn: TurnGuard,
 }
 
@@ -228,6 +243,8 @@ enum TurnGuard {
 
 impl Drop for NestedPermit {
     fn drop(&mut self) {
+        // before the next call gets the turn (invariant 2)
+        self.key.end_nested();
         lock(&self.turns.0)
             .held
             .retain(|(permit, _)| *permit != self.id);
@@ -270,13 +287,19 @@ impl AllTurns {
 }
 
 impl Turns {
-    fn hold(self: &Arc<Self>, mutex: &Arc<RwLock<()>>, turn: TurnGuard) -> NestedPermit {
+    fn hold(
+        self: &Arc<Self>,
+        mutex: &Arc<RwLock<()>>,
+        turn: TurnGuard,
+        key: KeyHold,
+    ) -> NestedPermit {
         let mut all = lock(&self.0);
         let id = all.next();
         all.held.push((id, Arc::as_ptr(mutex).addr()));
         NestedPermit {
             id,
             turns: Arc::clone(self),
+            key,
             _turn: turn,
         }
     }
@@ -295,6 +318,7 @@ impl Turns {
         }
         let awaited = Arc::as_ptr(mutex).addr();
         let mut all = lock(&self.0);
+        // invariant 3
         if all.is_deadlock(&under, awaited, &mut Vec::new()) {
             return None;
         }

@@ -212,7 +212,7 @@ impl HeldLock {
     ///
     /// As [`LockGuard::release`](crate::LockGuard::release).
     pub async fn release(&self) -> Result<(), LockError> {
-        if self.first.acquisition.spec.once.is_some() {
+        if !self.first.is_nested() && self.first.acquisition.spec.once.is_some() {
             return Ok(());
         }
         // without a guard there is no lock, and without a lock no watchdog
@@ -230,19 +230,19 @@ impl HeldLock {
             key.released(outcome, lost)
         };
         if self.others.is_none() {
-            return match self.first.nested {
+            return match self.first.is_nested() {
                 true => Ok(()),
                 false => release(&self.first).await,
             };
         }
-        let own = self.keys().filter(|key| !key.nested);
+        let own = self.keys().filter(|key| !key.is_nested());
         let released = join_all(own.map(release)).await;
         released.into_iter().collect()
     }
 
     /// Releases the lock in the background.
     pub(crate) fn leave(&self, watchdog: &Watchdog) {
-        for key in self.keys().filter(|key| !key.nested) {
+        for key in self.keys().filter(|key| !key.is_nested()) {
             watchdog.leave(&key.acquisition);
         }
     }

@@ -1,6 +1,7 @@
 //! One key of a held lock.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::acquisition::{Acquisition, ReleaseOutcome};
 use crate::backend::{BackendError, BackendErrorKind};
@@ -13,8 +14,17 @@ use crate::token::FencingToken;
 pub(crate) struct KeyHold {
     pub(crate) acquisition: Arc<Acquisition>,
     pub(crate) token: FencingToken,
-    /// An outer function of this call chain holds the key, and releases it.
-    pub(crate) nested: bool,
+    nested: Option<Arc<Nested>>,
+}
+
+/// A nested function's use of a key.
+#[derive(Default)]
+struct Nested {
+    /// The function around this one, if that is nested too.
+    outer: Option<Arc<Self>>,
+    /// Whether a function ever ran inside this one. Otherwise nobody has to be woken at its end.
+    has_inner: AtomicBool,
+    ended: AtomicBool,
 }
 
 impl KeyHold {
@@ -22,26 +32,50 @@ impl KeyHold {
         Self {
             acquisition,
             token,
-            nested: false,
+            nested: None,
         }
     }
 
     /// The same for a nested function.
     pub(crate) fn for_nested(&self) -> Self {
+        let outer = self.nested.clone();
+        if let Some(outer) = &outer {
+            outer.has_inner.store(true, Ordering::SeqCst);
+        }
+        let nested = Nested {
+            outer,
+            ..Nested::default()
+        };
         Self {
-            nested: true,
+            nested: Some(Arc::new(nested)),
             ..self.clone()
         }
     }
 
-    /// Why the function has to be dropped now; `None` if it may run. A nested function is dropped as soon as the lock ends, whatever the
-    /// reason. It may have outlived the outer function, and `on_lost` of the outer call doesn't apply to it.
-    pub(crate) fn stops(&self, now: Moment) -> Option<LossReason> {
-        if self.nested {
-            self.acquisition.ended(now)
-        } else {
-            self.acquisition.stops(now)
+    /// Whether an outer function of this call chain holds the key, and releases it.
+    pub(crate) fn is_nested(&self) -> bool {
+        self.nested.is_some()
+    }
+
+    /// The nested function has ended. Stops the functions inside it.
+    pub(crate) fn end_nested(&self) {
+        if let Some(nested) = &self.nested {
+            nested.ended.store(true, Ordering::SeqCst);
+            if nested.has_inner.load(Ordering::SeqCst) && !self.acquisition.is_inherited() {
+                self.acquisition.notify();
+            }
         }
+    }
+
+    /// Why the function has to be dropped now; `None` if it may run.
+    pub(crate) fn stops(&self, now: Moment) -> Option<LossReason> {
+        if !self.is_nested() {
+            return self.acquisition.stops(now);
+        }
+        // invariant 2 of `nesting`
+        let mut around = std::iter::successors(self.nested.as_ref(), |inner| inner.outer.as_ref());
+        let outlived = around.any(|function| function.ended.load(Ordering::SeqCst));
+        (self.acquisition.ended(now)).or(outlived.then_some(LossReason::Released))
     }
 
     /// The error of a call whose lock ended for this reason.

@@ -34,7 +34,7 @@ type BoxedFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 struct LockedCall {
     stage: Stage,
     span: CallSpan,
-    /// Completes when a lock ends that an outer function holds.
+    /// Completes when an outer function that holds one of the keys has ended, or its lock has.
     outer_ends: Option<BoxedFuture>,
 }
 
@@ -111,16 +111,20 @@ impl LockedCall {
     /// Registers the task, which is woken when the lock ends.
     fn wake_at_end(&mut self, chain: &Arc<ChainEntry>, context: &mut Context<'_>) {
         let now = clock::now();
-        for key in chain.keys().filter(|key| !key.nested) {
+        for key in chain.keys().filter(|key| !key.is_nested()) {
             key.acquisition.wake_at_end(context.waker(), now);
         }
-        if chain.keys().any(|key| key.nested) {
+        if chain.keys().any(KeyHold::is_nested) {
             let ends = self.outer_ends.get_or_insert_with(|| {
-                let outer: Vec<_> = chain.keys().filter(|key| key.nested).cloned().collect();
+                let outer: Vec<_> = chain
+                    .keys()
+                    .filter(|key| key.is_nested())
+                    .cloned()
+                    .collect();
                 Box::pin(async move {
                     let ends = outer
                         .iter()
-                        .map(|key| Box::pin(key.acquisition.until_ended()));
+                        .map(|key| Box::pin(key.acquisition.changed(|| key.stops(clock::now()))));
                     futures_util::future::select_all(ends).await;
                 })
             });

@@ -72,6 +72,13 @@ struct Taken {
     keys: Vec<NewEntry>,
 }
 
+/// The leases of a call with `watchdog = false`. The call renews them itself while it waits for more keys.
+struct Unrenewed {
+    lease: Duration,
+    /// The latest renewal, or the start of the call. Many short waits can add up to a lease.
+    since: Moment,
+}
+
 /// Locks all keys for a function.
 pub(crate) async fn enter(manager: &LockManager, several: Several) -> Result<Entered, LockError> {
     let (named, sharing) = (several.named.clone(), several.sharing);
@@ -104,7 +111,10 @@ async fn take(
 ) -> Result<Taken, LockError> {
     let begin = clock::now();
     let unrenewed = several.specs.first().filter(|spec| !spec.watchdog);
-    let unrenewed = unrenewed.map(|spec| spec.lease);
+    let mut unrenewed = unrenewed.map(|spec| Unrenewed {
+        lease: spec.lease,
+        since: begin,
+    });
     let mut taken = Taken::default();
     for mut spec in several.specs {
         // all keys share one `wait`
@@ -119,7 +129,7 @@ async fn take(
         if let Some(outer) = outer {
             let entered = if runs_function {
                 let turn = outer.enter(&spec, &taken.permits);
-                next(manager, turn, taken.own.as_ref(), unrenewed).await
+                next(manager, turn, taken.own.as_ref(), unrenewed.as_mut()).await
             } else {
                 Err(spec.self_deadlock(outer.sharing))
             };
@@ -138,7 +148,7 @@ async fn take(
         }
         spec.stoppable = runs_function;
         let acquiring = manager.watchdog().acquire(Box::new(spec));
-        match next(manager, acquiring, taken.own.as_ref(), unrenewed).await {
+        match next(manager, acquiring, taken.own.as_ref(), unrenewed.as_mut()).await {
             Ok((acquisition, token)) => {
                 let key = KeyHold::new(acquisition, token);
                 taken.keys.push(NewEntry {
@@ -155,7 +165,7 @@ async fn take(
     }
     if let Some(guard) = &taken.own {
         // so that the function starts with a full lease for each key
-        if let Some(lease) = unrenewed
+        if let Some(Unrenewed { lease, .. }) = unrenewed
             && clock::now().since(begin) > lease / 10
             && let Err(error) = guard.extend(lease).await
         {
@@ -166,13 +176,12 @@ async fn take(
     Ok(taken)
 }
 
-/// Waits for one more key while the others are held. `unrenewed`: the lease of the others if the watchdog doesn't renew it, so that this
-/// function has to.
+/// Waits for one more key while the others are held.
 async fn next<T>(
     manager: &LockManager,
     acquiring: impl Future<Output = Result<T, LockError>>,
     held: Option<&LockGuard>,
-    unrenewed: Option<Duration>,
+    unrenewed: Option<&mut Unrenewed>,
 ) -> Result<T, LockError> {
     let watchdog = manager.watchdog();
     let mut acquiring = pin!(acquiring);
@@ -184,11 +193,15 @@ async fn next<T>(
         }
     });
     let mut renewing = pin!(async {
-        if let (Some(lock), Some(lease)) = (&lock, unrenewed) {
+        if let (Some(lock), Some(Unrenewed { lease, since })) = (&lock, unrenewed) {
             while lock.is_held() {
-                watchdog.sleep(lease / 3).await;
+                let pause = (*since + *lease / 3).since(clock::now());
+                if !pause.is_zero() {
+                    watchdog.sleep(pause).await;
+                }
+                *since = clock::now();
                 for key in lock.keys() {
-                    watchdog.step(&key.acquisition, Input::Extended(lease));
+                    watchdog.step(&key.acquisition, Input::Extended(*lease));
                 }
             }
         }

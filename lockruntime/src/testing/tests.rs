@@ -236,3 +236,32 @@ async fn a_call_waits_for_the_release_of_the_keys_that_it_still_has() {
     });
     assert!(call.await.unwrap().elapsed() >= delay);
 }
+
+#[tokio::test(start_paused = true)]
+async fn keys_are_renewed_during_many_short_waits() {
+    let test = TestLocks::new();
+    let keys = ["a", "b", "c", "d", "e", "f"];
+    for (quarters, key) in (0..).zip(keys) {
+        let guard = test.manager().lock(key).acquire().await.unwrap();
+        tokio::spawn(async move {
+            tokio::time::sleep(MINUTE / 4 * quarters).await;
+            drop(guard);
+        });
+    }
+    let all = test.manager().lock_all(keys).watchdog(false).lease(MINUTE);
+    all.run(async {}).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_inside_once_can_release_its_own_key() {
+    for keys in [["a", "b"], ["b", "a"]] {
+        let test = TestLocks::new();
+        let inner = test.manager().lock_all(keys).run(async {
+            let lock = crate::nesting::current().unwrap();
+            lock.release().await.unwrap();
+            ["a", "b"].map(|key| lock.of(key).unwrap().is_held())
+        });
+        let done = test.manager().lock("a").once(MINUTE).run(inner).await;
+        assert_eq!(done.unwrap().unwrap().value, [true, false], "{keys:?}");
+    }
+}

@@ -154,7 +154,7 @@ macro_rules! conformance {
     // cases with other processes
     ($storage:ty, across_processes) => {
         $crate::suite::conformance! { @[flavor = "multi_thread", worker_threads = 2] $storage:
-            processes::holder_killed, processes::holder_paused,
+            processes::holder_killed, processes::holder_paused, processes::d09_waiters_killed,
         }
     };
     // cases in virtual time
@@ -183,7 +183,7 @@ macro_rules! conformance {
             holding::early_release, holding::nested_release, holding::max_waiters, holding::no_waiters,
             holding::on_lost_continue, holding::runs_on_to_its_end, holding::release_in_background,
             holding::release_after_a_drop,
-            nesting::outlives_its_outer, nesting::released_meanwhile, nesting::lost_under_a_body_that_runs_on,
+            nesting::outlives_its_outer, nesting::outlives_a_nested_outer, nesting::released_meanwhile, nesting::lost_under_a_body_that_runs_on,
             several::all_at_once, several::all_or_none, several::one_wait_budget, several::d17_unrenewed_keys, several::opposite_orders,
             several::cancelled_half_way, several::nested, several::nested_turns,
             loss::renewal_past_many_leases, loss::lost_lease, loss::owner_check, loss::guard_learns_of_the_loss,

@@ -4,6 +4,7 @@ use std::future::{Future, pending};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::FutureExt;
 use lockruntime::{LockError, LockManager, LossReason, OnLost};
 use tests::timing;
 use tokio::sync::Notify;
@@ -76,6 +77,33 @@ pub(crate) async fn outlives_its_outer<S: Storage>(scene: Scene<S>) {
         let own = timing::soon("its own is released", other.lock(&own).acquire());
         own.await.unwrap().release().await.unwrap();
     }
+    scene.end(0).await;
+}
+
+/// The same if the function that it outlives is nested too. The lock is still held, but the next nested call may run now.
+pub(crate) async fn outlives_a_nested_outer<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
+    let lock = || {
+        manager
+            .lock(&scene.key)
+            .lease(timing::long_lease())
+            .watchdog(false)
+    };
+    let middle = async {
+        let (manager, key) = (manager.clone(), scene.key.clone());
+        let mut inner = Box::pin(async move { manager.lock(&key).run(pending::<()>()).await });
+        assert!(inner.as_mut().now_or_never().is_none());
+        let task = tokio::spawn(inner);
+        // so that the end of this function has to wake the task
+        timing::pass(timing::short_body()).await;
+        Some(task)
+    };
+    let outer = async {
+        let task = lock().run(middle).await.unwrap().unwrap();
+        timing::soon("it is stopped", task).await.unwrap()
+    };
+    let error = lock().run(outer).await.unwrap().unwrap_err();
+    assert_lost(&error, LossReason::Released, &scene.key);
     scene.end(0).await;
 }
 

@@ -42,6 +42,39 @@ pub(crate) async fn holder_killed<S: Reachable>(scene: Scene<S>) {
     scene.end(0).await;
 }
 
+/// A process dies with ten waiters. They delay the caller behind them by one presence timeout, not by one each.
+pub(crate) async fn d09_waiters_killed<S: Reachable>(scene: Scene<S>) {
+    let (manager, register) = (scene.storage.manager(), Register::start());
+    let setup = Setup::at(scene.storage.url(), &register).lease(timing::long_lease());
+    let shared = [Api::Permits(2), Api::Read].into_iter();
+    let shared = shared.filter(|_| manager.capabilities().shares);
+    for api in shared.chain([Api::Queue]) {
+        let first = manager.lock(&scene.key).acquire().await.unwrap();
+        let mut dead = Holder::start(env!("CARGO_BIN_EXE_holder"), &setup);
+        for call in 0..10 {
+            dead.call(&call.to_string(), &scene.id, api, Body::UntilFinish);
+        }
+        scene.until_waiting(&manager, 10).await;
+        let next = tokio::spawn({
+            let (manager, key) = (manager.clone(), scene.key.clone());
+            async move { manager.lock(&key).acquire().await }
+        });
+        scene.until_waiting(&manager, 11).await;
+        dead.process().kill();
+        first.release().await.unwrap();
+        let released = Instant::now();
+        let next = timing::soon("it enters", next).await.unwrap().unwrap();
+        let bound = timing::presence() + timing::heartbeat() + timing::moment();
+        assert!(
+            released.elapsed() < bound,
+            "{api:?}: {:?}",
+            released.elapsed()
+        );
+        next.release().await.unwrap();
+    }
+    scene.end(0).await;
+}
+
 /// A holder is paused for longer than its lease, and another caller gets the lock. When the old holder continues, its function runs no
 /// further statement, and the new holder keeps the lock.
 pub(crate) async fn holder_paused<S: Reachable>(scene: Scene<S>) {
