@@ -4,12 +4,13 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use lockruntime::LockManager;
 use lockruntime::backend::memory::MemoryBackend;
+use lockruntime::{Event, LockManager};
 use rand::RngExt;
-use tests::fault::FaultyBackend;
+use tests::fault::{FaultyBackend, Proxy};
 use tests::server::{Raw, Settings};
 use tests::{RedisServer, tidy, timing, wire};
 use tokio::task::JoinSet;
@@ -89,11 +90,106 @@ async fn d08_a_crowd_waits_for_its_own_requests() {
     tidy::end(&server, "boleto:d08", timing::lease(), 0).await;
 }
 
+/// The watchdog's thread doesn't run for longer than a request may take, as under a CPU quota. Meanwhile the replies wait in its socket.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn d08_a_paused_watchdog_keeps_its_connection() {
+    let (server, key) = (RedisServer::start(), "boleto:d08-paused");
+    let proxy = Proxy::before(&server.address());
+    let builder = LockManager::builder().url(&server.url_at(&proxy.address()));
+    let builder = builder.direct(false).on_event(|event| {
+        if let Event::Waiting {
+            rank: 20,
+            joined: true,
+            ..
+        } = event
+        {
+            // twice the default timeout, and less than the default presence timeout
+            std::thread::sleep(Duration::from_millis(800));
+        }
+    });
+    let locks = builder.build().unwrap();
+    let holder = locks.lock(key).acquire().await.unwrap();
+    // so that several requests are always on their way
+    proxy.delay(Duration::from_millis(5));
+    let mut calls = JoinSet::new();
+    for _ in 0..50 {
+        let locks = locks.clone();
+        calls.spawn(async move { locks.lock(key).run(async {}).await.unwrap() });
+        timing::pass(Duration::from_millis(1)).await;
+    }
+    let raw = server.raw();
+    let waiting = || raw.run::<usize>(&["ZCARD", &wire::queue(key)]) == 50;
+    timing::until("all wait", timing::timeout(), waiting).await;
+    drop(holder);
+    timing::soon("all had the lock", calls.join_all()).await;
+    assert_eq!(raw.calls("subscribe"), 1, "the connection was replaced");
+    tidy::end(&server, key, timing::lease(), 0).await;
+}
+
+/// Calls begin to wait for many keys, each at another time. Their heartbeats share a few requests, and keep all of them in their queues.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn d08_heartbeats_of_many_keys_share_requests() {
+    const KEYS: u32 = 300;
+    let (_, heartbeat, presence) = timing::DEFAULTS;
+    let server = RedisServer::start();
+    let (raw, locks) = (server.raw(), LockManager::from_url(&server.url()).unwrap());
+    let key = |number| format!("boleto:d08-many-{number}");
+    let lock = |number, reads| {
+        let (locks, key) = (locks.clone(), key(number));
+        async move {
+            let lock = locks.lock(&key).lease(timing::long_lease() * 10);
+            let lock = if reads { lock.read() } else { lock };
+            lock.acquire().await.unwrap()
+        }
+    };
+    let (mut holders, mut waiters) = (Vec::new(), JoinSet::new());
+    for number in 0..KEYS {
+        // a writer behind a reader, a reader behind a writer, or two writers
+        holders.push(lock(number, number % 3 == 0).await);
+        waiters.spawn(lock(number, number % 3 == 1));
+        timing::pass(heartbeat / KEYS).await;
+    }
+    let queue = |number| {
+        raw.run::<Vec<String>>(&[
+            "ZRANGE",
+            &wire::queue(&key(number)),
+            "0",
+            "-1",
+            "WITHSCORES",
+        ])
+    };
+    let queues = || (0..KEYS).map(queue).collect::<Vec<_>>();
+    let all_wait = || !queues().iter().any(Vec::is_empty);
+    timing::until("all wait", timing::timeout(), all_wait).await;
+
+    let scripts = || raw.calls("evalsha") + raw.calls("eval");
+    let (places, start, before) = (queues(), Instant::now(), scripts());
+    timing::pass(presence + heartbeat).await;
+    let each = (scripts() - before) as f64 / start.elapsed().div_duration_f64(heartbeat);
+    assert!(each < 40.0, "{each} requests in each interval");
+    assert_eq!(queues(), places);
+    assert!(waiters.try_join_next().is_none());
+    drop(holders);
+    drop(timing::soon("all get their locks", waiters.join_all()).await);
+    tidy::end(&server, "boleto:d08-many", timing::timeout(), 0).await;
+}
+
 /// A waiter whose handoff message was lost needs another request to find its lock. That request must not wait behind those of new calls.
 #[tokio::test]
 async fn d08_a_waiter_with_a_lock_goes_before_new_calls() {
+    goes_before_new_calls(|_| {}).await;
+}
+
+/// The same for a waiter that doesn't know that it is in the queue.
+#[tokio::test]
+async fn d08_a_waiter_without_a_reply_goes_before_new_calls() {
+    goes_before_new_calls(FaultyBackend::lose_next_reply).await;
+}
+
+async fn goes_before_new_calls(fault: fn(&FaultyBackend<MemoryBackend>)) {
     let store = MemoryBackend::new();
     let congested = FaultyBackend::around(store.clone()).congested_by("crowd");
+    fault(&congested);
     let locks = LockManager::builder().backend(congested).build().unwrap();
     let other = LockManager::builder().backend(store).build().unwrap();
     let holder = other.lock("boleto:1").acquire().await.unwrap();

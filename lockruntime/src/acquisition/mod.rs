@@ -265,8 +265,7 @@ impl Acquisition {
         lock(&self.state).waits()
     }
 
-    /// Whether the next acquire request may find that this ticket has the lock, for example after a lost handoff message. False while its
-    /// requests fail, because then those of all calls do.
+    /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.
     pub(crate) fn may_have_lock(&self) -> bool {
         lock(&self.state).may_have_lock()
     }

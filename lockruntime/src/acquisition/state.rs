@@ -193,7 +193,7 @@ impl State {
     }
 
     pub(super) fn may_have_lock(&self) -> bool {
-        self.stored && self.failures.is_none()
+        self.stored
     }
 
     pub(super) fn extensions(&self) -> Option<Extensions> {

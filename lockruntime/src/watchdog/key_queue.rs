@@ -3,8 +3,8 @@
 //! One heartbeat keeps all tickets of this process in the queue alive. Its reply has the number of the first ticket in the queue. Numbers
 //! only grow, and only the first ticket gets the lock. So all our tickets with a smaller number no longer wait.
 //!
-//! If a heartbeat has no reply, the next one follows after the usual interval. If none had a reply for the presence timeout, the storage has
-//! removed our tickets, and each of them sends another acquire request. [`KeyQueue::reply`] decides this.
+//! If a heartbeat has no reply, the next one follows after the usual interval. If none had a reply for the presence timeout, the storage may
+//! have removed our tickets, and each of them sends another acquire request. [`KeyQueue::reply`] decides this.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ use crate::token::OwnerToken;
 
 /// The shortest pause between two heartbeats.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+/// At how many moments of an interval the regular heartbeats of all keys are due.
+const PHASES: u32 = 10;
 /// How many tickets may send an acquire request at the same time, after the storage lost its data.
 const AT_ONCE: usize = 64;
 
@@ -94,9 +96,14 @@ impl KeyQueue {
         self.plan(sent, may_be_first, left, now);
     }
 
+    /// An interval after `sent`. Rounded down, so that the heartbeats of many keys are due together and share a request.
+    fn after(&self, sent: Moment) -> Moment {
+        (sent + self.interval).floor(self.interval / PHASES)
+    }
+
     /// Plans the next heartbeat: an interval after the last one, or as soon as the lock may be free for one of our tickets.
     fn plan(&mut self, sent: Moment, first_is_ours: bool, left: Duration, now: Moment) {
-        let mut next = sent + self.interval;
+        let mut next = self.after(sent);
         if first_is_ours {
             next = next.min(now + left + Duration::from_millis(1));
         }
@@ -111,7 +118,7 @@ impl KeyQueue {
     pub(super) fn heartbeat_sent(&mut self, now: Moment) -> Duration {
         let intervals = self.waiting.values().map(|waiting| waiting.interval);
         self.interval = intervals.min().unwrap_or(Duration::MAX);
-        self.next = now + self.interval;
+        self.next = self.after(now);
         self.interval
     }
 
@@ -143,10 +150,11 @@ impl KeyQueue {
                 }
                 let next = self.waiting.range((first, OwnerToken::ALL)..).next();
                 let ours = next.is_some_and(|((number, _), _)| *number == first);
+                // dead tickets delay nobody while the lock is held; when it is free, one heartbeat follows the other until they are gone
                 self.plan(sent, ours || reply.more, reply.left, now);
                 first
             }
-            // without a heartbeat for this long, the storage has removed all our tickets
+            // without a heartbeat for this long, the storage may have removed all our tickets
             None if now.since(self.confirmed.0) >= timing.presence() => u64::MAX,
             None => return Vec::new(),
         };

@@ -1,5 +1,7 @@
 //! A backend whose storage can be made unreachable.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lockruntime::backend::{
@@ -15,6 +17,7 @@ pub struct FaultyBackend<B> {
     inner: B,
     cut: watch::Sender<bool>,
     congested: Option<&'static str>,
+    loses_reply: Arc<AtomicBool>,
 }
 
 impl<B: Backend + Clone> FaultyBackend<B> {
@@ -24,6 +27,7 @@ impl<B: Backend + Clone> FaultyBackend<B> {
             inner,
             cut: watch::Sender::new(false),
             congested: None,
+            loses_reply: Arc::default(),
         }
     }
 
@@ -32,6 +36,11 @@ impl<B: Backend + Clone> FaultyBackend<B> {
     pub fn congested_by(mut self, keys: &'static str) -> Self {
         self.congested = Some(keys);
         self
+    }
+
+    /// The next acquire request is executed, but reported as timed out.
+    pub fn lose_next_reply(&self) {
+        self.loses_reply.store(true, Ordering::Relaxed);
     }
 
     /// Makes the storage unreachable.
@@ -81,8 +90,14 @@ impl<B: Backend + Clone> Backend for FaultyBackend<B> {
             return Box::pin(std::future::pending());
         }
         let (reach, inner) = (self.reach(request.valid), self.inner.clone());
+        let loses_reply = self.loses_reply.swap(false, Ordering::Relaxed);
         Box::pin(async move {
             match reach.await {
+                Ok(()) if loses_reply => {
+                    drop(inner.acquire(request).await);
+                    let lost = BackendError::new(BackendErrorKind::Timeout, "the reply was lost");
+                    AcquireReply::new(Err(lost), 1)
+                }
                 Ok(()) => inner.acquire(request).await,
                 Err(error) => AcquireReply::new(Err(error), 0),
             }

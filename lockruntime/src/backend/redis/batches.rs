@@ -63,66 +63,55 @@ impl RedisShared {
         } else {
             1
         };
-        let calls = alone.chunks(many).map(Ok).chain(shared.iter().map(Err));
-        all(calls.map(async |call| match call {
-            Ok(requests) => self.heartbeat_together(requests, replies).await,
-            Err((index, request)) => {
-                replies.report(*index, self.heartbeat_of_shared(request).await)
-            }
+        let calls = alone.chunks(many).chain(shared.chunks(many));
+        all(calls.map(async |requests| {
+            let shares = requests.iter().any(|(_, request)| request.shares);
+            let rest = self.heartbeat_together(requests, shares, replies).await;
+            self.heartbeat_together(&rest, true, replies).await;
         }))
         .await;
     }
 
-    async fn heartbeat_together(
+    /// Sends heartbeats in one call, with the script for shared locks if `shares`. Returns the requests that need that script instead.
+    async fn heartbeat_together<'a>(
         &self,
-        requests: &[(usize, &HeartbeatRequest)],
+        requests: &[(usize, &'a HeartbeatRequest)],
+        shares: bool,
         replies: &Replies<HeartbeatReply>,
-    ) {
-        let Some((_, first)) = requests.first() else {
-            return;
+    ) -> Together<'a, HeartbeatRequest> {
+        let mut rest = Vec::new();
+        // a waiter with a short lease must not shorten the timeout of the others
+        let Some((_, longest)) = requests.iter().max_by_key(|(_, request)| request.timeout) else {
+            return rest;
         };
-        let mut route = self.short_route(&first.record, first.timeout);
-        let (script, keys) = (&self.scripts.heartbeat.alone, keys::ALONE * requests.len());
+        let mut route = self.short_route(&longest.record, longest.timeout);
+        let (script, count) = if shares {
+            (&self.scripts.heartbeat.shared, keys::SHARED)
+        } else {
+            (&self.scripts.heartbeat.alone, keys::ALONE)
+        };
         let write = |_: &Connection, command: &mut Cmd| {
             for (_, request) in requests {
-                keys::write(&request.record, keys::ALONE, command);
+                keys::write(&request.record, count, command);
             }
-            arguments(first, command);
+            command.write_arg_fmt(longest.process);
+            command.write_arg_fmt(millis_up(longest.presence));
         };
-        let (connection, value) = match self.call(&mut route, script, keys, write).await {
-            Ok(answered) => answered,
-            Err(no) => return fail(requests, replies, || no.error.again()),
-        };
-        let read = reply::heartbeat(&value).filter(|(_, read)| read.len() == requests.len());
-        let Some((now, read)) = read else {
-            return fail(requests, replies, || connection.unreadable_reply());
-        };
-        connection.set_server_time(now, clock::now());
-        for ((index, request), read) in requests.iter().zip(read) {
-            let reply = match read {
-                HeartbeatPart::Reply(reply) => Ok(reply),
-                HeartbeatPart::Shared => self.heartbeat_of_shared(request).await,
-            };
-            replies.report(*index, reply);
+        let called = self.call(&mut route, script, count * requests.len(), write);
+        let parts = (called.await.map_err(|no| no.error)).and_then(|(connection, value)| {
+            let read = reply::heartbeat(&value).filter(|(_, parts)| parts.len() == requests.len());
+            let (now, parts) = read.ok_or_else(|| connection.unreadable_reply())?;
+            connection.set_server_time(now, clock::now());
+            Ok(parts)
+        });
+        let parts = parts.inspect_err(|error| fail(requests, replies, || error.again()));
+        for (&(index, request), part) in requests.iter().zip(parts.unwrap_or_default()) {
+            match part {
+                HeartbeatPart::Reply(reply) => replies.report(index, Ok(reply)),
+                HeartbeatPart::Shared => rest.push((index, request)),
+            }
         }
-    }
-
-    async fn heartbeat_of_shared(
-        &self,
-        request: &HeartbeatRequest,
-    ) -> Result<HeartbeatReply, BackendError> {
-        let mut route = self.short_route(&request.record, request.timeout);
-        let script = &self.scripts.heartbeat.shared;
-        let write = |_: &Connection, command: &mut Cmd| {
-            keys::write(&request.record, keys::SHARED, command);
-            arguments(request, command);
-        };
-        let called = self.call(&mut route, script, keys::SHARED, write).await;
-        let (connection, value) = called.map_err(|no| no.error)?;
-        match reply::heartbeat(&value).map(|(_, read)| read).as_deref() {
-            Some([HeartbeatPart::Reply(reply)]) => Ok(*reply),
-            _ => Err(connection.unreadable_reply()),
-        }
+        rest
     }
 
     pub(super) async fn renewals(&self, batch: &[RenewRequest], replies: &Replies<Renewed>) {
@@ -191,12 +180,6 @@ impl RedisShared {
         }
         true
     }
-}
-
-/// The arguments of a heartbeat.
-fn arguments(request: &HeartbeatRequest, command: &mut Cmd) {
-    command.write_arg_fmt(request.process);
-    command.write_arg_fmt(millis_up(request.presence));
 }
 
 /// Reports an error for each request of a call.

@@ -1,15 +1,17 @@
 //! One live connection, and what is known about the server at its other end.
 //!
 //! ```text
-//! open ──► suspect ──► closed ──► retired
+//! open ◄──► silent ──► suspect ──► closed ──► retired
 //! ```
 //!
-//! - **suspect**: requests time out, so the supervisor opens a new connection. Until that one is there, this one stays in use.
+//! - **silent**: requests time out. The reason may be this process, if it was paused or too busy to read the replies.
+//! - **suspect**: the connection stays silent, or a reply can't be read. The supervisor opens a new connection. Until that one is there,
+//!   this one stays in use.
 //! - **closed**: nothing can be sent any more.
 //! - **retired**: another server has become the master. Answers that still arrive are turned into errors, because the new master
 //!   doesn't have what they report.
 //!
-//! A connection can skip states, but it never goes back.
+//! A connection can skip states, but only a silent one goes back.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,14 +32,18 @@ use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Finding;
 use crate::options::SLOW_ROUND_TRIP;
 
-/// A connection becomes suspect after this many timeouts in a row.
+/// A connection counts as silent after this many timeouts in a row.
 const SUSPECT_TIMEOUTS: u32 = 2;
-/// It must also have been silent for this long: on a busy machine, short requests time out while others are answered.
+/// It must also have had no reply for this long: on a busy machine, short requests time out while others are answered.
 const SUSPECT_SILENCE: Duration = Duration::from_millis(200);
 /// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection.
 const IDLE: Duration = Duration::from_secs(1);
-/// An idle connection becomes suspect after this time without an answer. Shorter pauses happen on a busy machine.
+/// An idle connection counts as silent after this time without an answer. Shorter pauses happen on a busy machine.
 const IDLE_SILENCE: Duration = Duration::from_millis(300);
+/// A silent connection becomes suspect after this many pauses. The runtime reads the socket during each pause. One long pause wouldn't do:
+/// on a busy thread, it can be over before the requests are even written.
+const SILENT_PAUSES: u32 = 10;
+const SILENT_PAUSE: Duration = Duration::from_millis(2);
 
 fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
@@ -63,7 +69,7 @@ impl Silence {
         clock::now().since(last_answer) >= at_least
     }
 
-    /// Counts a timeout. Returns whether the connection is suspect now.
+    /// Counts a timeout. Returns whether the connection is silent now.
     fn timed_out(&self, at_least: Duration) -> bool {
         let timeouts = self.timeouts.fetch_add(1, Ordering::Relaxed) + 1;
         timeouts >= SUSPECT_TIMEOUTS && self.lasts(at_least)
@@ -74,6 +80,7 @@ impl Silence {
 #[derive(Default)]
 pub(super) struct Liveness {
     closed: AtomicBool,
+    silent: AtomicBool,
     suspect: AtomicBool,
     retired: AtomicBool,
     silence: Silence,
@@ -101,8 +108,22 @@ impl Liveness {
 
     fn timed_out(&self) {
         if self.silence.timed_out(SUSPECT_SILENCE) {
-            self.suspect();
+            self.mark_silent();
         }
+    }
+
+    fn mark_silent(&self) {
+        self.silent.store(true, Ordering::Relaxed);
+        self.broken.notify_one();
+    }
+
+    fn replied(&self) {
+        self.silence.end();
+        self.silent.store(false, Ordering::Relaxed);
+    }
+
+    fn is_unusable(&self) -> bool {
+        self.is_closed() || self.suspect.load(Ordering::Acquire)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -131,9 +152,25 @@ impl Liveness {
         }
     }
 
-    /// Completes when the connection is closed or suspect.
+    /// Completes when the connection is silent, suspect or closed. Needs no timer.
     pub(super) async fn broken(&self) {
         self.broken.notified().await;
+    }
+
+    /// Completes when the connection is suspect or closed. Must run on the runtime that reads the socket.
+    pub(super) async fn unusable(&self) {
+        let mut pauses = 0;
+        while !self.is_unusable() {
+            if !self.silent.load(Ordering::Relaxed) {
+                pauses = 0;
+                self.broken().await;
+            } else if pauses < SILENT_PAUSES {
+                pauses += 1;
+                clock::sleep(SILENT_PAUSE).await;
+            } else {
+                self.suspect();
+            }
+        }
     }
 }
 
@@ -214,9 +251,9 @@ impl Connection {
         sibling
     }
 
-    /// Whether the connection is closed or suspect.
+    /// Whether the connection is silent, suspect or closed.
     pub(super) fn is_broken(&self) -> bool {
-        self.liveness.is_closed() || self.liveness.suspect.load(Ordering::Acquire)
+        self.liveness.is_unusable() || self.liveness.silent.load(Ordering::Relaxed)
     }
 
     /// The error for a reply that can't be read. The connection is replaced: if an earlier reply was lost on the way, each request gets the
@@ -323,7 +360,7 @@ impl Connection {
             Err(error) if error.is_connection_dropped() || error.is_io_error() => {
                 self.liveness.close();
             }
-            _ => self.liveness.silence.end(),
+            _ => self.liveness.replied(),
         }
         answer
     }
@@ -360,7 +397,7 @@ impl Connection {
 
     /// Waits for a call for at most `limit`. Returns `None` on a timeout.
     ///
-    /// A connection that was idle becomes suspect early, before `limit` is over. As soon as the new connection is there, this
+    /// A connection that was idle counts as silent early, before `limit` is over. As soon as the new connection is there, this
     /// returns `None`, so that the caller can repeat the call on it.
     pub(in crate::backend::redis) async fn within<T>(
         &self,
@@ -372,7 +409,7 @@ impl Connection {
             let mut call = pin!(call);
             match clock::within(early, &mut call).await {
                 Some(answer) => return Some(answer),
-                None if self.liveness.silence.lasts(early) => self.liveness.suspect(),
+                None if self.liveness.silence.lasts(early) => self.liveness.mark_silent(),
                 // other requests were answered, so the server is only busy
                 None => {}
             }

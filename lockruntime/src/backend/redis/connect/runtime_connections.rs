@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 use super::connection::{Connection, Liveness, Transport};
 use super::endpoint::{self, Endpoint};
 use super::failure::Failure;
-use super::supervisor::CONNECT_TIMEOUT;
+use super::supervisor::LONGEST_ATTEMPT;
 use crate::backend::redis::server_error;
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
@@ -131,7 +131,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
             // invariant 2
             if let Some(own) = &entry.own
                 && is_same(&own.main, &main)
-                && (own.open.is_some() || now.since(own.since) < CONNECT_TIMEOUT)
+                && (own.open.is_some() || now.since(own.since) < LONGEST_ATTEMPT)
             {
                 let (connection, made) = own.open.as_ref()?;
                 // the task that would remove it may be blocked, like its runtime

@@ -47,7 +47,7 @@ use crate::telemetry::{self, Event};
 /// After this time without a connection, the next attempt begins.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long one attempt may take. Over a slow network, connecting takes several round trips.
-const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
+pub(super) const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
 /// The first and the longest pause before a long round trip is measured again.
@@ -291,8 +291,8 @@ impl Supervisor {
                 let measuring = self.measure_while_slow(connection, channel, notifier);
                 future::join(measuring, connected.subscription).await;
             };
-            let broken = until_broken(&new.liveness, background);
-            self.while_following(Some(new), broken).await;
+            let unusable = until_unusable(&new.liveness, background);
+            self.while_following(Some(new), unusable).await;
             self.drop_closed(new);
             if let Some(refresh) = &self.refresh {
                 refresh.notify_one();
@@ -620,10 +620,12 @@ async fn first_connected(
 }
 
 /// Runs `background` until the connection is closed or suspect.
-async fn until_broken(liveness: &Liveness, background: impl Future<Output = ()>) {
+async fn until_unusable(liveness: &Liveness, background: impl Future<Output = ()>) {
     let background = pin!(background);
-    if let Either::Right(((), broken)) = future::select(pin!(liveness.broken()), background).await {
-        broken.await;
+    if let Either::Right(((), unusable)) =
+        future::select(pin!(liveness.unusable()), background).await
+    {
+        unusable.await;
     }
 }
 

@@ -37,7 +37,7 @@ end
 
 -- Reads who holds the lock. Call clock() first.
 local function read_owner()
-  record = redis.call('GET', L)
+  record, owner, limit = redis.call('GET', L), nil, nil
   if not record then return end
   if not is_ours(record) then error('FOREIGN ' .. L .. ' holds something that is not ours') end
   owner = owner_of(record)
