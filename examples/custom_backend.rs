@@ -27,7 +27,7 @@ struct Audited<B> {
     acquisitions: Acquisitions,
 }
 
-/// Each method returns a future that owns its data: the manager's thread polls the future after the call.
+/// Each method returns a future that owns its data: the watchdog's thread polls the future after the call.
 impl<B: Backend> Backend for Audited<B> {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()

@@ -10,7 +10,7 @@ use syn::{Error, Expr, FnArg, Pat, ReturnType};
 
 use crate::args::Args;
 use crate::boxed::{regrouped, with_uses};
-use crate::key::{Key, Part, Value};
+use crate::key::{Key, KeyPart, Value};
 use crate::output::erased;
 use crate::parameter::{Parameters, mentions, quiet};
 use crate::signature::{Body, ErrorReturn, Function};
@@ -306,10 +306,10 @@ fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> Tok
         }
         for part in &key.parts {
             statements.extend(match part {
-                Part::Text(text) => quote_spanned! {mixed=>
+                KeyPart::Text(text) => quote_spanned! {mixed=>
                     let __lockruntime_call = __lockruntime_private::Call::text(__lockruntime_call, #text);
                 },
-                Part::Value(value) => filled(value),
+                KeyPart::Value(value) => filled(value),
             });
         }
     }

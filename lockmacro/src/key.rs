@@ -11,11 +11,11 @@ use crate::template::{self, Field, Piece, Placeholder};
 /// The key of one function.
 pub(crate) struct Key {
     pub(crate) literal: LitStr,
-    pub(crate) parts: Vec<Part>,
+    pub(crate) parts: Vec<KeyPart>,
 }
 
 /// A part of the key.
-pub(crate) enum Part {
+pub(crate) enum KeyPart {
     Text(String),
     Value(Value),
 }
@@ -44,10 +44,10 @@ impl Key {
         let mut parts = Vec::new();
         for piece in pieces {
             match piece {
-                Piece::Text(text) => parts.push(Part::Text(text)),
+                Piece::Text(text) => parts.push(KeyPart::Text(text)),
                 Piece::Value(placeholder) => {
                     match bound.iter().find(|name| is_named(name, &placeholder.root)) {
-                        Some(root) => parts.push(Part::Value(Value {
+                        Some(root) => parts.push(KeyPart::Value(Value {
                             name: placeholder.name,
                             root: root.clone(),
                             fields: placeholder.fields,
@@ -55,7 +55,7 @@ impl Key {
                         })),
                         // a constant of the module or of the `impl`: the compiler checks it
                         None if is_constant(&placeholder.root) => {
-                            parts.push(Part::Value(Value {
+                            parts.push(KeyPart::Value(Value {
                                 root: Ident::new(&placeholder.root, at),
                                 name: placeholder.name,
                                 fields: placeholder.fields,
@@ -72,8 +72,8 @@ impl Key {
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &Value> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Value(value) => Some(value),
-            Part::Text(_) => None,
+            KeyPart::Value(value) => Some(value),
+            KeyPart::Text(_) => None,
         })
     }
 }

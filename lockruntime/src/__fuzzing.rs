@@ -2,7 +2,7 @@
 
 use crate::manager::url::Location;
 
-pub use crate::backend::redis::fuzzing::{record, reply, wake_up};
+pub use crate::backend::redis::fuzzing::{handoff_message, record, reply};
 
 /// Never a part of our own words, whatever happens to its letters' case.
 const SECRET: &str = "zqxsecretw";

@@ -495,7 +495,7 @@ impl BackendError {
     pub(crate) fn inherited() -> Self {
         Self::new(
             BackendErrorKind::Protocol,
-            "this process was forked after its lock manager was built, and a forked process has neither the manager's thread nor \
+            "this process was forked after its lock manager was built, and a forked process has neither the watchdog's thread nor \
              connections of its own; build a manager in each process, after the fork",
         )
     }

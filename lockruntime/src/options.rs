@@ -172,9 +172,9 @@ pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(10);
 ///
 /// Two relations keep waiters safe (invariants 6 and 7 of [`acquisition`](crate::acquisition)):
 ///
-/// * `presence > 3 * interval + request`: a ticket keeps its place if two heartbeats in a row are lost.
-/// * `interval + 2 * request < min(presence, lease)`: a waiter whose handoff message was lost still finds its lock. It takes one heartbeat
-///   and one acquire request.
+/// * `presence > 3 * interval + waiting_request`: a ticket keeps its place if two heartbeats in a row are lost.
+/// * `interval + 2 * waiting_request < min(presence, lease)`: a waiter whose handoff message was lost still finds its lock. It takes one
+///   heartbeat and one acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timing {
     /// The longest time between two heartbeats.

@@ -4,7 +4,6 @@
 //! function has succeeded, but its value couldn't be stored.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -25,7 +24,6 @@ pub struct OnceCall {
     function: &'static str,
     fingerprint: OnceLock<String>,
     result: OnceLock<Kept>,
-    stored: AtomicBool,
 }
 
 /// A result, and until when it is kept.
@@ -52,7 +50,6 @@ impl OnceCall {
             function,
             fingerprint: OnceLock::new(),
             result: OnceLock::new(),
-            stored: AtomicBool::new(false),
         }
     }
 
@@ -87,17 +84,12 @@ impl OnceCall {
         self.result.get().map(|result| result.until)
     }
 
-    /// The storage has the result. The release after `min_hold` must not store it again, because somebody may have deleted it on purpose.
-    pub(crate) fn mark_stored(&self) {
-        self.stored.store(true, Ordering::Relaxed);
-    }
-
-    /// The result, if it still has to be stored at `now`.
+    /// The result for a release at `now`, if there is one.
     pub(crate) fn result(&self, now: Moment) -> Option<StoredResult> {
         let Kept { text, until } = self.result.get()?;
         let keep = until.since(now).max(Duration::from_millis(1));
         let text = Arc::clone(text);
-        (!self.stored.load(Ordering::Relaxed)).then_some(StoredResult { text, keep })
+        Some(StoredResult { text, keep })
     }
 
     /// The value of an earlier call.

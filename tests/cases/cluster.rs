@@ -295,7 +295,7 @@ async fn b66_redirect_storm() {
 
 /// Handoff messages reach a subscriber on another server, and a new subscriber if that server fails.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wake_ups_survive_the_server_that_is_listened_to() {
+async fn handoff_messages_survive_the_server_that_is_listened_to() {
     let cluster = Cluster::start();
     let network = Network::to_cluster(&cluster);
     let slow = Duration::from_secs(5);

@@ -502,7 +502,7 @@ async fn b110_double_release() {
         assert!(guard.is_held(), "{ending}");
         assert_eq!(wire::owner_of(&before).0, guard.owner_token().to_string());
         let releases = wire::executed(&monitor.since(start), Verb::Release);
-        // if the caller drops its release, the manager's thread may send it once more; that doesn't affect the new owner
+        // if the caller drops its release, the watchdog's thread may send it once more; that doesn't affect the new owner
         let most = 1 + usize::from(ending == "dropped while releasing");
         assert!((1..=most).contains(&releases), "{ending}: {releases}");
         guard.release().await.unwrap();

@@ -78,7 +78,7 @@ async fn b38_timed_out_waiter_leaves_a_ticket() {
     let proxy = Proxy::before(&server.address());
     let (near, far, raw) = (
         server.manager(),
-        // if a single request is lost, all later replies on its connection belong to the wrong requests; only the manager's thread can
+        // if a single request is lost, all later replies on its connection belong to the wrong requests; only the watchdog's thread can
         // handle that
         manager_builder(&server.url_at(&proxy.address()))
             .direct(false)

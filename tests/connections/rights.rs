@@ -162,10 +162,10 @@ async fn without_channel_rights_waiters_use_heartbeats() {
             let url = format!("{}&protocol={protocol}", url(&server));
             let [one, two] = [(), ()].map(|()| manager_builder(&url).build().unwrap());
             if protocol == 3 && rule == "resetchannels" {
-                contend([&one, &two], "boleto:polls").await;
+                contend([&one, &two], "boleto:heartbeats").await;
             }
             let health = one.health().await.unwrap();
-            let polls = health
+            let missing = health
                 .findings
                 .iter()
                 .find_map(|finding| {
@@ -175,12 +175,12 @@ async fn without_channel_rights_waiters_use_heartbeats() {
                     Some(rights.clone())
                 })
                 .unwrap_or_else(|| panic!("{rule}, {protocol}: {health:?}"));
-            assert_eq!(polls, [named], "{rule}, {protocol}");
-            // a waiter sends a request once per heartbeat, and twice while its turn is near
-            let taken = handoff([&one, &two], "boleto:polls").await;
+            assert_eq!(missing, [named], "{rule}, {protocol}");
+            // the waiter finds its lock with the next heartbeat
+            let taken = handoff([&one, &two], "boleto:heartbeats").await;
             assert!(taken < timing::heartbeat() + prompt(), "{taken:?}");
             assert!(two.health().await.is_ok());
-            tidy::end(&server, "boleto:polls", timing::lease(), 2).await;
+            tidy::end(&server, "boleto:heartbeats", timing::lease(), 2).await;
         }
     }
 }

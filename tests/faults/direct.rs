@@ -1,5 +1,5 @@
 //! Callers that send requests over a connection of their own runtime. Faults of the caller, the connection or the runtime must not have
-//! worse effects than with requests through the manager's thread.
+//! worse effects than with requests through the watchdog's thread.
 
 #![expect(
     clippy::unwrap_used,
@@ -191,7 +191,7 @@ async fn a_manager_may_send_all_by_its_own_thread() {
     tidy::end(&server, "boleto:direct-apart", timing::lease(), 0).await;
 }
 
-/// Like `a_blocked_runtime_keeps_its_lock`, but the manager's thread didn't send the acquire request.
+/// Like `a_blocked_runtime_keeps_its_lock`, but the watchdog's thread didn't send the acquire request.
 #[test]
 fn a_blocked_runtime_keeps_a_lock_that_it_took_by_itself() {
     let server = RedisServer::start();
@@ -242,7 +242,7 @@ fn a_blocked_runtime_keeps_a_lock_that_it_took_by_itself() {
     ));
 }
 
-/// The thread that runs the connection is blocked during an acquire request, so the manager's thread repeats it.
+/// The thread that runs the connection is blocked during an acquire request, so the watchdog's thread repeats it.
 #[test]
 fn a_caller_whose_connection_stands_still_gets_its_lock() {
     let server = RedisServer::start();
@@ -408,7 +408,7 @@ async fn a_connection_that_dies_is_no_error() {
     tidy::end(&server, "boleto:direct-dies", timing::lease(), 0).await;
 }
 
-/// The reply to an acquire request or a release is lost. The manager's thread repeats the request, and nothing is left behind.
+/// The reply to an acquire request or a release is lost. The watchdog's thread repeats the request, and nothing is left behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_is_retried_after_a_lost_reply() {
     let server = RedisServer::start();
@@ -630,7 +630,7 @@ async fn an_acquire_never_overtakes_a_waiter_that_gave_up() {
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 
-/// A lock is held for so long that the manager's thread renews it.
+/// A lock is held for so long that the watchdog's thread renews it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acquire_never_overtakes_the_release_of_a_long_held_lock() {
     let server = RedisServer::start();

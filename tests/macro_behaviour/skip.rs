@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::logs;
 
@@ -102,9 +103,9 @@ async fn with_a_minimum(runs: &Cell<u32>) {
 }
 
 /// What makes one run of many starts: the lock stays taken for longer than the starts are apart.
-#[test]
-fn the_minimum_keeps_late_comers_out() {
-    alone(|_| async {
+#[tokio::test(start_paused = true)]
+async fn the_minimum_keeps_late_comers_out() {
+    let jobs = async {
         let runs = Cell::new(0);
         for _ in 0..3 {
             with_a_minimum(&runs).await;
@@ -113,7 +114,9 @@ fn the_minimum_keeps_late_comers_out() {
         tokio::time::sleep(Duration::from_millis(120)).await;
         with_a_minimum(&runs).await;
         assert_eq!(runs.get(), 2);
-    });
+    };
+    let test = TestLocks::new();
+    test.manager().scope(jobs).await;
 }
 
 #[distributed_lock(key = "job", manager = locks)]

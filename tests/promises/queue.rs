@@ -67,7 +67,7 @@ async fn nobody_barges_in() {
 ///
 /// Taken out, in `watchdog/key_queue.rs`: `self.interval` in `plan`, which schedules the next heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_wake_up_is_lost_for_good() {
+async fn no_handoff_message_is_lost_for_good() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let (holder, deaf) = (long_lived(&server), server.manager_at(&proxy.address()));

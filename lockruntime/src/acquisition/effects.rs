@@ -38,7 +38,7 @@ pub(crate) enum Input {
         lease: Duration,
     },
     /// The storage has this result of a call with `once`, as another ticket of this process has found.
-    Done {
+    AlreadyDone {
         result: Arc<[u8]>,
     },
     /// The ticket is no longer in the queue. It has the lock and the message was lost, or it has lost its place.
@@ -157,7 +157,7 @@ pub(super) enum PendingEvent {
     StuckHold(Duration),
 }
 
-/// What has to be done after a step, in this order.
+/// What has to be done after a step.
 #[derive(Debug, Default)]
 #[must_use = "the acquisition relies on its effects"]
 pub(crate) struct Effects {

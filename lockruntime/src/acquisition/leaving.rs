@@ -1,4 +1,14 @@
 //! Releases a lock or withdraws a ticket. The request is repeated until it is confirmed, or until the lease has ended anyway.
+//!
+//! ```text
+//!  +--> due ---> sent ---> confirmed ---> done
+//!  |              |            |
+//!  +-- failed ----+            | `min_hold` isn't over: release again at its end
+//!  +---------------------------+ a request is in doubt: withdraw again when it can't be executed any more
+//! ```
+//!
+//! One request is under way at a time, and none while an acquire request has no reply (invariant 2 of [`acquisition`](super)). Repeating is
+//! safe, because no other call uses the ticket (invariant 4). The caller can stop waiting at any time; the watchdog continues.
 
 use std::time::Duration;
 
@@ -164,7 +174,7 @@ impl Leaving {
     }
 
     /// The server has confirmed that it keeps the lock until `min_hold` is over.
-    pub(super) fn is_kept(&mut self) {
+    pub(super) fn mark_kept(&mut self) {
         self.flight = None;
         self.kept = true;
         self.tries = 0;

@@ -2,33 +2,40 @@
 //!
 //! ```text
 //!              acquired                  polled                  left
-//!  Acquiring ------------> Granted ----------------> Held --------------------------------------+
-//!    |    ^                 ^   |                     |                                         |
-//!    |    | not in the      |   | not polled in time  | lease over, or somebody else            |
-//!    |    | queue any more  |   |                     v has the lock                            v
-//!    |    |                 |   |                    Lost ---------------------------------> Leaving ---> Done
-//!    +--> Queued -----------+   |                                                               ^
-//!  queued   |      handoff      +---------------------------------------------------------------+
-//!           +--- refused, timed out, cancelled (also from Acquiring) ---------------------------+
+//!  Acquiring ------------> Granted ----------------> Held -----------------------------+
+//!    |    ^                 ^   |                     |                                |
+//!    |    | not in the      |   | not polled in time, | lease over, or somebody else   |
+//!    |    | queue any more  |   | or cancelled        v has the lock                   v      confirmed, or expired
+//!    |    |                 |   |                    Lost ---------- left --------> Leaving -----------------------> Done
+//!    +--> Queued -----------+   |                                                      ^
+//!  queued   |      handoff      +------------------------------------------------------+
+//!           +--- refused, timed out, cancelled (also from Acquiring) ------------------+
 //! ```
 //!
-//! `Granted` also goes back to `Acquiring`: after a reconnect, or if too little of the lease is left to start the function.
+//! The drawing leaves out these transitions:
 //!
-//! Everything that happens is an [`Input`]. [`Acquisition::step`] changes the state while it holds a mutex, without I/O, clock or wakers.
-//! It returns [`Effects`], which the calling thread performs after it has unlocked the mutex. The code for that is in `crate::watchdog`,
-//! which also takes the steps for timers and replies.
+//! - A call that has nothing in the storage skips `Leaving`, for example after a refusal in reject mode.
+//! - `Granted` goes back to `Acquiring` after a reconnect, or if too little of the lease is left to start the function.
+//! - A shutdown refuses all calls before `Held`. At the end of the shutdown, or of `max_hold`, a guard goes to `Lost`. For a function, see
+//!   invariant 8.
+//!
+//! Everything that happens is an [`Input`]. [`Acquisition::step`] changes the state and the deadline while it holds a mutex. It does no
+//! I/O, reads no clock, and wakes no task. It returns [`Effects`], which the calling thread performs after it has unlocked the mutex. The
+//! code for that is in `crate::watchdog`, which also takes the steps for timers and replies.
 //!
 //! # Invariants
 //!
 //! 1. **Stopped before replaced.** The function only runs before `deadline`: the moment at which the last confirmed request was *sent*,
 //!    plus the lease, minus a margin for clocks that run at different speeds. The server starts to count later, so its lease ends after
 //!    `deadline`. `deadline` is an atomic outside the mutex. `LockedCall::poll_function` in `manager/run.rs` checks it before each poll.
+//!    A function can opt out, with `on_lost = "continue"` or by releasing its lock early.
 //! 2. **The release comes last.** While an acquire request has no reply, nothing is released or withdrawn. So the server executes the
 //!    withdrawal or release of a ticket after all its acquire requests. A request that timed out is *in doubt*: the server may execute it
-//!    until a known time of its own clock. Then the withdrawal is repeated until one was executed after that time.
+//!    until a known time of its own clock. Then the withdrawal is repeated until one was executed after that time, or until the
+//!    ticket's lease and presence are over.
 //! 3. **A handoff needs its number.** Numbers are never reused, and only the first ticket of a queue gets the lock. So a handoff message is
 //!    valid, even if it comes late, if it contains the number under which the ticket waits now. Any other message only causes another
-//!    acquire request.
+//!    acquire request. So does a message without a token: a quorum sends those, and so does a master whose replicas must confirm locks.
 //! 4. **A ticket is used once.** If the caller isn't polled in time, its lock is released unused, and the ticket can't be used again.
 //!    Otherwise a late copy of that release could free the lock while the function runs. The caller gets a new ticket when it is polled
 //!    again.
@@ -36,6 +43,10 @@
 //! 6. **A living waiter keeps its place** even if two heartbeats in a row are lost. Heartbeats are in `watchdog/key_queue.rs`.
 //! 7. **A lost message costs one heartbeat**: if a ticket's number is smaller than the first in the queue, the ticket sends another acquire
 //!    request.
+//! 8. **Renewed until dropped.** If `max_hold` or a shutdown stops a function, its acquisition stays in `Held`, and the lease is renewed
+//!    until the function's locals are dropped. A destructor may block for longer than the lease.
+//! 9. **No call overtakes a release.** While a release or withdrawal runs in the background, new calls of this manager for the key wait
+//!    for its first reply or timeout: `Gate` in `watchdog/table.rs`.
 //!
 //! # Dropping
 //!
@@ -69,6 +80,7 @@ use crate::error::{BackendError, LockError, LossReason};
 use crate::identity::Origin;
 use crate::mutex::lock;
 use crate::options::{Mode, Timing};
+use crate::stored::StoredResult;
 use crate::telemetry::{Event, Observer, Subject};
 use crate::token::{FencingToken, OwnerToken};
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
@@ -268,6 +280,13 @@ impl Acquisition {
     /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.
     pub(crate) fn may_have_lock(&self) -> bool {
         lock(&self.state).may_have_lock()
+    }
+
+    /// The result of `once` for a release at `now`. The second release, after `min_hold`, has none: the first one has stored the result,
+    /// and somebody may have deleted it on purpose since then.
+    pub(crate) fn result_to_store(&self, now: Moment) -> Option<StoredResult> {
+        let result = self.spec.once.as_ref()?.result(now)?;
+        (!lock(&self.state).is_kept()).then_some(result)
     }
 
     /// The result of the release. `None` while the caller still has to wait for it.

@@ -1,4 +1,13 @@
 //! The renewals of a held lock. Their interval is in [`Lease::renew_at`].
+//!
+//! ```text
+//!  +--> due ---> sent --+-- confirmed: the lease counts from when the renewal was sent --+
+//!  |                    +-- failed: a pause, which doubles ------------------------------+
+//!  +-------------------------------------------------------------------------------------+
+//! ```
+//!
+//! Only a confirmation moves the deadline (invariant 1 of [`acquisition`](super)). It also counts if it arrives after its timeout. The lock
+//! can be released while a renewal is under way (invariant 5).
 
 use std::time::Duration;
 

@@ -109,7 +109,7 @@ pub(super) struct State {
     /// Until when a renewal may have made the lock last. After an extension that is more than a lease away.
     renewed_until: Moment,
     release_error: Option<Box<BackendError>>,
-    /// Calls for the same key wait until this one has released its lock.
+    /// Calls for the same key wait until this one has released its lock (invariant 9).
     blocks_key: bool,
     shutting_down: bool,
     reported_stuck: (bool, bool),
@@ -196,6 +196,10 @@ impl State {
         self.stored
     }
 
+    pub(super) fn is_kept(&self) -> bool {
+        matches!(&self.phase, Phase::Leaving(leaving) if leaving.keeps())
+    }
+
     pub(super) fn extensions(&self) -> Option<Extensions> {
         let Phase::Held { renewals, .. } = &self.phase else {
             return None;
@@ -264,7 +268,7 @@ impl<'a> Step<'a> {
                 from,
                 lease,
             } => self.handoff(handoff, from, lease),
-            Input::Done { result } => self.already_done(result),
+            Input::AlreadyDone { result } => self.already_done(result),
             Input::NotQueued => {
                 if let Phase::Queued { .. } = self.state.phase {
                     self.state.phase = Phase::Acquiring { next: now };
@@ -786,7 +790,7 @@ impl<'a> Step<'a> {
     fn stop_function(&mut self, reason: LossReason) {
         let spec = &self.acquisition.spec;
         match &mut self.state.phase {
-            // the function may block while it is dropped, so keep its lock until then
+            // invariant 8
             Phase::Held { renewals, stop } if spec.stoppable => {
                 if stop.is_none() {
                     *stop = Some(reason);
@@ -922,10 +926,7 @@ impl<'a> Step<'a> {
         };
         match reply {
             Ok(Released::Kept) => {
-                leaving.is_kept();
-                if let Some(once) = &self.acquisition.spec.once {
-                    once.mark_stored();
-                }
+                leaving.mark_kept();
                 leaving.outcome = Some(ReleaseOutcome::Released);
                 self.effects.changed = true;
                 self.block_key(false);
@@ -1184,6 +1185,6 @@ impl<'a> Step<'a> {
 pub(crate) fn watchdog_ended() -> BackendError {
     BackendError::new(
         BackendErrorKind::Protocol,
-        "the lock manager's thread has ended; build a new manager",
+        "the lock manager's watchdog has ended; build a new manager",
     )
 }

@@ -13,7 +13,7 @@ pub struct Capabilities {
     /// Gives the lock to waiting calls in the order of their arrival.
     pub fifo: bool,
     /// Sends handoff messages. Otherwise a waiting call only notices at the next heartbeat that it has got the lock.
-    pub wakeups: bool,
+    pub handoff_messages: bool,
     /// Supports permits and readers: several holders of one key at the same time.
     pub shares: bool,
     /// Stores results: calls can have `once`.
@@ -29,7 +29,7 @@ impl Capabilities {
         Self {
             across_processes: false,
             fifo: false,
-            wakeups: false,
+            handoff_messages: false,
             shares: false,
             once: false,
             longest_lease: LONGEST_LEASE,

@@ -23,8 +23,8 @@
 //! result expires, no ticket with [`AcquireRequest::once`] waits for this lock or gets it.
 //!
 //! For each queue, the storage records which processes count as alive. After each heartbeat and each acquire request in queue mode, the
-//! sending process counts as alive for [`AcquireRequest::presence`], by the storage's clock. During that time, all of the process's tickets
-//! in that queue are alive. Its tickets in other queues need their own heartbeats.
+//! sending process counts as alive for [`AcquireRequest::presence_timeout`], by the storage's clock. During that time, all of the process's
+//! tickets in that queue are alive. Its tickets in other queues need their own heartbeats.
 //!
 //! A lock may be shared, depending on [`AcquireRequest::sharing`]: by any number of readers, or by as many holders as there are permits.
 //! All tickets wait in one queue. With each release, withdrawal, heartbeat and acquire request, the storage goes through the queue from the

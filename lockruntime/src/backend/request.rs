@@ -28,7 +28,7 @@ pub struct AcquireRequest {
     /// How long the lock lasts without a renewal.
     pub lease: Duration,
     /// In queue mode: how long this process's tickets in this queue stay alive without a heartbeat, counted from now.
-    pub presence: Duration,
+    pub presence_timeout: Duration,
     /// How long the reply may take, counted from when the request is sent. If the storage executes the request after this time, the request
     /// must not change anything.
     pub valid: Duration,
@@ -57,7 +57,7 @@ pub struct HeartbeatRequest {
     /// Whether one of the tickets wants to share the lock.
     pub shares: bool,
     /// How long the process's tickets in this queue stay alive without another heartbeat, counted from now.
-    pub presence: Duration,
+    pub presence_timeout: Duration,
     /// How long the reply may take.
     pub timeout: Duration,
 }

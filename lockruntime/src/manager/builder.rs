@@ -157,8 +157,8 @@ impl LockManagerBuilder {
 
     /// How long a waiting call keeps its place in the queue without a heartbeat: 100 ms to 60 s, 2 s by default. If you set less than four
     /// times the [`heartbeat`](Self::heartbeat) interval, the manager raises the timeout to four intervals. If a process dies while its
-    /// calls are in a queue, the callers behind them are delayed by up to this timeout. If the server doesn't respond for longer than this
-    /// timeout, calls lose their places and join the queue again.
+    /// calls are in a queue, the callers behind them are delayed by up to this timeout plus one interval. If the server doesn't respond for
+    /// longer than this timeout, calls lose their places and join the queue again.
     pub fn presence_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.presence_timeout = timeout;
         self
@@ -229,12 +229,12 @@ impl LockManagerBuilder {
     }
 
     /// Whether a tokio runtime may open its own connection to Redis when the runtime makes many lock calls. `true` by default. With
-    /// `false`, requests go through the manager's thread. That path costs two thread switches per call. If the latency to Redis is low,
+    /// `false`, requests go through the watchdog's thread. That path costs two thread switches per call. If the latency to Redis is low,
     /// these switches take more than half of the time that locking adds to a call. This setting only concerns a single Redis.
     ///
-    /// With either setting, the manager's thread renews leases, and releases the locks of callers that were dropped.
+    /// With either setting, the watchdog's thread renews leases, and releases the locks of callers that were dropped.
     ///
-    /// A runtime without I/O (`enable_io`) can't open a connection: tokio panics. The panic is caught, and calls go through the manager's
+    /// A runtime without I/O (`enable_io`) can't open a connection: tokio panics. The panic is caught, and calls go through the watchdog's
     /// thread, but the panic message appears once on standard error. With `panic = "abort"` the panic would end your program, so the
     /// default is `false` in those builds. Set `true` if all your runtimes have I/O.
     pub fn direct(mut self, direct: bool) -> Self {
@@ -342,7 +342,7 @@ impl LockManagerBuilder {
         };
         let watchdog = start(backend, settings).map_err(|error| {
             ConfigError::new(format!(
-                "the lock manager's thread can't be started: {error}"
+                "the lock manager's watchdog can't be started: {error}"
             ))
         })?;
         Ok(LockManager {

@@ -1,5 +1,15 @@
 //! One locked call: take the lock, run the function, release.
 //!
+//! ```text
+//!           has the lock            the function returns              reply, or `release_timeout`
+//! Entering --------------> Running ----------------------> Releasing -----------------------------> Over
+//!    +-- refused              +-- stopped, or the release runs in the background                      ^
+//!    +------------------------+-----------------------------------------------------------------------+
+//! ```
+//!
+//! 1. The function is dropped before its lock is released, however the call ends. So the call can be dropped at any point.
+//! 2. The function is dropped inside its own call chain. So a locked call in a destructor is nested, and doesn't wait for its own lock.
+//!
 //! The generic code here is compiled once per annotated function, so it is small: it only handles the function and its value. Everything
 //! else is in [`LockedCall`], which is compiled once.
 
@@ -164,7 +174,7 @@ impl LockedCall {
         Poll::Ready(Err(error))
     }
 
-    /// Drops the function inside its own call chain, so that locked calls in its destructors count as nested.
+    /// Drops the function inside its own call chain (invariant 2).
     fn drop_function(&self, drop: impl FnOnce()) {
         match &self.stage {
             Stage::Running(Entered {
@@ -237,7 +247,7 @@ impl<F: Future, E> Run<F, E> {
 impl<F: Future, E> Unpin for Run<F, E> {}
 
 impl<F: Future, E> Drop for Run<F, E> {
-    /// Always drops the function's locals before its lock.
+    /// Always drops the function's locals before its lock (invariant 1).
     fn drop(&mut self) {
         let function = &mut self.function;
         if function.is_some() {

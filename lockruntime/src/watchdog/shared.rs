@@ -162,7 +162,7 @@ impl Shared {
             once: spec.once.is_some(),
             max_waiters: spec.max_waiters,
             lease: spec.lease,
-            presence: timing.presence(),
+            presence_timeout: timing.presence(),
             valid: acquisition.valid(timing),
             channel: Arc::clone(&self.settings.channel),
             holder: spec.holder.clone(),
@@ -181,10 +181,7 @@ impl Shared {
             ticket: acquisition.ticket,
             sharing: spec.sharing,
             keep,
-            result: spec
-                .once
-                .as_ref()
-                .and_then(|once| once.result(clock::now())),
+            result: acquisition.result_to_store(clock::now()),
             timeout: timing.request(spec.lease),
         }
     }

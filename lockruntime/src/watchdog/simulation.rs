@@ -323,7 +323,7 @@ impl World {
                     once: acquisition.spec.once.is_some(),
                     max_waiters: acquisition.spec.max_waiters,
                     lease: ms(LEASE),
-                    presence: timing().presence(),
+                    presence_timeout: timing().presence(),
                     valid: limit,
                     channel,
                     holder: Holder::default(),
@@ -461,7 +461,7 @@ impl World {
                     record: KEY.into(),
                     process: self.processes[process].id,
                     shares: false,
-                    presence: timing().presence(),
+                    presence_timeout: timing().presence(),
                     timeout: ms(40),
                 };
                 let reply = self.store.heartbeat(&heartbeat, now);

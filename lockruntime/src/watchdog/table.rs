@@ -58,7 +58,7 @@ pub(super) enum TableState {
 }
 
 /// Calls for one key that have to wait until earlier calls of this process have released it. Without this, a call could be refused because
-/// of a cancelled call before it.
+/// of a cancelled call before it (invariant 9 of `acquisition`).
 #[derive(Default)]
 struct Gate {
     /// 1 for each ticket that is being released. -1 for a moment if the effects of two steps arrive in the wrong order.
@@ -253,7 +253,7 @@ impl Table {
         {
             let done = |acquisition: &Arc<_>| {
                 let result = Arc::clone(result);
-                (Arc::clone(acquisition), Input::Done { result })
+                (Arc::clone(acquisition), Input::AlreadyDone { result })
             };
             changed.others.extend(queue.once().map(done));
         }

@@ -408,7 +408,7 @@ impl Thread {
                     record,
                     process,
                     shares,
-                    presence: timing.presence(),
+                    presence_timeout: timing.presence(),
                     timeout: interval.max(timing.round_trip * 2),
                 })
                 .collect();

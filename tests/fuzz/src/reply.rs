@@ -5,5 +5,5 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     lockruntime::__fuzzing::reply(bytes);
-    lockruntime::__fuzzing::wake_up(bytes);
+    lockruntime::__fuzzing::handoff_message(bytes);
 });

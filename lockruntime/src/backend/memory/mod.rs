@@ -1,4 +1,8 @@
 //! Locks within one process: the contract's reference implementation.
+//!
+//! The backend follows the same protocol as the scripts for Redis. Each request runs to its end under one mutex, so dropping its future
+//! leaves nothing half done. There are no timers: the next request for a key removes the holders whose leases are over. If callers wait,
+//! that request is one of their heartbeats.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -186,7 +190,7 @@ impl Store {
             lock.expire(now);
             let mut more = false;
             if !lock.queue.is_empty() {
-                lock.extend_presence(request.process, request.presence, now);
+                lock.extend_presence(request.process, request.presence_timeout, now);
                 let (_, head) = granter.advance(lock, now, None, None);
                 more = matches!(head, Head::More);
             }
@@ -315,7 +319,7 @@ impl Granter {
         // before any ticket is removed: a process that was paused keeps the places that it still has
         let alone = lock.queue.is_empty() && lock.fits(request.sharing);
         if request.mode == Mode::Queue && !alone {
-            lock.extend_presence(ticket.process(), request.presence, now);
+            lock.extend_presence(ticket.process(), request.presence_timeout, now);
         }
         let mine = lock.numbers.get(&ticket).copied();
         let (_, head) = self.advance(lock, now, mine, None);
@@ -533,7 +537,7 @@ impl Backend for MemoryBackend {
         Capabilities {
             across_processes: false,
             fifo: true,
-            wakeups: true,
+            handoff_messages: true,
             shares: true,
             once: true,
             ..Capabilities::new()

@@ -1,4 +1,14 @@
 //! Acquires a lock on a quorum, usually in one round trip to all nodes. If several callers try at the same time, it may take more.
+//!
+//! ```text
+//!  +--> attempt with a new token --+--> a majority grants the lock: held
+//!  |                               +--> other tickets have it, or are first: queued or busy
+//!  |                               +--> too few nodes reply: an error
+//!  +--- while there is time -------+    the token is too small, the quorum is new, or in reject mode the votes are split
+//! ```
+//!
+//! The numbers in the comments are those of the [module above](super). If a request is dropped halfway, the locks that it got expire after
+//! the short first lease (rule 3).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -182,7 +192,7 @@ impl Quorum {
         }
     }
 
-    /// When the call began, by the nodes' clocks. All queues are sorted by this.
+    /// When the call began, by the nodes' clocks. All queues are sorted by this (rule 2).
     fn arrival(&self, request: &AcquireRequest) -> u64 {
         let created = request.holder.created;
         let created = created
@@ -207,13 +217,14 @@ impl Quorum {
         median.unwrap_or_else(clock::wall_micros)
     }
 
-    /// Requests the lock on all nodes under one token. Without a majority, releases it on the nodes that granted it.
+    /// Requests the lock on all nodes under one token. Without a majority, releases it on the nodes that granted it (rule 3).
     async fn attempt(
         self: &Arc<Self>,
         request: &AcquireRequest,
         arrival: u64,
         until: Moment,
     ) -> (FencingToken, Votes) {
+        // rule 1
         let token = next_token(&self.greatest, self.server_micros());
         let mut short = request.clone();
         short.lease = short_lease(request);
@@ -297,7 +308,7 @@ impl Quorum {
 
 /// The lease until the first renewal. If the process dies right away, its lock ends after the presence timeout.
 fn short_lease(request: &AcquireRequest) -> Duration {
-    let presence = request.presence.max(Duration::from_millis(100));
+    let presence = request.presence_timeout.max(Duration::from_millis(100));
     request.lease.min(presence)
 }
 
@@ -322,7 +333,7 @@ fn refused(request: &AcquireRequest, votes: &Votes, number: u64) -> Acquired {
     }
 }
 
-/// The error for a node that lost its data and doesn't count.
+/// The error for a node that lost its data and doesn't count (rule 4).
 fn not_counted(left: Duration) -> BackendError {
     BackendError::new(
         BackendErrorKind::NotReady,
@@ -413,7 +424,7 @@ mod tests {
     #[test]
     fn nodes_that_may_have_granted_the_lock_are_cleaned() {
         let mut votes = votes(&[NodeReply::Held, taken(Some(1))]);
-        let timeout = || BackendError::new(BackendErrorKind::Timeout, "no answer");
+        let timeout = || BackendError::new(BackendErrorKind::Timeout, "no reply");
         votes.count(2, Err(timeout()));
         votes.count(3, Err(timeout().unsent()));
         assert_eq!(votes.to_clean, [0, 2, 4]);

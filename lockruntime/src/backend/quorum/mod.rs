@@ -316,7 +316,7 @@ impl Quorum {
             max_waiters: None,
             // a short lease: if the lock is released meanwhile, these few nodes keep it for at most this time
             lease: renew.lease.min(renew.timeout * 4),
-            presence: Duration::ZERO,
+            presence_timeout: Duration::ZERO,
             valid: renew.timeout,
             channel: "".into(),
             holder: Holder::default(),
@@ -389,7 +389,7 @@ impl Backend for QuorumBackend {
         Capabilities {
             across_processes: true,
             fifo: false,
-            wakeups: true,
+            handoff_messages: true,
             shares: false,
             once: false,
             longest_lease: LONGEST_LEASE,

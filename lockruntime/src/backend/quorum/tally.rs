@@ -112,7 +112,7 @@ impl Tally {
             .map(|(node, error)| format!("{}: {error}", name(*node)))
             .collect();
         if self.outstanding() > 0 {
-            why.push(format!("{} had not answered by then", self.outstanding()));
+            why.push(format!("{} had not replied by then", self.outstanding()));
         }
         // if all these nodes report the same lasting error, it is the error of the call; so is a wrong address
         let lasts =
@@ -131,7 +131,7 @@ impl Tally {
         BackendError::new(
             kind,
             format!(
-                "{} of {} nodes answered, {} are needed ({})",
+                "{} of {} nodes replied, {} are needed ({})",
                 self.yes.len() + self.no.len(),
                 self.nodes,
                 majority(self.nodes),
@@ -148,7 +148,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn silent() -> BackendError {
-        BackendError::new(BackendErrorKind::Timeout, "no answer")
+        BackendError::new(BackendErrorKind::Timeout, "no reply")
     }
 
     #[test]
@@ -223,7 +223,7 @@ mod tests {
         assert!(!tally.is_quorate());
         assert_eq!(
             error.to_string(),
-            "1 of 3 nodes answered, 2 are needed (b:2: no answer; 1 had not answered by then)"
+            "1 of 3 nodes replied, 2 are needed (b:2: no reply; 1 had not replied by then)"
         );
     }
 }

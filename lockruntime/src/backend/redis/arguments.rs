@@ -74,7 +74,7 @@ pub(super) fn acquire(
     let digits = digits.format(last);
     text.add(&"0000000000000"[digits.len().min(13)..]);
     text.add(digits).add(" ");
-    text.number(millis_up(request.presence)).add(mode);
+    text.number(millis_up(request.presence_timeout)).add(mode);
     if let Some(most) = request.max_waiters {
         text.number(most);
     }

@@ -95,7 +95,7 @@ impl RedisShared {
                 keys::write(&request.record, count, command);
             }
             command.write_arg_fmt(longest.process);
-            command.write_arg_fmt(millis_up(longest.presence));
+            command.write_arg_fmt(millis_up(longest.presence_timeout));
         };
         let called = self.call(&mut route, script, count * requests.len(), write);
         let parts = (called.await.map_err(|no| no.error)).and_then(|(connection, value)| {

@@ -26,7 +26,7 @@ pub fn reply(bytes: &[u8]) {
 }
 
 /// Decodes a handoff message, and checks that encoding it gives the same message.
-pub fn wake_up(message: &[u8]) {
+pub fn handoff_message(message: &[u8]) {
     if let Some(handoff) = reply::handoff(message) {
         let again = format!("{} {} {}", handoff.ticket, handoff.number, handoff.token);
         assert_eq!(reply::handoff(again.as_bytes()), Some(handoff));

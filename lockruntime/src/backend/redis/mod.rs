@@ -352,7 +352,7 @@ fn no_reply(connection: &Connection, limit: Duration) -> BackendError {
         return BackendError::new(BackendErrorKind::Unreachable, message);
     }
     let message = format!(
-        "Redis at {address} gave no answer within {} ms",
+        "Redis at {address} gave no reply within {} ms",
         limit.as_millis()
     );
     BackendError::new(BackendErrorKind::Timeout, message)
@@ -376,7 +376,7 @@ impl Backend for RedisBackend {
         Capabilities {
             across_processes: true,
             fifo: true,
-            wakeups: true,
+            handoff_messages: true,
             shares: true,
             once: true,
             ..Capabilities::new()

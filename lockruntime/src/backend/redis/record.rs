@@ -129,7 +129,7 @@ mod tests {
             once: false,
             max_waiters: None,
             lease: Duration::from_secs(30),
-            presence: Duration::from_secs(2),
+            presence_timeout: Duration::from_secs(2),
             valid: Duration::from_secs(1),
             channel: "".into(),
             holder,

@@ -214,7 +214,7 @@ pub(super) fn failed(address: &str, error: RedisError) -> BackendError {
         }
         // the last two don't occur here: a single server has no quorum, and replicas are checked elsewhere
         Timeout | NoQuorum | NotReplicated => {
-            format!("Redis at {address} gave no answer in time; it may be overloaded or cut off")
+            format!("Redis at {address} gave no reply in time; it may be overloaded or cut off")
         }
         NotReady if code("NOREPLICAS") => format!(
             "Redis at {address} has fewer replicas in sync than its min-replicas-to-write; wait for them, or lower it"

@@ -53,12 +53,12 @@ async fn read_info(connection: &Connection) -> Result<String, String> {
         .await
     {
         Some(Ok(value)) => String::from_redis_value(value)
-            .map_err(|_unreadable| "the answer to INFO can't be read".to_owned()),
+            .map_err(|_unreadable| "the reply to INFO can't be read".to_owned()),
         Some(Err(error)) if server_error::is_withheld(&error) => {
             Err("version, memory and replicas can't be read; the user needs +info".to_owned())
         }
         Some(Err(error)) => Err(error.to_string()),
-        None => Err("no answer to INFO in time".to_owned()),
+        None => Err("no reply to INFO in time".to_owned()),
     }
 }
 

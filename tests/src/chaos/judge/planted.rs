@@ -246,7 +246,7 @@ proptest! {
     }
 
     #[test]
-    fn a_lost_wake_up_is_found(turns in turns(), pick in any::<usize>(), by in 221_u64..5_000) {
+    fn a_lost_handoff_message_is_found(turns in turns(), pick in any::<usize>(), by in 221_u64..5_000) {
         let mut evidence = history(&turns);
         let (first, second) = neighbours(&evidence, pick);
         let free = body(&mut evidence, first).last_sign;

@@ -353,7 +353,7 @@ impl Connection {
     /// Rejects answers of a retired connection: a master that was frozen during a failover still believes that it is the master.
     fn check(&self, answer: Result<Value, RedisError>) -> Result<Value, RedisError> {
         if answer.is_ok() && self.is_retired() {
-            let too_late = "it answered after another server had become the master";
+            let too_late = "it replied after another server had become the master";
             return Err((ErrorKind::Io, too_late).into());
         }
         match &answer {

@@ -94,13 +94,13 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    /// The failure that the server gave no answer in time.
-    pub(super) fn no_answer(&self) -> Failure {
+    /// The failure that the server gave no reply in time.
+    pub(super) fn no_reply(&self) -> Failure {
         #[cfg(feature = "tls")]
         let tls = self.tls.is_some();
         #[cfg(not(feature = "tls"))]
         let tls = false;
-        Failure::NoAnswer { tls }
+        Failure::NoReply { tls }
     }
 
     /// Connects and logs in.

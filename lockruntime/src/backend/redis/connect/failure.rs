@@ -11,7 +11,7 @@ use crate::health::Health;
 #[derive(Clone)]
 pub(in crate::backend::redis) enum Failure {
     /// No answer in time. With `tls` it may be the handshake that got none.
-    NoAnswer { tls: bool },
+    NoReply { tls: bool },
     /// An error of the client library or the server.
     Redis(RedisError),
     /// The TLS handshake failed.
@@ -34,7 +34,7 @@ pub(in crate::backend::redis) enum Failure {
 impl Failure {
     pub(in crate::backend::redis) fn into_error(self, address: &str) -> BackendError {
         match self {
-            Self::NoAnswer { tls } => {
+            Self::NoReply { tls } => {
                 let (how, what) = if tls {
                     (" over TLS", ", that it speaks TLS there,")
                 } else {
@@ -43,7 +43,7 @@ impl Failure {
                 BackendError::new(
                     BackendErrorKind::Unreachable,
                     format!(
-                        "Redis at {address} doesn't answer to a new connection{how}; check the address{what} and the network between"
+                        "Redis at {address} doesn't reply to a new connection{how}; check the address{what} and the network between"
                     ),
                 )
             }
@@ -73,7 +73,7 @@ impl Failure {
             Self::NoSentinel(_) => BackendError::new(
                 BackendErrorKind::Unreachable,
                 format!(
-                    "no sentinel of {address} answers; check the addresses and that they are running"
+                    "no sentinel of {address} replies; check the addresses and that they are running"
                 ),
             ),
             #[cfg(feature = "sentinel")]

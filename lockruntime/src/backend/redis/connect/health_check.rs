@@ -28,14 +28,14 @@ pub(super) async fn run(supervisor: &Supervisor, limit: Duration) -> Result<Heal
     };
     query(&connection).await.ok_or_else(|| {
         let message = format!(
-            "Redis at {} gave no answer to INFO in time; it may be overloaded or cut off",
+            "Redis at {} gave no reply to INFO in time; it may be overloaded or cut off",
             connection.address()
         );
         BackendError::new(BackendErrorKind::Timeout, message)
     })
 }
 
-/// Reads `INFO`, and adds what was found while connecting. `None` if there is no answer.
+/// Reads `INFO`, and adds what was found while connecting. `None` if there is no reply.
 pub(super) async fn query(connection: &Connection) -> Option<Health> {
     let info = redis::cmd("INFO");
     let mut health = match connection.within(LIMIT, connection.send(&info)).await? {

@@ -102,7 +102,7 @@ impl<'a> Route<'a> {
             .map_or(self.limit, |until| until.since(clock::now()))
     }
 
-    /// Reports that there was no answer. In a cluster another server may have the key now.
+    /// Reports that there was no reply. In a cluster another server may have the key now.
     pub(in crate::backend::redis) fn timed_out(&self) {
         match self.topology {
             Topology::Single(_) => {}

@@ -84,11 +84,11 @@ pub(in crate::backend::redis) enum Source {
 }
 
 impl Source {
-    fn no_answer(&self) -> Failure {
+    fn no_reply(&self) -> Failure {
         match self {
-            Self::Server(endpoint) => endpoint.no_answer(),
+            Self::Server(endpoint) => endpoint.no_reply(),
             #[cfg(feature = "sentinel")]
-            Self::Master(_) => Failure::NoAnswer { tls: false },
+            Self::Master(_) => Failure::NoReply { tls: false },
         }
     }
 
@@ -138,7 +138,7 @@ impl Supervisor {
         Self {
             state: watch::Sender::new(ConnectionState::Down {
                 attempts: 0,
-                failure: source.no_answer(),
+                failure: source.no_reply(),
             }),
             down_since: AtomicU64::new(0),
             is_node: false,
@@ -223,7 +223,7 @@ impl Supervisor {
                 ConnectionState::Up(connection) => Ok(Arc::clone(connection)),
                 ConnectionState::Down { failure, .. } => Err(failure.clone()),
             },
-            Some(Err(_)) | None => Err(self.source.no_answer()),
+            Some(Err(_)) | None => Err(self.source.no_reply()),
         }
     }
 
@@ -249,7 +249,7 @@ impl Supervisor {
                 Some(Ok(connected)) => connected,
                 failed => {
                     let failure = failed.and_then(Result::err);
-                    let failure = failure.unwrap_or_else(|| self.source.no_answer());
+                    let failure = failure.unwrap_or_else(|| self.source.no_reply());
                     self.failed(failure, current.as_ref());
                     let pausing = self.pause(&mut pause, first_connected(&mut attempts));
                     match self.while_following(current.as_ref(), pausing).await {
@@ -445,7 +445,7 @@ impl Supervisor {
             if drops {
                 *state = ConnectionState::Down {
                     attempts: 0,
-                    failure: self.source.no_answer(),
+                    failure: self.source.no_reply(),
                 };
             }
             drops
@@ -516,7 +516,7 @@ impl Supervisor {
             future::join(checks, subscribing).await;
         let received = clock::now();
         let ((by_hash, round_trip), script) = rights;
-        // if this process was paused meanwhile, only one of the two looks slow; with RESP2, connecting may need no answer
+        // if this process was paused meanwhile, only one of the two looks slow; with RESP2, connecting may need no reply
         let round_trip = if endpoint.pushes {
             round_trip.min(connecting)
         } else {

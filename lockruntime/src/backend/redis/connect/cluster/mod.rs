@@ -372,7 +372,7 @@ fn probe(slots: &Slots, address: &str, prefix: &str) -> String {
 fn endpoint_at(address: &str, server: &Endpoint) -> Result<Endpoint, Failure> {
     let parts = address.rsplit_once(':');
     let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = parts.ok_or(Failure::NoAnswer { tls: false })?;
+    let (host, port) = parts.ok_or(Failure::NoReply { tls: false })?;
     server.at(host, port)
 }
 

@@ -47,7 +47,7 @@ impl TopologyProbe {
             .map(|address| self.query_one(address, server))
             .collect();
         let (maps, failure) = self.queries.run(queries, STRAGGLERS).await;
-        Slots::of_most(&maps).ok_or(failure.unwrap_or(Failure::NoAnswer { tls: false }))
+        Slots::of_most(&maps).ok_or(failure.unwrap_or(Failure::NoReply { tls: false }))
     }
 
     async fn query_one(
