@@ -206,11 +206,14 @@ pub fn current() -> Option<HeldLock> {
     innermost().map(|entry| entry.lock.clone())
 }
 
-/// The innermost function of this call chain that holds this key of this manager. A function that released the key, or runs on after a
-/// loss, doesn't hold it.
+/// The innermost function of this call chain that holds this key of this manager. A function that has ended, has released the key, or
+/// runs on after a loss, doesn't hold it.
 pub(crate) fn holder(watchdog: &Watchdog, record: &str) -> Option<Arc<ChainEntry>> {
     let mut entry = innermost()?;
-    while *entry.key.acquisition.spec.record != *record || !entry.watchdog.is(watchdog) {
+    while *entry.key.acquisition.spec.record != *record
+        || !entry.watchdog.is(watchdog)
+        || entry.key.is_left()
+    {
         entry = Arc::clone(entry.outer.as_ref()?);
     }
     covers(&entry.key, clock::now()).then_some(entry)

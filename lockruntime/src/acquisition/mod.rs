@@ -75,7 +75,7 @@ use std::time::Duration;
 use tokio::runtime::Id;
 use tokio::sync::Notify;
 
-use crate::clock::{self, Moment};
+use crate::clock::Moment;
 use crate::error::{BackendError, LockError, LossReason};
 use crate::identity::Origin;
 use crate::mutex::lock;
@@ -249,11 +249,6 @@ impl Acquisition {
             }
             changed.await;
         }
-    }
-
-    /// Waits until the lock is no longer held, and returns why.
-    pub(crate) async fn until_ended(&self) -> LossReason {
-        self.changed(|| self.ended(clock::now())).await
     }
 
     /// The number of the latest [`Input::Extended`].

@@ -129,7 +129,7 @@ impl HeldLock {
     #[must_use]
     pub fn remaining(&self) -> Duration {
         let now = clock::now();
-        let left = self.keys().map(|key| key.acquisition.deadline().since(now));
+        let left = self.keys().map(|key| key.deadline().since(now));
         left.min().unwrap_or_default()
     }
 
@@ -137,15 +137,13 @@ impl HeldLock {
     #[must_use]
     pub fn is_held(&self) -> bool {
         let now = clock::now();
-        self.keys().all(|key| key.acquisition.is_held(now))
+        self.keys().all(|key| now < key.deadline())
     }
 
     /// Completes when the lock is lost. With several keys, completes as soon as any key is lost. Completes at once if the lock was
     /// released. Cancel safe.
     pub async fn lost(&self) -> LossReason {
-        let lost = self
-            .keys()
-            .map(|key| Box::pin(key.acquisition.until_ended()));
+        let lost = self.keys().map(|key| Box::pin(key.lost()));
         futures_util::future::select_all(lost).await.0
     }
 

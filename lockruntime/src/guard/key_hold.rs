@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::acquisition::{Acquisition, ReleaseOutcome};
 use crate::backend::{BackendError, BackendErrorKind};
-use crate::clock::Moment;
+use crate::clock::{self, Moment};
 use crate::error::{LockError, LossReason};
 use crate::token::FencingToken;
 
@@ -67,15 +67,42 @@ impl KeyHold {
         }
     }
 
-    /// Why the function has to be dropped now; `None` if it may run.
-    pub(crate) fn stops(&self, now: Moment) -> Option<LossReason> {
-        if !self.is_nested() {
-            return self.acquisition.stops(now);
+    /// Whether this is the key of a nested function that has ended.
+    pub(crate) fn is_left(&self) -> bool {
+        (self.nested.as_ref()).is_some_and(|nested| nested.ended.load(Ordering::SeqCst))
+    }
+
+    /// Whether a nested function around this one has ended (invariant 2 of `nesting`).
+    fn is_orphaned(&self) -> bool {
+        let all = std::iter::successors(self.nested.as_ref(), |inner| inner.outer.as_ref());
+        all.skip(1).any(|outer| outer.ended.load(Ordering::SeqCst))
+    }
+
+    /// Until when the function holds the key without a further renewal. Zero if it doesn't hold the key.
+    pub(crate) fn deadline(&self) -> Moment {
+        if self.is_orphaned() {
+            return Moment::ZERO;
         }
-        // invariant 2 of `nesting`
-        let mut around = std::iter::successors(self.nested.as_ref(), |inner| inner.outer.as_ref());
-        let outlived = around.any(|function| function.ended.load(Ordering::SeqCst));
-        (self.acquisition.ended(now)).or(outlived.then_some(LossReason::Released))
+        self.acquisition.deadline()
+    }
+
+    /// Why the function no longer holds the key; `None` while it does.
+    fn loss(&self, now: Moment) -> Option<LossReason> {
+        (self.acquisition.ended(now)).or(self.is_orphaned().then_some(LossReason::Released))
+    }
+
+    /// Waits until the function no longer holds the key, and returns why.
+    pub(crate) async fn lost(&self) -> LossReason {
+        self.acquisition.changed(|| self.loss(clock::now())).await
+    }
+
+    /// Why the function has to be dropped now; `None` if it may run. `on_lost` of an outer call doesn't apply to a nested function.
+    pub(crate) fn stops(&self, now: Moment) -> Option<LossReason> {
+        if self.is_nested() {
+            self.loss(now)
+        } else {
+            self.acquisition.stops(now)
+        }
     }
 
     /// The error of a call whose lock ended for this reason.

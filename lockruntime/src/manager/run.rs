@@ -132,9 +132,7 @@ impl LockedCall {
                     .cloned()
                     .collect();
                 Box::pin(async move {
-                    let ends = outer
-                        .iter()
-                        .map(|key| Box::pin(key.acquisition.changed(|| key.stops(clock::now()))));
+                    let ends = outer.iter().map(|key| Box::pin(key.lost()));
                     futures_util::future::select_all(ends).await;
                 })
             });

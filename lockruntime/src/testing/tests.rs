@@ -265,3 +265,32 @@ async fn a_call_inside_once_can_release_its_own_key() {
         assert_eq!(done.unwrap().unwrap().value, [true, false], "{keys:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_from_an_ended_nested_function_uses_the_outer_lock() {
+    let test = TestLocks::new();
+    let lock = |key| test.manager().lock(key);
+    let mut job = Box::pin(lock("b").run(async {
+        tokio::time::sleep(MINUTE * 2).await;
+        lock("a").run(async {}).await
+    }));
+    let outer = async {
+        let middle = async { tokio::time::timeout(MINUTE, &mut job).await.is_err() };
+        assert!(lock("a").run(middle).await.unwrap(), "the job still runs");
+        job.await
+    };
+    lock("a").run(outer).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_from_an_ended_nested_function_is_not_held() {
+    let test = TestLocks::new();
+    let lock = || test.manager().lock("a");
+    let inner = lock().run(async { crate::nesting::current().unwrap() });
+    let outer = async {
+        let inner = lock().run(inner).await.unwrap().unwrap();
+        assert!(!inner.is_held() && inner.remaining().is_zero());
+        assert_eq!(inner.lost().await, LossReason::Released);
+    };
+    lock().run(outer).await.unwrap();
+}

@@ -356,11 +356,7 @@ impl World {
                     ticket,
                     sharing,
                     keep,
-                    result: acquisition
-                        .spec
-                        .once
-                        .as_ref()
-                        .and_then(|once| once.result(now)),
+                    result: acquisition.result_to_store(now),
                     timeout: limit,
                 };
                 let released = self.store.release(&release, now);

@@ -395,7 +395,7 @@ impl Connection {
         self.liveness.replaced.load(Ordering::Acquire)
     }
 
-    /// Waits for a call for at most `limit`. Returns `None` on a timeout.
+    /// Waits for a call for `limit`, and one [`SILENT_PAUSE`] more. Returns `None` on a timeout.
     ///
     /// A connection that was idle counts as silent early, before `limit` is over. As soon as the new connection is there, this
     /// returns `None`, so that the caller can repeat the call on it.
@@ -404,23 +404,28 @@ impl Connection {
         limit: Duration,
         call: impl Future<Output = T>,
     ) -> Option<T> {
+        let mut call = pin!(call);
         let early = IDLE_SILENCE.max(self.round_trip() * 2);
         let answer = if early < limit && self.liveness.silence.lasts(IDLE) {
-            let mut call = pin!(call);
             match clock::within(early, &mut call).await {
                 Some(answer) => return Some(answer),
                 None if self.liveness.silence.lasts(early) => self.liveness.mark_silent(),
                 // other requests were answered, so the server is only busy
                 None => {}
             }
-            let answer = clock::within(limit - early, call);
+            let answer = clock::within(limit - early, &mut call);
             match future::select(pin!(answer), pin!(self.liveness.replacement())).await {
                 Either::Left((answer, _)) => answer,
                 Either::Right(((), _)) => None,
             }
         } else {
-            clock::within(limit, call).await
+            clock::within(limit, &mut call).await
         };
+        if answer.is_some() {
+            return answer;
+        }
+        // after a pause of this thread, the timer fires before the connection's task has read the reply from the socket
+        let answer = clock::within(SILENT_PAUSE, call).await;
         if answer.is_none() {
             self.liveness.timed_out();
         }
