@@ -212,7 +212,7 @@ pub(crate) fn holder(watchdog: &Watchdog, record: &str) -> Option<Arc<ChainEntry
     let mut entry = innermost()?;
     while *entry.key.acquisition.spec.record != *record
         || !entry.watchdog.is(watchdog)
-        || entry.key.is_left()
+        || entry.key.function_has_ended()
     {
         entry = Arc::clone(entry.outer.as_ref()?);
     }

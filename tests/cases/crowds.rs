@@ -90,13 +90,14 @@ async fn d08_a_crowd_waits_for_its_own_requests() {
     tidy::end(&server, "boleto:d08", timing::lease(), 0).await;
 }
 
-/// The watchdog's thread doesn't run for longer than a request may take, as under a CPU quota. Meanwhile the replies wait in its socket.
+/// The watchdog's thread is paused past the timeout of its requests, as under a CPU quota. Meanwhile the replies wait in its socket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d08_a_paused_watchdog_keeps_its_connection() {
     let (server, key) = (RedisServer::start(), "boleto:d08-paused");
     let proxy = Proxy::before(&server.address());
     let builder = LockManager::builder().url(&server.url_at(&proxy.address()));
-    let builder = builder.direct(false).on_event(|event| {
+    let (paused, pauses) = std::sync::mpsc::channel();
+    let builder = builder.direct(false).on_event(move |event| {
         if let Event::Waiting {
             rank: 20,
             joined: true,
@@ -105,6 +106,7 @@ async fn d08_a_paused_watchdog_keeps_its_connection() {
         {
             // twice the default timeout, and less than the default presence timeout
             std::thread::sleep(Duration::from_millis(800));
+            paused.send(std::thread::current()).unwrap();
         }
     });
     let locks = builder.build().unwrap();
@@ -122,6 +124,8 @@ async fn d08_a_paused_watchdog_keeps_its_connection() {
     timing::until("all wait", timing::timeout(), waiting).await;
     drop(holder);
     timing::soon("all had the lock", calls.join_all()).await;
+    let thread = pauses.try_recv().expect("there was a pause");
+    assert_eq!(thread.name(), Some("lockruntime"));
     assert_eq!(raw.calls("subscribe"), 1, "the connection was replaced");
     tidy::end(&server, key, timing::lease(), 0).await;
 }
@@ -164,7 +168,8 @@ async fn d08_heartbeats_of_many_keys_share_requests() {
 
     let scripts = || raw.calls("evalsha") + raw.calls("eval");
     let (places, start, before) = (queues(), Instant::now(), scripts());
-    timing::pass(presence + heartbeat).await;
+    // without heartbeats, a queue expires after twice the presence timeout
+    timing::pass(presence * 2 + heartbeat).await;
     let each = (scripts() - before) as f64 / start.elapsed().div_duration_f64(heartbeat);
     assert!(each < 40.0, "{each} requests in each interval");
     assert_eq!(queues(), places);

@@ -68,19 +68,19 @@ impl KeyHold {
     }
 
     /// Whether this is the key of a nested function that has ended.
-    pub(crate) fn is_left(&self) -> bool {
+    pub(crate) fn function_has_ended(&self) -> bool {
         (self.nested.as_ref()).is_some_and(|nested| nested.ended.load(Ordering::SeqCst))
     }
 
     /// Whether a nested function around this one has ended (invariant 2 of `nesting`).
-    fn is_orphaned(&self) -> bool {
+    fn outer_has_ended(&self) -> bool {
         let all = std::iter::successors(self.nested.as_ref(), |inner| inner.outer.as_ref());
         all.skip(1).any(|outer| outer.ended.load(Ordering::SeqCst))
     }
 
     /// Until when the function holds the key without a further renewal. Zero if it doesn't hold the key.
     pub(crate) fn deadline(&self) -> Moment {
-        if self.is_orphaned() {
+        if self.outer_has_ended() {
             return Moment::ZERO;
         }
         self.acquisition.deadline()
@@ -88,7 +88,7 @@ impl KeyHold {
 
     /// Why the function no longer holds the key; `None` while it does.
     fn loss(&self, now: Moment) -> Option<LossReason> {
-        (self.acquisition.ended(now)).or(self.is_orphaned().then_some(LossReason::Released))
+        (self.acquisition.ended(now)).or(self.outer_has_ended().then_some(LossReason::Released))
     }
 
     /// Waits until the function no longer holds the key, and returns why.

@@ -18,7 +18,7 @@ use crate::token::OwnerToken;
 
 /// The shortest pause between two heartbeats.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
-/// At how many moments of an interval the regular heartbeats of all keys are due.
+/// An interval is divided into this many parts. Heartbeats that are due in the same part are sent together.
 const PHASES: u32 = 10;
 /// How many tickets may send an acquire request at the same time, after the storage lost its data.
 const AT_ONCE: usize = 64;

@@ -83,6 +83,7 @@ pub(crate) async fn outlives_its_outer<S: Storage>(scene: Scene<S>) {
 /// The same if the function that it outlives is nested too. The lock is still held, but the next nested call may run now.
 pub(crate) async fn outlives_a_nested_outer<S: Storage>(scene: Scene<S>) {
     let manager = scene.storage.manager();
+    // no renewals, because each of them would wake the task too
     let lock = || {
         manager
             .lock(&scene.key)

@@ -7,7 +7,7 @@
 //!  +--- while there is time -------+    the token is too small, the quorum is new, or in reject mode the votes are split
 //! ```
 //!
-//! The numbers in the comments are those of the [module above](super). If a request is dropped halfway, the locks that it got expire after
+//! Rules 1 to 4 are the numbered points in the header of [`quorum`](super). If a request is dropped halfway, the locks that it got expire after
 //! the short first lease (rule 3).
 
 use std::collections::BTreeMap;

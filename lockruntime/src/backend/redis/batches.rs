@@ -72,7 +72,8 @@ impl RedisShared {
         .await;
     }
 
-    /// Sends heartbeats in one call, with the script for shared locks if `shares`. Returns the requests that need that script instead.
+    /// Sends heartbeats in one call, with the script for shared locks if `shares`. The other script skips shared locks: this returns
+    /// their requests.
     async fn heartbeat_together<'a>(
         &self,
         requests: &[(usize, &'a HeartbeatRequest)],

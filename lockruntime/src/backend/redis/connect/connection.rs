@@ -33,9 +33,9 @@ use crate::health::Finding;
 use crate::options::SLOW_ROUND_TRIP;
 
 /// A connection counts as silent after this many timeouts in a row.
-const SUSPECT_TIMEOUTS: u32 = 2;
+const SILENT_TIMEOUTS: u32 = 2;
 /// It must also have had no reply for this long: on a busy machine, short requests time out while others are answered.
-const SUSPECT_SILENCE: Duration = Duration::from_millis(200);
+const LEAST_SILENCE: Duration = Duration::from_millis(200);
 /// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection.
 const IDLE: Duration = Duration::from_secs(1);
 /// An idle connection counts as silent after this time without an answer. Shorter pauses happen on a busy machine.
@@ -72,7 +72,7 @@ impl Silence {
     /// Counts a timeout. Returns whether the connection is silent now.
     fn timed_out(&self, at_least: Duration) -> bool {
         let timeouts = self.timeouts.fetch_add(1, Ordering::Relaxed) + 1;
-        timeouts >= SUSPECT_TIMEOUTS && self.lasts(at_least)
+        timeouts >= SILENT_TIMEOUTS && self.lasts(at_least)
     }
 }
 
@@ -107,7 +107,7 @@ impl Liveness {
     }
 
     fn timed_out(&self) {
-        if self.silence.timed_out(SUSPECT_SILENCE) {
+        if self.silence.timed_out(LEAST_SILENCE) {
             self.mark_silent();
         }
     }
@@ -332,7 +332,7 @@ impl Connection {
             }
             // one timeout can also mean that other callers waited first
             None => {
-                if self.wait_silence.timed_out(SUSPECT_SILENCE.max(limit * 2)) {
+                if self.wait_silence.timed_out(LEAST_SILENCE.max(limit * 2)) {
                     self.liveness.suspect();
                 }
                 None
