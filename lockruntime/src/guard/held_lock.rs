@@ -178,6 +178,11 @@ impl HeldLock {
                 longest,
             });
         }
+        for key in self.keys() {
+            if let Some(reason) = key.loss(clock::now()) {
+                return Err(key.ended(reason));
+            }
+        }
         // only renewals from this step on request the new length
         let step = |key: &KeyHold| {
             if let Some(watchdog) = &watchdog {

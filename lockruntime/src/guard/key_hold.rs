@@ -87,7 +87,7 @@ impl KeyHold {
     }
 
     /// Why the function no longer holds the key; `None` while it does.
-    fn loss(&self, now: Moment) -> Option<LossReason> {
+    pub(super) fn loss(&self, now: Moment) -> Option<LossReason> {
         (self.acquisition.ended(now)).or(self.outer_has_ended().then_some(LossReason::Released))
     }
 

@@ -291,6 +291,38 @@ async fn a_lock_from_an_ended_nested_function_is_not_held() {
         let inner = lock().run(inner).await.unwrap().unwrap();
         assert!(!inner.is_held() && inner.remaining().is_zero());
         assert_eq!(inner.lost().await, LossReason::Released);
+        let extended = inner.extend(MINUTE).await;
+        assert!(matches!(extended, Err(LockError::Lost { .. })));
     };
     lock().run(outer).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_names_no_single_owner_of_a_shared_lock() {
+    let test = TestLocks::new();
+    let read = || test.manager().lock("a").read().acquire();
+    let (_first, latest) = (read().await.unwrap(), read().await.unwrap());
+    let listed = test.manager().list("*").await.unwrap().locks.remove(0);
+    let crate::backend::LockState::Held(held) = listed.state else {
+        panic!("{listed:?}");
+    };
+    assert!(held.is_of_several());
+    assert_eq!(held.token, latest.fencing_token());
+}
+
+/// One request gives the lock to at most 64 readers.
+#[tokio::test(start_paused = true)]
+async fn many_readers_enter_within_two_heartbeats() {
+    let test = TestLocks::new();
+    let lock = || test.manager().lock("a");
+    let writer = lock().acquire().await.unwrap();
+    let readers = (0..1_000).map(|_| async { lock().read().acquire().await.unwrap() });
+    let release = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        writer.release().await.unwrap();
+        Instant::now()
+    };
+    let (_readers, released) = tokio::join!(futures_util::future::join_all(readers), release);
+    let took = released.elapsed();
+    assert!(took < Duration::from_secs(1), "{took:?}");
 }

@@ -150,8 +150,10 @@ impl KeyQueue {
                 }
                 let next = self.waiting.range((first, OwnerToken::ALL)..).next();
                 let ours = next.is_some_and(|((number, _), _)| *number == first);
-                // dead tickets delay nobody while the lock is held; when it is free, one heartbeat follows the other until they are gone
-                self.plan(sent, ours || reply.more, reply.left, now);
+                self.plan(sent, ours, reply.left, now);
+                if reply.more {
+                    self.next = self.next.min(now + SHORTEST_PAUSE);
+                }
                 first
             }
             // without a heartbeat for this long, the storage may have removed all our tickets

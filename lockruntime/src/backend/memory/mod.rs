@@ -350,6 +350,7 @@ impl Granter {
         }
         if mine.is_none()
             && let Some(most) = request.max_waiters
+            && lock.queue.len() as u64 >= u64::from(most)
             && lock.living(now) >= u64::from(most)
         {
             let waiting = Some(lock.queue.len() as u64);
@@ -451,6 +452,17 @@ impl Lock {
 
     fn owner(&mut self, ticket: OwnerToken) -> Option<&mut Owner> {
         self.owners.iter_mut().find(|owner| owner.ticket == ticket)
+    }
+
+    /// The lock's record, as Redis stores it: a shared lock has no single owner, and the other fields describe its latest holder.
+    fn record(&self, now: Moment) -> Option<Held> {
+        let owners = || self.owners.iter().filter(|owner| owner.until > now);
+        let mut held = owners().next_back()?.held(now);
+        if !held.sharing.is_alone() {
+            held.owner = OwnerToken::ALL;
+            held.left = owners().map(|owner| owner.until).max()?.since(now);
+        }
+        Some(held)
     }
 
     /// Whether one more ticket with this `sharing` may hold the lock.
@@ -608,8 +620,7 @@ impl Backend for MemoryBackend {
             .iter()
             .filter_map(|(record, lock)| {
                 let key = listing.key_of(record)?.to_owned();
-                let owner = lock.owners.iter().find(|owner| owner.until > now);
-                let state = owner.map_or(LockState::Free, |owner| LockState::Held(owner.held(now)));
+                let state = lock.record(now).map_or(LockState::Free, LockState::Held);
                 let waiting = lock.queue.len() as u64;
                 (state != LockState::Free || waiting > 0).then(|| Listed {
                     key,
