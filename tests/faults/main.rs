@@ -15,6 +15,7 @@ mod many_locks;
 mod network;
 mod paused;
 mod quorum;
+mod quorum_queues;
 mod record;
 mod schedule;
 mod shutdown;

@@ -41,7 +41,8 @@ pub(crate) enum Input {
     AlreadyDone {
         result: Arc<[u8]>,
     },
-    /// The ticket is no longer in the queue. It has the lock and the message was lost, or it has lost its place.
+    /// The ticket is no longer in the queue. It has the lock and the message was lost, or it has lost its place. On a quorum also: the
+    /// lock is free, and it is this ticket's turn.
     NotQueued,
     /// The timer of the acquisition is due.
     Timer {

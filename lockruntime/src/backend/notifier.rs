@@ -34,40 +34,73 @@ impl Handoff {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Notification {
     Handoff(Handoff),
+    /// The lock is free, and this ticket is first on a node of a quorum.
+    #[cfg_attr(
+        not(feature = "quorum"),
+        expect(dead_code, reason = "only for a quorum")
+    )]
+    TryNow(OwnerToken),
     Reconnected,
     RoundTrip(Duration),
 }
 
 /// Receives the events of a backend. Cheap to clone; never blocks.
 #[derive(Clone)]
-pub struct Notifier(Arc<dyn Fn(Notification) + Send + Sync>);
+pub struct Notifier {
+    notify: Arc<dyn Fn(Notification) + Send + Sync>,
+    waits: Arc<dyn Fn(OwnerToken) -> bool + Send + Sync>,
+}
 
 impl Notifier {
     pub(crate) fn new(notify: impl Fn(Notification) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(notify))
+        Self {
+            notify: Arc::new(notify),
+            waits: Arc::new(|_| true),
+        }
+    }
+
+    /// Lets the backend find out whether a ticket's call still waits. Without this, all tickets count as waiting.
+    pub(crate) fn with_waiters(
+        mut self,
+        waits: impl Fn(OwnerToken) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.waits = Arc::new(waits);
+        self
+    }
+
+    /// Whether the call of this ticket still waits for its lock.
+    #[cfg(feature = "quorum")]
+    pub(crate) fn waits(&self, ticket: OwnerToken) -> bool {
+        (self.waits)(ticket)
+    }
+
+    /// Makes a queued ticket send another acquire request. Unlike a handoff, this doesn't end the pause after a failed request.
+    #[cfg(feature = "quorum")]
+    pub(crate) fn try_now(&self, ticket: OwnerToken) {
+        (self.notify)(Notification::TryNow(ticket));
     }
 
     /// Forwards the event of another backend.
     #[cfg(any(feature = "redis", feature = "testing"))]
     pub(crate) fn notify(&self, notification: Notification) {
-        (self.0)(notification);
+        (self.notify)(notification);
     }
 
     /// A ticket of this process has got its lock. You may report a handoff late, twice, or for an unknown ticket.
     pub fn handoff(&self, handoff: Handoff) {
-        (self.0)(Notification::Handoff(handoff));
+        (self.notify)(Notification::Handoff(handoff));
     }
 
     /// Reports the round-trip time to the storage. Call this method when the time rises to 10 ms or more, and when the time falls below
     /// 10 ms again. The manager adapts its timeouts.
     pub fn round_trip(&self, time: Duration) {
-        (self.0)(Notification::RoundTrip(time));
+        (self.notify)(Notification::RoundTrip(time));
     }
 
     /// The storage can be reached again, and may have lost data. The manager renews every lock at once, and sends a heartbeat for every
     /// queue.
     pub fn reconnected(&self) {
-        (self.0)(Notification::Reconnected);
+        (self.notify)(Notification::Reconnected);
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{BackendError, Handoff};
 use crate::options::Sharing;
-use crate::token::FencingToken;
+use crate::token::{FencingToken, OwnerToken};
 
 /// The reply to an [`AcquireRequest`](super::AcquireRequest).
 #[derive(Debug)]
@@ -78,16 +78,23 @@ pub struct HeartbeatReply {
     pub first: Option<u64>,
     /// How long the holder's lease still lasts.
     pub left: Duration,
-    /// Dead tickets are still at the front of the queue, because one request only removes a limited number of them. The next heartbeat
-    /// removes more.
+    /// The storage has more to do, because one request only removes a limited number of dead tickets, and only gives a shared lock to a
+    /// limited number of waiters. The manager sends the next heartbeat after 5 ms.
     pub more: bool,
+    /// The ticket with the number `first`. Only a quorum needs it.
+    pub(crate) first_ticket: Option<OwnerToken>,
 }
 
 impl HeartbeatReply {
     /// For backends.
     #[must_use]
     pub fn new(first: Option<u64>, left: Duration, more: bool) -> Self {
-        Self { first, left, more }
+        Self {
+            first,
+            left,
+            more,
+            first_ticket: None,
+        }
     }
 }
 

@@ -139,7 +139,7 @@ impl<T> Replies<T> {
     }
 
     /// Reports the reply to the request at this index of the batch. A request without a report counts as timed out. If a reply arrives
-    /// after you have reported a timeout, you may still report the reply.
+    /// after you have reported a timeout, you may still report the reply. For a heartbeat, you may also report a better reply later.
     pub fn report(&self, index: usize, reply: Result<T, BackendError>) {
         (self.0)(index, reply);
     }

@@ -1,7 +1,8 @@
 //! The tickets of this manager that wait for one key, and their common heartbeat.
 //!
 //! One heartbeat keeps all tickets of this process in the queue alive. Its reply has the number of the first ticket in the queue. Numbers
-//! only grow, and only the first ticket gets the lock. So all our tickets with a smaller number no longer wait.
+//! only grow, and only the first ticket gets the lock. So all our tickets with a smaller number no longer wait. A quorum needs more
+//! than numbers: see `backend/quorum/heartbeat.rs`.
 //!
 //! If a heartbeat has no reply, the next one follows after the usual interval. If none had a reply for the presence timeout, the storage may
 //! have removed our tickets, and each of them sends another acquire request. [`KeyQueue::reply`] decides this.

@@ -401,6 +401,10 @@ impl Table {
         }
     }
 
+    pub(super) fn get(&self, ticket: OwnerToken) -> Option<Arc<Acquisition>> {
+        lock(&self.inner).acquisitions.get(&ticket).cloned()
+    }
+
     pub(super) fn all(&self) -> Vec<Arc<Acquisition>> {
         lock(&self.inner).acquisitions.values().cloned().collect()
     }

@@ -130,6 +130,11 @@ impl Thread {
                 drop(outbox.send(Message::Notification(notification)));
             }
         });
+        let shared = Arc::downgrade(&self.shared);
+        let notifier = notifier.with_waiters(move |ticket| {
+            let acquisition = shared.upgrade().and_then(|shared| shared.table.get(ticket));
+            acquisition.is_some_and(|acquisition| acquisition.waits())
+        });
         let channel = &self.shared.settings.channel;
         let mut backend = Some(self.backend.run(channel, notifier));
         let mut messages = Vec::with_capacity(MESSAGES);
@@ -221,6 +226,11 @@ impl Thread {
                 }));
             }
             Message::Notification(Notification::Handoff(handoff)) => self.handoff(handoff),
+            Message::Notification(Notification::TryNow(ticket)) => {
+                if let Some(acquisition) = self.shared.table.get(ticket) {
+                    self.step(&acquisition, Input::NotQueued);
+                }
+            }
             Message::Notification(Notification::Reconnected) => {
                 self.shared.table.hurry_heartbeats(clock::now());
                 self.step_all(|| Input::Reconnected);

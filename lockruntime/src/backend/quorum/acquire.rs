@@ -31,7 +31,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LAST_PAUSE: Duration = Duration::from_millis(25);
 /// A node that has been without data for less than this may be one of a new quorum.
 const JUST_STARTED: Duration = Duration::from_secs(1);
-/// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them.
+/// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them, or replies were late.
 const CLOCK_JUMP: u64 = 50_000;
 
 /// The replies to one request under one token.
@@ -201,7 +201,7 @@ impl Quorum {
         let created = u64::try_from(created.as_micros()).unwrap_or(u64::MAX);
         let ahead = signed_difference(self.server_micros(), clock::wall_micros());
         let mut known = self.ahead.load(Ordering::Relaxed);
-        // so that all requests of a ticket have the same arrival, unless somebody sets a clock
+        // the requests of a ticket should have the same arrival, but nothing may rely on that
         if known.abs_diff(ahead) > CLOCK_JUMP {
             self.ahead.store(ahead, Ordering::Relaxed);
             known = ahead;

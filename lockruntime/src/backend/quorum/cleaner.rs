@@ -33,7 +33,7 @@ pub(super) struct Leftover {
     pub(super) ticket: OwnerToken,
     /// Only what the ticket acquired under this token.
     pub(super) token: Option<FencingToken>,
-    /// The ticket's name, if it leaves the queue as well.
+    /// The ticket's name, if it leaves the queue as well. If the ticket is first, you may pass its owner token instead.
     pub(super) name: String,
     /// How long a node may still execute the acquire request.
     pub(super) valid: Duration,

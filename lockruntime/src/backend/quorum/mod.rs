@@ -7,7 +7,7 @@
 //!    greater than the previous holder's token, even if clocks are wrong.
 //! 2. **Every node has the whole queue**, sorted by the time at which the calls began. A node never hands a lock off. When the lock is
 //!    free, each node sends a message to the first ticket. The ticket tries to acquire the lock once a majority of the nodes has sent this
-//!    message.
+//!    message. If the messages are lost or the queues differ, a heartbeat wakes the ticket: see `heartbeat.rs`.
 //! 3. **If only a minority grants the lock, the ticket releases the lock at once** on those nodes. If the release fails or the process
 //!    dies, the lock soon expires there, because the first lease is at most the presence timeout. The first renewal sets the full lease.
 //! 4. **A node that lost its data doesn't count toward a majority** until the longest possible lease has passed, because the node may have
@@ -19,6 +19,7 @@
 mod acquire;
 mod background;
 mod cleaner;
+mod heartbeat;
 mod inspection;
 mod notifications;
 mod round;
@@ -26,8 +27,8 @@ mod tally;
 mod watch;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -73,6 +74,8 @@ struct Quorum {
     watches: Vec<Arc<Watch>>,
     cleaners: Vec<Arc<Cleaner>>,
     background: Background,
+    /// The notifier of this backend's only manager. `run` sets it before the first request.
+    notifier: OnceLock<Notifier>,
     /// The greatest token that this process has used or seen.
     greatest: AtomicU64,
     /// The nodes' clocks minus this process's clock, in microseconds.
@@ -109,6 +112,7 @@ impl QuorumBackend {
                 watches: nodes.iter().map(|_| Arc::default()).collect(),
                 nodes,
                 background: Background::default(),
+                notifier: OnceLock::new(),
                 greatest: AtomicU64::new(0),
                 ahead: AtomicI64::new(0),
             }),
@@ -227,19 +231,14 @@ impl Quorum {
         })
     }
 
-    /// Sends a batch to all nodes. `read` counts a node's reply to one request, and returns the result of the request once it is clear.
-    /// What `read` needs of the earlier replies is in its `Vec`.
-    async fn batch<T: Send + 'static, S>(
+    /// Sends a batch to all nodes. `read` counts each node's reply to a request, and returns a result if there is one to report.
+    /// What `read` needs of the earlier replies is in `S`.
+    async fn batch<T: Send + 'static, S: Default>(
         self: &Arc<Self>,
         count: usize,
         replies: Replies<T>,
         send: impl Fn(Node, Replies<T>) -> BoxFuture<()>,
-        read: impl Fn(
-            usize,
-            IndexedReply<T>,
-            &mut Tally,
-            &mut Vec<S>,
-        ) -> Option<Result<T, BackendError>>,
+        read: impl Fn(usize, IndexedReply<T>, &mut Tally, &mut S) -> Option<Result<T, BackendError>>,
     ) {
         let (sender, mut received) = tokio::sync::mpsc::unbounded_channel();
         let sent = self.nodes.iter().enumerate().map(|(index, node)| {
@@ -254,19 +253,17 @@ impl Quorum {
         drop(sender);
         // requests to slow nodes continue in the background, and their replies still count
         self.background.add(async move { drop(sent.await) });
-        let open = || Some((Tally::new(self.nodes.len()), Vec::new()));
+        let open = || (Tally::new(self.nodes.len()), S::default());
         let mut requests: Vec<_> = std::iter::repeat_with(open).take(count).collect();
         let mut left = count * self.nodes.len();
         while left > 0
             && let Some((request, reply)) = received.recv().await
         {
             left -= 1;
-            if let Some(slot) = requests.get_mut(request)
-                && let Some((tally, seen)) = slot
+            if let Some((tally, seen)) = requests.get_mut(request)
                 && let Some(result) = read(request, reply, tally, seen)
             {
                 replies.report(request, result);
-                *slot = None;
             }
         }
     }
@@ -274,6 +271,9 @@ impl Quorum {
     async fn renew(self: &Arc<Self>, batch: Vec<RenewRequest>, replies: Replies<Renewed>) {
         let send = |node: Node, replies| node.backend.renew(batch.clone(), replies);
         let read = |request: usize, (node, reply), tally: &mut Tally, free: &mut Vec<usize>| {
+            if tally.verdict() != Verdict::Open {
+                return None;
+            }
             match reply {
                 Ok(Renewed::Renewed) => tally.yes(node),
                 Ok(Renewed::Lost) => {
@@ -328,23 +328,6 @@ impl Quorum {
         });
     }
 
-    async fn heartbeat(
-        self: &Arc<Self>,
-        batch: Vec<HeartbeatRequest>,
-        replies: Replies<HeartbeatReply>,
-    ) {
-        let send = |node: Node, replies| node.backend.heartbeat(batch.clone(), replies);
-        let read = |_, (node, reply), tally: &mut Tally, heartbeats: &mut Vec<_>| {
-            heartbeats.extend(tally.count(node, reply));
-            match tally.verdict() {
-                Verdict::Open => None,
-                Verdict::Won => Some(Ok(together(heartbeats, majority(self.nodes.len())))),
-                Verdict::Failed => Some(Err(self.no_quorum(tally))),
-            }
-        };
-        self.batch(batch.len(), replies, send, read).await;
-    }
-
     /// The findings of all nodes, without duplicates. An error if less than a majority could be checked.
     async fn health(&self) -> Result<Health, BackendError> {
         let until = clock::now() + SNAPSHOT * 2;
@@ -355,33 +338,6 @@ impl Quorum {
         }
         Ok(health)
     }
-}
-
-/// Combines the replies of a majority. A ticket must send an acquire request if it is no longer in the queue of a majority, or if it is the
-/// first on a majority and the lock is free there.
-fn together(heartbeats: &[HeartbeatReply], majority: usize) -> HeartbeatReply {
-    let mut firsts: Vec<u64> = heartbeats
-        .iter()
-        .map(|heartbeat| heartbeat.first.unwrap_or(u64::MAX))
-        .collect();
-    firsts.sort_unstable_by(|a, b| b.cmp(a));
-    let mut first = firsts.get(majority - 1).copied().unwrap_or(u64::MAX);
-    let mut left: Vec<_> = heartbeats.iter().map(|heartbeat| heartbeat.left).collect();
-    left.sort_unstable();
-    let left = left.get(majority - 1).copied().unwrap_or_default();
-    if left.is_zero() {
-        let least = heartbeats
-            .iter()
-            .filter_map(|heartbeat| heartbeat.first)
-            .min();
-        first = first.max(least.map_or(0, |least| least + 1));
-    }
-    let first = Some(first).filter(|first| *first < u64::MAX);
-    HeartbeatReply::new(
-        first,
-        left,
-        heartbeats.iter().any(|heartbeat| heartbeat.more),
-    )
 }
 
 impl Backend for QuorumBackend {
@@ -402,6 +358,7 @@ impl Backend for QuorumBackend {
     }
 
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
+        self.shared.notifier.get_or_init(|| notifier.clone());
         let (count, background) = (self.shared.nodes.len(), self.shared.background.clone());
         let notifications = Arc::new(Notifications::new(count, background));
         let nodes: Vec<_> = (self.shared.nodes.iter().enumerate())

@@ -66,6 +66,7 @@ impl Notifications {
         let all = Arc::clone(self);
         Notifier::new(move |notification| match notification {
             Notification::Handoff(handoff) => all.forward(node, handoff, &notifier),
+            Notification::TryNow(_) => notifier.notify(notification),
             // as long as a majority was always reachable, locks can't have been lost
             Notification::Reconnected => {
                 if lock(&all.state).is_back(node, clock::now()) {

@@ -74,6 +74,8 @@ pub(super) fn without_grant(handoff: Handoff) -> Handoff {
 pub(super) fn without_grants(notifier: Notifier) -> Notifier {
     Notifier::new(move |notice| match notice {
         Notification::Handoff(handoff) => notifier.handoff(without_grant(handoff)),
-        Notification::Reconnected | Notification::RoundTrip(_) => notifier.notify(notice),
+        Notification::TryNow(_) | Notification::Reconnected | Notification::RoundTrip(_) => {
+            notifier.notify(notice)
+        }
     })
 }

@@ -69,13 +69,14 @@ pub(super) enum HeartbeatPart {
 pub(super) fn heartbeat(value: &Value) -> Option<(u64, Vec<HeartbeatPart>)> {
     let (now, locks) = sequence(value)?.split_first()?;
     let lock = |lock: &Value| match sequence(lock)? {
-        [first, left, more] => {
+        [first, left, more, ticket @ ..] => {
             let left = number(left).unwrap_or_default();
-            Some(HeartbeatPart::Reply(HeartbeatReply::new(
-                Some(number(first)?).filter(|first| *first > 0),
-                Duration::from_millis(left),
-                number(more)? == 1,
-            )))
+            Some(HeartbeatPart::Reply(HeartbeatReply {
+                first: Some(number(first)?).filter(|first| *first > 0),
+                left: Duration::from_millis(left),
+                more: number(more)? == 1,
+                first_ticket: ticket.first().and_then(text).and_then(OwnerToken::parse),
+            }))
         }
         [word] if text(word)? == "SHARED" => Some(HeartbeatPart::Shared),
         // reported as an empty queue, so that each ticket sends a request and gets the error

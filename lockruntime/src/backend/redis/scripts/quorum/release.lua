@@ -1,9 +1,11 @@
 -- Releases a ticket's lock on one node of a quorum, and sends the next ticket a message to try.
 -- ARGV: 1 the part of the record that must match: the ticket, or the ticket with the token of one attempt,
---       2 name of the ticket if it also leaves the queue, or '', 3 (optional) for how many ms the lock stays locked
+--       2 name of the ticket if it also leaves the queue, or ''; if the ticket is first, you may pass its owner token instead,
+--       3 (optional) for how many ms the lock stays locked
 -- Returns: 1 the ticket had the lock here, 0 it didn't
 if ARGV[2] ~= '' then
-  drop(ARGV[2])
+  local first = #ARGV[2] == 32 and redis.call('ZRANGE', Q, '0', '0')[1]
+  drop(first and string.sub(first, -32) == ARGV[2] and first or ARGV[2])
   forget_presences()
 end
 local record = redis.call('GET', L)

@@ -1,0 +1,238 @@
+//! The masters of a quorum disagree about the queue. Late and lost requests cause that; these tests edit the masters' keys instead.
+#![expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "the functions that the tests share are tests too"
+)]
+
+use std::time::{Duration, Instant};
+
+use lockruntime::{LockGuard, LockManager};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tests::fault::Proxy;
+use tests::masters::Masters;
+use tests::server::Raw;
+use tests::{RedisServer, timing, wire};
+use tokio::task::JoinSet;
+
+const KEY: &str = "boleto:queues";
+const MASTERS: usize = 5;
+
+/// A held lock, and waiters of two managers that are in the queues of all masters.
+struct Queues {
+    masters: Masters,
+    raws: Vec<Raw>,
+    holder: LockManager,
+    guard: LockGuard,
+    waiters: JoinSet<()>,
+    /// The name, number and entry of each ticket, in the order of arrival.
+    tickets: Vec<(String, i64, String)>,
+}
+
+fn entries() -> String {
+    wire::queue(KEY) + ":w"
+}
+
+impl Queues {
+    async fn with_waiters(count: usize) -> Self {
+        let masters = Masters::start(MASTERS);
+        let raws: Vec<_> = masters.servers.iter().map(RedisServer::raw).collect();
+        let holder = masters.manager();
+        let managers = [masters.fragile_manager(), masters.fragile_manager()];
+        // connect first, so that each request reaches all masters
+        for locks in managers.iter().chain([&holder]) {
+            locks.health().await.unwrap();
+        }
+        let lease = Duration::from_secs(30);
+        let guard = holder.lock(KEY).lease(lease).acquire().await.unwrap();
+        let is_held = || raws.iter().all(|raw| raw.has(&wire::record(KEY)));
+        timing::until("all have the lock", timing::timeout(), is_held).await;
+        let (queue, mut waiters) = (wire::queue(KEY), JoinSet::new());
+        for waiting in 1..=count {
+            let locks = managers[waiting % 2].clone();
+            waiters.spawn(async move { locks.lock(KEY).run(async {}).await.unwrap() });
+            let has_it = |raw: &Raw| raw.run::<usize>(&["ZCARD", &queue]) == waiting;
+            timing::until("it waits", timing::timeout(), || raws.iter().all(has_it)).await;
+        }
+        let names: Vec<(String, i64)> = raws[0].run(&["ZRANGE", &queue, "0", "-1", "WITHSCORES"]);
+        let tickets = names.into_iter().map(|(name, number)| {
+            let entry = raws[0].run(&["HGET", &entries(), &name]);
+            (name, number, entry)
+        });
+        Self {
+            tickets: tickets.collect(),
+            masters,
+            raws,
+            holder,
+            guard,
+            waiters,
+        }
+    }
+
+    fn lose_messages(&self) {
+        self.masters.proxies.iter().for_each(Proxy::drop_messages);
+    }
+
+    /// Makes the masters from `first` on reply after the others.
+    fn slow_down_from(&self, first: usize) {
+        for proxy in &self.masters.proxies[first..] {
+            proxy.delay(timing::millis(5));
+        }
+    }
+
+    /// The manager's estimate of the masters' clocks has changed between two requests of a ticket.
+    fn renumber(&self, master: usize, ticket: usize, micros: i64) {
+        let (name, number, _) = &self.tickets[ticket];
+        let number = (number + micros).to_string();
+        self.raws[master].run::<u64>(&["ZADD", &wire::queue(KEY), "XX", &number, name]);
+    }
+
+    /// The ticket's request was lost, or the ticket got the lock on this master without a majority.
+    fn remove(&self, master: usize, ticket: usize) {
+        let (name, ..) = &self.tickets[ticket];
+        self.raws[master].run::<u64>(&["ZREM", &wire::queue(KEY), name]);
+        self.raws[master].run::<u64>(&["HDEL", &entries(), name]);
+    }
+
+    /// The withdrawal of an earlier call of this ticket's manager was lost.
+    fn add_ended_call(&self, master: usize, ticket: usize, call: i64) {
+        let (name, number, entry) = &self.tickets[ticket];
+        let name = format!("{}{call:016x}", &name[..name.len() - 16]);
+        let number = (number - 1 - call).to_string();
+        self.raws[master].run::<u64>(&["HSET", &entries(), &name, entry]);
+        self.raws[master].run::<u64>(&["ZADD", &wire::queue(KEY), &number, &name]);
+    }
+
+    /// Another process can reach this master but no majority, and is first here.
+    fn add_cut_off_waiter(&self, master: usize) {
+        let (raw, (.., entry)) = (&self.raws[master], &self.tickets[0]);
+        let (queue, name) = (wire::queue(KEY), "e".repeat(32));
+        raw.run::<u64>(&["ZADD", &format!("{queue}:p"), "9999999999999", &name[..16]]);
+        raw.run::<u64>(&["HSET", &entries(), &name, entry]);
+        raw.run::<u64>(&["ZADD", &queue, "1", &name]);
+    }
+
+    /// The release of an earlier holder was lost.
+    fn leave_lock(&self, master: usize) {
+        let record: String = self.raws[master].run(&["GET", &wire::record(KEY)]);
+        let record = record.replace(&self.guard.owner_token().to_string(), &"e".repeat(32));
+        self.raws[master].run::<()>(&["SET", &wire::record(KEY), &record, "EX", "600"]);
+    }
+
+    /// Releases the lock, and returns how long it took until all waiters had it.
+    async fn serve(self, what: &str) -> Duration {
+        // the result doesn't matter, because the test may have replaced the holder's record on some masters
+        drop(self.guard.release().await);
+        let start = Instant::now();
+        timing::soon(what, self.waiters.join_all()).await;
+        start.elapsed()
+    }
+
+    /// Each waiter gets the lock within two heartbeats.
+    async fn assert_served(self) {
+        let count = u32::try_from(self.tickets.len()).unwrap();
+        let took = self.serve("all waiters get the lock").await;
+        let bound = (timing::heartbeat() * 2 + timing::moment()) * count;
+        assert!(took < bound, "{took:?}, allowed are {bound:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_has_another_number_on_the_masters() {
+    let queues = Queues::with_waiters(1).await;
+    queues.lose_messages();
+    (0..MASTERS).for_each(|master| queues.renumber(master, 0, -200_000));
+    queues.assert_served().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fastest_master_has_an_old_lock() {
+    let queues = Queues::with_waiters(1).await;
+    queues.lose_messages();
+    queues.slow_down_from(1);
+    queues.leave_lock(0);
+    queues.assert_served().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_waiter_is_first_on_a_majority() {
+    let queues = Queues::with_waiters(2).await;
+    queues.slow_down_from(1);
+    queues.leave_lock(0);
+    (3..MASTERS).for_each(|master| queues.remove(master, 0));
+    queues.assert_served().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_is_first_on_no_master() {
+    let queues = Queues::with_waiters(1).await;
+    queues.slow_down_from(1);
+    queues.add_cut_off_waiter(0);
+    (1..MASTERS).for_each(|master| queues.remove(master, 0));
+    queues.assert_served().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_earliest_waiter_is_cut_off_and_the_others_split_the_rest() {
+    let queues = Queues::with_waiters(2).await;
+    queues.slow_down_from(2);
+    (0..2).for_each(|master| queues.add_cut_off_waiter(master));
+    queues.remove(4, 0);
+    queues.serve("all waiters get the lock").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_that_is_still_queued_leaves_the_queue_and_keeps_its_lock() {
+    let mut queues = Queues::with_waiters(1).await;
+    let locks = queues.holder.clone();
+    (queues.waiters).spawn(async move { locks.lock(KEY).run(async {}).await.unwrap() });
+    let (queue, owner) = (wire::queue(KEY), queues.guard.owner_token().to_string());
+    let name = format!("host:1:1:{owner}");
+    for raw in &queues.raws {
+        let two_wait = || raw.run::<u64>(&["ZCARD", &queue]) == 2;
+        timing::until("its manager has a waiter", timing::timeout(), two_wait).await;
+        raw.run::<u64>(&["HSET", &entries(), &name, &queues.tickets[0].2]);
+        raw.run::<u64>(&["ZADD", &queue, "1", &name]);
+        timing::until("the holder has left the queue", timing::timeout(), two_wait).await;
+        let record: Option<String> = raw.run(&["GET", &wire::record(KEY)]);
+        assert!(record.is_some_and(|record| record.contains(&owner)));
+    }
+    queues.serve("all waiters get the lock").await;
+}
+
+/// The heartbeats for a waiter keep all tickets of its manager alive.
+#[tokio::test(flavor = "multi_thread")]
+async fn ended_calls_are_first_on_all_masters() {
+    let queues = Queues::with_waiters(1).await;
+    for master in 0..MASTERS {
+        (0..5).for_each(|call| queues.add_ended_call(master, 0, call));
+    }
+    queues.assert_served().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_waiters_get_the_lock_whatever_the_queues_are() {
+    const WAITERS: usize = 4;
+    for seed in 0..12 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let queues = Queues::with_waiters(WAITERS).await;
+        if random.random() {
+            queues.lose_messages();
+        }
+        queues.slow_down_from(random.random_range(1..=MASTERS));
+        (0..random.random_range(0..=2)).for_each(|master| queues.leave_lock(master));
+        for master in 0..MASTERS {
+            for ticket in 0..WAITERS {
+                match random.random_range(0..4) {
+                    0 => queues.remove(master, ticket),
+                    1 => queues.renumber(master, ticket, random.random_range(-200_000..200_000)),
+                    2 => queues.add_ended_call(master, ticket, random.random_range(0..3)),
+                    _ => {}
+                }
+            }
+        }
+        let what = format!("all waiters get the lock with seed {seed}");
+        queues.serve(&what).await;
+    }
+}
