@@ -80,9 +80,9 @@ fn collect(listener: &TcpListener) -> Result<(), Box<dyn Error>> {
         let mut body = vec![0; length];
         stream.read_exact(&mut body)?;
         show(&serde_json::from_slice(&body)?);
-        let answer = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\
+        let response = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\
                       connection: close\r\n\r\n{}";
-        stream.get_mut().write_all(answer.as_bytes())?;
+        stream.get_mut().write_all(response.as_bytes())?;
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ pub struct Call {
 
 /// A response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct Response {
     /// The status code.
     pub status: u16,
     /// Names in lower case, and values.
@@ -40,19 +40,19 @@ impl Call {
         Ok(Self { stream })
     }
 
-    /// Waits for the answer.
+    /// Waits for the response.
     ///
     /// # Errors
     /// When the connection breaks, or what comes back is not HTTP.
-    pub async fn answer(mut self) -> io::Result<Answer> {
+    pub async fn response(mut self) -> io::Result<Response> {
         let mut text = String::new();
         self.stream.read_to_string(&mut text).await?;
-        Answer::parse(&text)
-            .ok_or_else(|| io::Error::other(format!("not an HTTP answer: {text:?}")))
+        Response::parse(&text)
+            .ok_or_else(|| io::Error::other(format!("not an HTTP response: {text:?}")))
     }
 }
 
-impl Answer {
+impl Response {
     fn parse(text: &str) -> Option<Self> {
         let (head, content) = text.split_once("\r\n\r\n")?;
         let (status, headers) = head.split_once("\r\n")?;

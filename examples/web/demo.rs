@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use tokio::task::JoinSet;
 
-use crate::client::{Answer, Call};
+use crate::client::{Call, Response};
 
 pub(super) async fn run(address: SocketAddr) -> Result<(), Box<dyn Error>> {
     println!(
@@ -20,14 +20,14 @@ pub(super) async fn run(address: SocketAddr) -> Result<(), Box<dyn Error>> {
         "/boletos/42/pay",
         "/boletos/7/pay",
     ];
-    let mut answers = JoinSet::new();
+    let mut responses = JoinSet::new();
     for path in paths {
         let call = post(address, path, "").await?;
         // shown as they come in
-        answers.spawn(async move { Ok::<_, io::Error>(show(path, call.answer().await?)) });
+        responses.spawn(async move { Ok::<_, io::Error>(show(path, call.response().await?)) });
     }
-    for answer in answers.join_all().await {
-        expect(answer?, 200)?;
+    for response in responses.join_all().await {
+        expect(response?, 200)?;
     }
 
     println!("\nClosing the day twice at once: the second is refused.");
@@ -35,7 +35,7 @@ pub(super) async fn run(address: SocketAddr) -> Result<(), Box<dyn Error>> {
     let second = post(address, "/days/2025-06-30/close", "").await?;
     let mut statuses = Vec::new();
     for call in [first, second] {
-        statuses.push(show("/days/2025-06-30/close", call.answer().await?).status);
+        statuses.push(show("/days/2025-06-30/close", call.response().await?).status);
     }
     statuses.sort_unstable();
     if statuses != [200, 409] {
@@ -50,7 +50,7 @@ pub(super) async fn run(address: SocketAddr) -> Result<(), Box<dyn Error>> {
         expect(
             show(
                 "/refunds",
-                post(address, "/refunds", &json).await?.answer().await?,
+                post(address, "/refunds", &json).await?.response().await?,
             ),
             status,
         )?;
@@ -62,22 +62,22 @@ async fn post(address: SocketAddr, path: &str, json: &str) -> io::Result<Call> {
     Call::post(address, path, json).await
 }
 
-fn show(path: &str, answer: Answer) -> Answer {
-    let retry = answer
+fn show(path: &str, response: Response) -> Response {
+    let retry = response
         .header("retry-after")
         .map(|seconds| format!(" (retry after {seconds} s)"))
         .unwrap_or_default();
     println!(
         "  POST {path} -> {}{retry} {}",
-        answer.status, answer.content
+        response.status, response.content
     );
-    answer
+    response
 }
 
-fn expect(answer: Answer, status: u16) -> Result<(), Box<dyn Error>> {
-    if answer.status == status {
+fn expect(response: Response, status: u16) -> Result<(), Box<dyn Error>> {
+    if response.status == status {
         Ok(())
     } else {
-        Err(format!("expected {status}, got {answer:?}").into())
+        Err(format!("expected {status}, got {response:?}").into())
     }
 }

@@ -8,5 +8,5 @@ mod demo;
 mod start;
 
 pub use bank::{Bank, Charge};
-pub use client::{Answer, Call};
+pub use client::{Call, Response};
 pub use start::{Start, budget, charge_time, locks};

@@ -72,7 +72,7 @@ impl Start {
     /// Ends when the program shall end: at a signal, or after the demonstration.
     ///
     /// # Errors
-    /// When the demonstration got an answer that it should not get.
+    /// When the demonstration got a response that it should not get.
     pub async fn until_stopped(&self, address: SocketAddr) -> Result<(), Box<dyn Error>> {
         if self.demo {
             demo::run(address).await

@@ -285,7 +285,7 @@ mod tests {
     fn all_arguments_are_parsed() {
         let (args, errors) = read(
             "key = \"a:<id>\", lease = \"30s\", mode = \"queue\", wait = limit::<A, B>(x), crate = ::rt, manager = &self.locks, \
-             when = !dry, or_else = |error| Answer::from(error), guard = hold, max_hold = \"5m\", min_hold = least, max_waiters = 3, \
+             when = !dry, or_else = |error| Answer::from(error), guard = lock, max_hold = \"5m\", min_hold = least, max_waiters = 3, \
              watchdog = false, on_lost = \"continue\", reentrant = false, release = \"background\", permits = slots,",
         );
         assert_eq!(errors, [""; 0]);
@@ -295,7 +295,7 @@ mod tests {
         assert!(matches!(args.wait, Some(Length::Computed(_))));
         assert_eq!((args.watchdog, args.reentrant), (Some(false), Some(false)));
         assert!(args.continues_if_lost && args.in_background && args.max_hold.is_some());
-        assert_eq!(args.guard.unwrap(), "hold");
+        assert_eq!(args.guard.unwrap(), "lock");
         assert_eq!(args.runtime.unwrap().to_token_stream().to_string(), ":: rt");
     }
 
@@ -352,12 +352,12 @@ mod tests {
             ("access = \"exclusive\"", "`access = \"write\"`"),
             ("access = read", "`access = \"read\"`"),
             ("concurrency = 3", "here it is called `permits`"),
-            ("guards = hold", "did you mean `guard`?"),
+            ("guards = lock", "did you mean `guard`?"),
             ("guard = \"hold\"", "without quotes: `guard = hold`"),
             ("guard = _", "`guard = lock`"),
             ("guard = a.b", "`guard = lock`"),
             ("guard = self", "`guard = lock`"),
-            ("guard = ref hold", "`guard = lock`"),
+            ("guard = ref lock", "`guard = lock`"),
             ("manager = \"locks\"", "without quotes: `manager = locks`"),
             ("manager = 3", "an expression that gives a `LockManager`"),
             ("or_else = \"busy\"", "without quotes: `or_else = busy`"),

@@ -172,9 +172,9 @@ pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(10);
 ///
 /// Two relations keep waiters safe (invariants 6 and 7 of [`acquisition`](crate::acquisition)):
 ///
-/// * `presence > 3 * interval + waiting_request`: a ticket keeps its place if two heartbeats in a row are lost.
-/// * `interval + 2 * waiting_request < min(presence, lease)`: a waiter whose handoff message was lost still finds its lock. It takes one
-///   heartbeat and one acquire request.
+/// * `presence > 3 * interval + waiting_request_timeout`: a ticket keeps its place if two heartbeats in a row are lost.
+/// * `interval + 2 * waiting_request_timeout < min(presence, lease)`: a waiter whose handoff message was lost still finds its lock. It
+///   takes one heartbeat and one acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timing {
     /// The longest time between two heartbeats.
@@ -226,26 +226,27 @@ impl Timing {
     }
 
     /// The timeout of an acquire request in queue mode. The server doesn't execute the request later than that.
-    pub(crate) fn waiting_request(&self, lease: Duration) -> Duration {
+    pub(crate) fn waiting_request_timeout(&self, lease: Duration) -> Duration {
         (self.presence().min(lease) / 5).max(self.round_trip * 2)
     }
 
     /// The timeout of all other requests.
-    pub(crate) fn request(&self, lease: Duration) -> Duration {
+    pub(crate) fn request_timeout(&self, lease: Duration) -> Duration {
         (lease / 3)
             .min(Duration::from_millis(500))
             .max(self.round_trip * 2)
     }
 
     /// The timeout of a renewal, short enough for several attempts within a lease.
-    pub(crate) fn renewal(&self, lease: Duration) -> Duration {
+    pub(crate) fn renewal_timeout(&self, lease: Duration) -> Duration {
         (lease / 6)
             .min(Duration::from_secs(1))
             .max(self.round_trip * 2)
     }
 
-    /// How long a caller waits for a release: the setting, or four round trips if they take longer.
-    pub(crate) fn reply(&self) -> Duration {
+    /// How long a caller waits for a release, and at least for the first reply to its call: the setting, or four round trips if they take
+    /// longer.
+    pub(crate) fn reply_timeout(&self) -> Duration {
         self.release_timeout.max(self.round_trip * 4)
     }
 
@@ -274,7 +275,7 @@ mod tests {
         let lease = Defaults::default().lease;
         assert_eq!(timing.interval(lease), MS * 500);
         assert_eq!(timing.presence(), MS * 2_000);
-        assert_eq!(timing.waiting_request(lease), MS * 400);
+        assert_eq!(timing.waiting_request_timeout(lease), MS * 400);
         assert_eq!(timing.interval(MS * 500), MS * 200);
     }
 
@@ -296,7 +297,7 @@ mod tests {
         ) {
             let (lease, round_trip) = (MS * lease, MS * round_trip);
             let timing = Timing { heartbeat: MS * heartbeat, presence_timeout: MS * presence, round_trip, ..Timing::default() };
-            let (interval, request) = (timing.interval(lease), timing.waiting_request(lease));
+            let (interval, request) = (timing.interval(lease), timing.waiting_request_timeout(lease));
             prop_assert!(timing.presence() >= interval * 3 + request);
             let least = timing.presence().min(lease);
             prop_assert!(interval + request * 2 < least || round_trip * 4 > least / 2);

@@ -212,7 +212,7 @@ async fn goes_before_new_calls(fault: fn(&FaultyBackend<MemoryBackend>)) {
     drop(found.expect("its request waits behind the crowd").unwrap());
 }
 
-/// Hundreds of calls of three processes wait for a result. Each process fetches it a few times at most, and answers all its calls.
+/// Hundreds of calls of three processes wait for a result. Each process fetches it a few times at most, and passes it to all its calls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_result_is_fetched_once_for_all() {
     const CALLS: usize = 100;

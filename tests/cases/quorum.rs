@@ -120,7 +120,7 @@ async fn b79_minority_left_overs() {
     );
     assert!(took < timing::millis(600), "{took:?}");
     // three refusals decide, whatever the other two nodes reply later
-    timing::until("both answers are lost", timing::timeout(), || {
+    timing::until("both replies are lost", timing::timeout(), || {
         traps.iter().all(tests::fault::Trap::is_sprung)
     })
     .await;

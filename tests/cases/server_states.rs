@@ -67,7 +67,7 @@ async fn b52_hang_when_redis_is_down() {
     tokio::join!(
         hangs_no_longer_than_its_limit("refused", &closed.0),
         hangs_no_longer_than_its_limit("black-holed", &black_hole),
-        hangs_no_longer_than_its_limit("never answering", &silent.0),
+        hangs_no_longer_than_its_limit("never replying", &silent.0),
     );
 
     let raw = server.raw();

@@ -42,7 +42,7 @@ async fn the_master_of_sentinels_is_used() {
 
 /// A master that doesn't reply and a migrating slot are reported as gaps. Everything else is listed.
 #[tokio::test]
-async fn a_cluster_is_listed_as_far_as_it_answers() {
+async fn a_cluster_is_listed_as_far_as_it_replies() {
     let mut cluster = Cluster::start();
     let (locks, url) = (cluster.manager(), cluster.url_in(ENVIRONMENT));
     let mut guards = Vec::new();

@@ -56,7 +56,7 @@ async fn a_client_is_taken_as_it_is() {
 
 #[distributed_lock(key = "boleto:<id>", mode = "reject")]
 async fn whose(id: &str) -> Result<u64, LockError> {
-    Ok(lockruntime::current().map_or(0, |hold| hold.fencing_token().get()))
+    Ok(lockruntime::current().map_or(0, |lock| lock.fencing_token().get()))
 }
 
 /// One process has managers for two servers. Each call uses the manager of its task's scope, and the managers don't exclude each other.

@@ -294,7 +294,7 @@ async fn d05_a_proxy_that_knows_few_commands() {
     tidy::end(&server, "boleto:d05", timing::lease(), 0).await;
 }
 
-/// Some proxies end the connection instead of answering.
+/// Some proxies end the connection instead of replying.
 #[tokio::test(flavor = "multi_thread")]
 async fn d05_a_proxy_that_hangs_up() {
     let server = RedisServer::start();

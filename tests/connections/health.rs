@@ -9,7 +9,7 @@ use tests::{RedisServer, logs, timing};
 
 /// Returns the findings, and the warnings that were logged about this server.
 async fn check_health(server: &RedisServer, locks: &LockManager) -> (Vec<Finding>, Vec<String>) {
-    let health = timing::soon("an answer", locks.health()).await.unwrap();
+    let health = timing::soon("a reply", locks.health()).await.unwrap();
     assert!(
         health
             .server
@@ -110,7 +110,7 @@ async fn a_quorum_is_checked_master_by_master() {
     let settings = [evicting, evicting, ""].map(|line| Settings::default().line(line));
     let mut masters = Masters::with(settings);
     let locks = masters.manager();
-    let health = timing::soon("an answer", locks.health()).await.unwrap();
+    let health = timing::soon("a reply", locks.health()).await.unwrap();
     let evicts = |finding: &&Finding| matches!(finding, Finding::Evicts { .. });
     let found = health.findings.iter().filter(evicts).count();
     assert_eq!(found, 1, "{health:?}");

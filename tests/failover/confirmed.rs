@@ -209,7 +209,7 @@ async fn many_grants_are_confirmed_as_fast_as_one() {
             request.try_acquire().await
         });
     }
-    for outcome in timing::soon("all are answered", calls.join_all()).await {
+    for outcome in timing::soon("all have a reply", calls.join_all()).await {
         outcome.unwrap().release().await.unwrap();
     }
 }

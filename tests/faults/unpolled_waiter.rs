@@ -18,7 +18,7 @@ fn begin<F: Future>(future: Pin<&mut F>) {
 
 async fn until_waiting(locks: &LockManager, count: usize) {
     timing::soon("the tickets stand in the queue", async {
-        while locks.snapshot("k").await.expect("an answer").waiting.len() != count {
+        while locks.snapshot("k").await.expect("a reply").waiting.len() != count {
             tokio::task::yield_now().await;
         }
     })

@@ -224,7 +224,7 @@ impl Acquisition {
     }
 
     /// An acquire request that was sent `age` ticks ago has no reply.
-    pub(crate) fn unanswered(&mut self, c: &Config, age: u8, rejects: bool) {
+    pub(crate) fn no_reply(&mut self, c: &Config, age: u8, rejects: bool) {
         self.acquiring = false;
         self.stored = true;
         let ends = (c.times.request + 1).saturating_sub(age);

@@ -1,7 +1,7 @@
 //! Server, processes and network together: which steps are possible, and what each does.
 //!
-//! A request is normally sent, executed and answered within one step. A fault makes the request or its reply slow. The step that brings a
-//! slow message may never come, so a slow message may also be a lost one.
+//! A request is normally sent and executed, and gets its reply, within one step. A fault makes the request or its reply slow. The step
+//! that brings a slow message may never come, so a slow message may also be a lost one.
 
 use crate::acquisition::{Acquisition, Call, Debt, Phase, Proof, Stopped};
 use crate::heartbeats::Heartbeats;
@@ -692,7 +692,7 @@ impl World {
             }
             Call::Acquire => {
                 let rejects = c.rejects == Some(of);
-                self.of_mut(of).unanswered(c, message.age, rejects);
+                self.of_mut(of).no_reply(c, message.age, rejects);
             }
             Call::Renew => {
                 let of = self.of_mut(of);

@@ -152,11 +152,11 @@ fn start_for_good(command: Command) -> std::io::Result<std::process::Child> {
             .expect("a thread can be started");
         sender
     });
-    let (reply, answer) = channel();
+    let (reply, started) = channel();
     starter
         .send(Start { command, reply })
         .expect("the starter lives as long as the process");
-    answer.recv().expect("the starter answers")
+    started.recv().expect("the starter replies")
 }
 
 #[cfg(test)]

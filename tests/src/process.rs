@@ -210,9 +210,9 @@ pub enum Report {
         /// The ticks at which this process's job ran.
         ran: Vec<u32>,
     },
-    /// All requests are answered.
+    /// All requests have a response.
     Charged {
-        /// The number of the receipt in each answer, by boleto.
+        /// The number of the receipt in each response, by boleto.
         receipts: Vec<Vec<u64>>,
     },
     /// All payments are made.
@@ -325,9 +325,9 @@ impl Holder {
         })
     }
 
-    /// Waits until all requests are answered. Returns the numbers of the receipts, by boleto.
+    /// Waits until all requests have a response. Returns the numbers of the receipts, by boleto.
     pub fn charged(&mut self) -> Vec<Vec<u64>> {
-        self.wait_for("all requests are answered", |report| {
+        self.wait_for("all requests have a response", |report| {
             let Report::Charged { receipts } = report else {
                 return None;
             };

@@ -16,15 +16,15 @@ macro_rules! over {
     ($site:ident, $serve:ident) => {
         $crate::cases::over!(@cases $site:
             requests_of_one_key_take_turns,
-            a_busy_key_is_answered_409,
-            a_wait_over_its_limit_is_answered_503,
-            an_empty_value_is_answered_422,
-            shutdown_answers_waiters_and_lets_bodies_end,
+            a_busy_key_gives_409,
+            a_wait_over_its_limit_gives_503,
+            an_empty_value_gives_422,
+            shutdown_refuses_waiters_and_lets_bodies_end,
         );
         $crate::cases::over!(@cases $serve:
-            a_server_out_of_reach_is_answered_503,
-            a_wrong_password_is_answered_500,
-            a_missing_manager_is_answered_500,
+            a_server_out_of_reach_gives_503,
+            a_wrong_password_gives_500,
+            a_missing_manager_gives_500,
         );
         $crate::cases::over!(@leaves $site:
             a_client_that_leaves_while_it_waits,
@@ -87,10 +87,10 @@ pub(crate) async fn requests_of_one_key_take_turns(site: impl AsyncFnOnce() -> S
             break;
         }
     }
-    assert!(!site.is_held("boleto:1"), "answered, so released");
+    assert!(!site.is_held("boleto:1"), "released before the response");
 }
 
-pub(crate) async fn a_busy_key_is_answered_409(site: impl AsyncFnOnce() -> Site) {
+pub(crate) async fn a_busy_key_gives_409(site: impl AsyncFnOnce() -> Site) {
     let mut site = site().await;
     let first = site.post("/days/2025-06-30/close").await;
     let visit = site.visits.next("close 2025-06-30").await;
@@ -114,7 +114,7 @@ pub(crate) async fn a_busy_key_is_answered_409(site: impl AsyncFnOnce() -> Site)
     again.expect(200).await;
 }
 
-pub(crate) async fn a_wait_over_its_limit_is_answered_503(site: impl AsyncFnOnce() -> Site) {
+pub(crate) async fn a_wait_over_its_limit_gives_503(site: impl AsyncFnOnce() -> Site) {
     let mut site = site().await;
     let first = site.refund("11-7").await;
     let visit = site.visits.next("refund of 500 to 11-7").await;
@@ -138,7 +138,7 @@ pub(crate) async fn a_wait_over_its_limit_is_answered_503(site: impl AsyncFnOnce
     first.expect(200).await;
 }
 
-pub(crate) async fn an_empty_value_is_answered_422(site: impl AsyncFnOnce() -> Site) {
+pub(crate) async fn an_empty_value_gives_422(site: impl AsyncFnOnce() -> Site) {
     let site = site().await;
     site.refund("")
         .await
@@ -147,7 +147,7 @@ pub(crate) async fn an_empty_value_is_answered_422(site: impl AsyncFnOnce() -> S
     assert!(site.visits.is_empty());
 }
 
-pub(crate) async fn shutdown_answers_waiters_and_lets_bodies_end(site: impl AsyncFnOnce() -> Site) {
+pub(crate) async fn shutdown_refuses_waiters_and_lets_bodies_end(site: impl AsyncFnOnce() -> Site) {
     let mut site = site().await;
     let holder = site.post("/boletos/1/pay").await;
     let visit = site.visits.next("boleto 1").await;
@@ -173,36 +173,36 @@ pub(crate) async fn shutdown_answers_waiters_and_lets_bodies_end(site: impl Asyn
 
 type Served = (SocketAddr, Visits);
 
-pub(crate) async fn a_server_out_of_reach_is_answered_503(
+pub(crate) async fn a_server_out_of_reach_gives_503(
     serve: impl AsyncFnOnce(Option<LockManager>) -> Served,
 ) {
     let mut redis = RedisServer::start();
     let locks = LockManager::from_url(&redis.url()).expect("the kit's URL is valid");
     redis.kill();
     let (address, visits) = serve(Some(locks)).await;
-    let answer = post(address, "/days/2025-06-30/close", "")
+    let response = post(address, "/days/2025-06-30/close", "")
         .await
         .expect_problem(503, "lock-unavailable")
         .await;
-    assert!(!answer.content.contains(&redis.address()), "{answer:?}");
+    assert!(!response.content.contains(&redis.address()), "{response:?}");
     assert!(visits.is_empty());
 }
 
-pub(crate) async fn a_wrong_password_is_answered_500(
+pub(crate) async fn a_wrong_password_gives_500(
     serve: impl AsyncFnOnce(Option<LockManager>) -> Served,
 ) {
     let redis = RedisServer::with(Settings::default().password("secret"));
     let locks = LockManager::from_url(&lock_url(":wrong@", &redis.address())).expect("a valid URL");
     let (address, visits) = serve(Some(locks)).await;
-    let answer = post(address, "/days/2025-06-30/close", "")
+    let response = post(address, "/days/2025-06-30/close", "")
         .await
         .expect_problem(500, "lock-misconfigured")
         .await;
-    assert!(!answer.content.contains(&redis.address()), "{answer:?}");
+    assert!(!response.content.contains(&redis.address()), "{response:?}");
     assert!(visits.is_empty());
 }
 
-pub(crate) async fn a_missing_manager_is_answered_500(
+pub(crate) async fn a_missing_manager_gives_500(
     serve: impl AsyncFnOnce(Option<LockManager>) -> Served,
 ) {
     let (address, visits) = serve(None).await;

@@ -1,6 +1,6 @@
 //! Test helpers for the examples' HTTP client.
 
-use examples::{Answer, Call};
+use examples::{Call, Response};
 use tests::timing;
 
 /// How a client disconnects.
@@ -17,9 +17,9 @@ pub(crate) trait Outcome {
     /// Closes the connection.
     fn close(self, how: Close);
     /// Returns the response, and asserts its status.
-    async fn expect(self, status: u16) -> Answer;
+    async fn expect(self, status: u16) -> Response;
     /// Returns the response, and asserts its status and the name of its problem.
-    async fn expect_problem(self, status: u16, name: &str) -> Answer;
+    async fn expect_problem(self, status: u16, name: &str) -> Response;
 }
 
 impl Outcome for Call {
@@ -31,21 +31,21 @@ impl Outcome for Call {
         drop(self);
     }
 
-    async fn expect(self, status: u16) -> Answer {
-        let answer = timing::soon("the answer", self.answer())
+    async fn expect(self, status: u16) -> Response {
+        let response = timing::soon("the response", self.response())
             .await
-            .expect("an answer");
-        assert_eq!(answer.status, status, "{answer:?}");
-        answer
+            .expect("a response");
+        assert_eq!(response.status, status, "{response:?}");
+        response
     }
 
-    async fn expect_problem(self, status: u16, name: &str) -> Answer {
-        let answer = self.expect(status).await;
+    async fn expect_problem(self, status: u16, name: &str) -> Response {
+        let response = self.expect(status).await;
         assert_eq!(
-            answer.header("content-type"),
+            response.header("content-type"),
             Some("application/problem+json")
         );
-        let problem: serde_json::Value = serde_json::from_str(&answer.content).expect("JSON");
+        let problem: serde_json::Value = serde_json::from_str(&response.content).expect("JSON");
         let field = |name| {
             problem
                 .get(name)
@@ -53,6 +53,6 @@ impl Outcome for Call {
         };
         assert_eq!(field("type"), &format!("urn:problem-type:{name}"));
         assert_eq!(field("status"), status);
-        answer
+        response
     }
 }

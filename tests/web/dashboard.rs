@@ -35,12 +35,12 @@ async fn request_from(site: &str, address: SocketAddr, head: &str, content: &str
         "{head} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\nsec-fetch-site: {site}\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{content}"
     );
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    timing::soon("the answer", stream.read_to_string(&mut answer))
+    let mut response = String::new();
+    timing::soon("the response", stream.read_to_string(&mut response))
         .await
         .unwrap();
-    let status = answer.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, answer)
+    let status = response.split(' ').nth(1).unwrap().parse().unwrap();
+    (status, response)
 }
 
 /// The updates that an open page receives.
@@ -69,20 +69,20 @@ impl Live {
 
 /// Fetches the dashboard's HTML.
 pub(crate) async fn page(address: SocketAddr) -> String {
-    let (_status, answer) = request(address, "GET /", "").await;
-    answer.split_once("\r\n\r\n").unwrap().1.to_owned()
+    let (_status, response) = request(address, "GET /", "").await;
+    response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
 #[tokio::test]
 async fn the_page_stands_alone() {
     let address = serve(Dashboard::new(LockManager::memory()).into_router()).await;
-    let (status, answer) = request(address, "GET /", "").await;
+    let (status, response) = request(address, "GET /", "").await;
     assert_eq!(status, 200);
     assert!(
-        answer.contains("content-security-policy: default-src 'none'"),
-        "{answer}"
+        response.contains("content-security-policy: default-src 'none'"),
+        "{response}"
     );
-    let page = answer.split_once("\r\n\r\n").unwrap().1;
+    let page = response.split_once("\r\n\r\n").unwrap().1;
     for elsewhere in [
         "http://",
         "https://",
@@ -106,11 +106,11 @@ async fn locks_appear_and_vanish() {
     let shown = live.next().await;
     assert_eq!(shown["locks"][0]["key"], "boleto:42", "{shown}");
     assert_eq!(shown["mayRelease"], false);
-    let (status, answer) = request(address, "GET /admin/locks/lock?key=boleto:42", "").await;
+    let (status, response) = request(address, "GET /admin/locks/lock?key=boleto:42", "").await;
     assert_eq!(status, 200);
     assert!(
-        answer.contains(&guard.owner_token().to_string()),
-        "{answer}"
+        response.contains(&guard.owner_token().to_string()),
+        "{response}"
     );
     guard.release().await.unwrap();
     let shown = live.next().await;
@@ -147,7 +147,7 @@ async fn it_is_read_only_by_default() {
 
 /// Another site can't read the dashboard through a visitor's browser by resolving its own name to this machine (DNS rebinding).
 #[test]
-fn the_page_answers_to_its_own_names_alone() {
+fn the_page_only_accepts_its_own_host_names() {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpStream;
     use std::process::{Command, Stdio};
@@ -179,9 +179,9 @@ fn the_page_answers_to_its_own_names_alone() {
             "GET / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"
         )
         .unwrap();
-        let answer = std::io::read_to_string(stream).unwrap();
+        let response = std::io::read_to_string(stream).unwrap();
         let expected = format!("HTTP/1.1 {status}");
-        assert!(answer.starts_with(&expected), "{host}: {answer}");
+        assert!(response.starts_with(&expected), "{host}: {response}");
     }
     child.terminate();
     assert_eq!(child.wait().code(), Some(0));

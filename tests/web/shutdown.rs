@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use examples::{Answer, Call};
+use examples::{Call, Response};
 use tests::server::Raw;
 use tests::{Child, RedisServer, tidy, timing, wire};
 use tokio::task::JoinSet;
@@ -95,12 +95,12 @@ fn record(boleto: u64) -> String {
     wire::record(&format!("boleto:{boleto}"))
 }
 
-async fn answers(calls: Vec<Call>) -> Vec<Answer> {
-    let mut answers = JoinSet::new();
+async fn responses(calls: Vec<Call>) -> Vec<Response> {
+    let mut responses = JoinSet::new();
     for call in calls {
-        answers.spawn(async move { call.answer().await.expect("an answer") });
+        responses.spawn(async move { call.response().await.expect("a response") });
     }
-    answers.join_all().await
+    responses.join_all().await
 }
 
 /// Waiters are refused at once, and running handlers finish and respond. The program removes all keys and tickets before it exits.
@@ -111,18 +111,21 @@ async fn stops_in_order(program: &str) {
     let (holders, waits) = program.fill(&raw).await;
     program.child.terminate();
     let start = Instant::now();
-    let refused = timing::soon("those who wait are answered", answers(waits)).await;
+    let refused = timing::soon("those who wait get a response", responses(waits)).await;
     assert!(
         start.elapsed() < timing::millis(1_000),
         "{:?}",
         start.elapsed()
     );
     assert!(
-        refused.iter().all(|answer| answer.status == 503),
+        refused.iter().all(|response| response.status == 503),
         "{refused:?}"
     );
-    let done = timing::soon("the bodies end", answers(holders)).await;
-    assert!(done.iter().all(|answer| answer.status == 200), "{done:?}");
+    let done = timing::soon("the bodies end", responses(holders)).await;
+    assert!(
+        done.iter().all(|response| response.status == 200),
+        "{done:?}"
+    );
     assert!(start.elapsed() < budget(), "{:?}", start.elapsed());
     assert_eq!(program.end(), "");
     // the examples' lease is 30 s, so the locks were released and didn't expire
@@ -138,9 +141,9 @@ async fn stops_long_bodies(program: &str) {
     program.child.terminate();
     let start = Instant::now();
     drop(waits);
-    let stopped = timing::soon("the bodies are stopped", answers(holders)).await;
+    let stopped = timing::soon("the bodies are stopped", responses(holders)).await;
     assert!(
-        stopped.iter().all(|answer| answer.status == 503),
+        stopped.iter().all(|response| response.status == 503),
         "{stopped:?}"
     );
     assert_eq!(program.end(), "");
@@ -158,19 +161,19 @@ async fn stops_with_a_hanging_redis(program: &str) {
     redis.pause();
     program.child.terminate();
     let start = Instant::now();
-    let refused = timing::soon("those who wait are answered", answers(waits)).await;
+    let refused = timing::soon("those who wait get a response", responses(waits)).await;
     assert!(
         start.elapsed() < timing::millis(1_000),
         "{:?}",
         start.elapsed()
     );
     assert!(
-        refused.iter().all(|answer| answer.status == 503),
+        refused.iter().all(|response| response.status == 503),
         "{refused:?}"
     );
-    let stopped = timing::soon("the bodies are stopped", answers(holders)).await;
+    let stopped = timing::soon("the bodies are stopped", responses(holders)).await;
     assert!(
-        stopped.iter().all(|answer| answer.status == 503),
+        stopped.iter().all(|response| response.status == 503),
         "{stopped:?}"
     );
     assert_eq!(program.end(), "");

@@ -19,7 +19,7 @@ pub(crate) enum Input {
     Started {
         last: Option<u64>,
     },
-    /// The reply to the acquire request of the step at `step`, which was sent at `sent`. `known`: the storage has answered this manager
+    /// The reply to the acquire request of the step at `step`, which was sent at `sent`. `known`: the storage has replied to this manager
     /// before.
     AcquireReply {
         reply: AcquireReply,

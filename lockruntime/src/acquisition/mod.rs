@@ -146,10 +146,10 @@ impl Acquisition {
     }
 
     /// The timeout of an acquire request. It is longer in reject mode, because there is no second request.
-    pub(crate) fn valid(&self, timing: &Timing) -> Duration {
+    pub(crate) fn acquire_timeout(&self, timing: &Timing) -> Duration {
         match self.spec.request_mode() {
-            Mode::Queue => timing.waiting_request(self.spec.lease),
-            Mode::Reject | Mode::Skip => timing.request(self.spec.lease),
+            Mode::Queue => timing.waiting_request_timeout(self.spec.lease),
+            Mode::Reject | Mode::Skip => timing.request_timeout(self.spec.lease),
         }
     }
 

@@ -44,7 +44,7 @@ pub(super) struct Renewals {
     /// When the renewal under way was sent.
     sent: Option<Moment>,
     /// When the latest renewal without a reply was sent, its length, and the extensions that it covers. A late reply counts.
-    unanswered: Option<Box<(Moment, Duration, u64)>>,
+    timed_out: Option<Box<(Moment, Duration, u64)>>,
     due: Moment,
     tries: u8,
     /// Whether the lease is renewed again and again. Otherwise a renewal is only sent once, if a handoff gave the lock a shorter lease.
@@ -63,7 +63,7 @@ impl Renewals {
             full,
             requested: full,
             sent: None,
-            unanswered: None,
+            timed_out: None,
             due: Moment::END,
             tries: 0,
             watchdog,
@@ -154,7 +154,7 @@ impl Renewals {
             }
             return true;
         }
-        let Some(late) = self.unanswered.take_if(|late| late.0 == sent) else {
+        let Some(late) = self.timed_out.take_if(|late| late.0 == sent) else {
             return false;
         };
         let (_, requested, extensions) = *late;
@@ -172,7 +172,7 @@ impl Renewals {
             return false;
         }
         self.sent = None;
-        self.unanswered = Some(Box::new((sent, self.requested, self.extensions.sent)));
+        self.timed_out = Some(Box::new((sent, self.requested, self.extensions.sent)));
         self.due = now + retry_pause(self.tries, self.full);
         self.tries = self.tries.saturating_add(1);
         true

@@ -87,7 +87,7 @@ pub(super) struct State {
     /// A message arrived during a request: the ticket may have the lock, so send another request after the reply.
     acquire_again: bool,
     /// The storage has replied to this call.
-    answered: bool,
+    replied: bool,
     failures: Option<Box<Failures>>,
     /// How often the lock came with too little of its lease left.
     late_grants: u8,
@@ -124,7 +124,7 @@ impl State {
             in_doubt: InDoubt::default(),
             stored: false,
             acquire_again: false,
-            answered: false,
+            replied: false,
             failures: None,
             late_grants: 0,
             rank: None,
@@ -420,7 +420,7 @@ impl<'a> Step<'a> {
         };
         *next = self.now;
         if let Some(last) = last {
-            let until = super::times_out(self.now, self.acquisition.valid(self.timing));
+            let until = super::times_out(self.now, self.acquisition.acquire_timeout(self.timing));
             self.send_acquire(until, last);
         }
     }
@@ -461,7 +461,7 @@ impl<'a> Step<'a> {
         }
         let AcquireReply { outcome, last } = reply;
         if outcome.is_err() {
-            let until = sent + self.acquisition.valid(self.timing);
+            let until = sent + self.acquisition.acquire_timeout(self.timing);
             self.state.in_doubt.add(last, until);
         }
         self.state.stored |=
@@ -478,7 +478,7 @@ impl<'a> Step<'a> {
             Ok(Acquired::Busy { left, waiting }) => {
                 self.state.stored = !self.state.in_doubt.is_empty();
                 if waits {
-                    self.state.answered = true;
+                    self.state.replied = true;
                     let error = self.busy(left, waiting);
                     self.refuse(error);
                 }
@@ -567,7 +567,7 @@ impl<'a> Step<'a> {
     }
 
     fn queued(&mut self, number: u64, rank: u64, left: Duration, sent: Moment) {
-        self.state.answered = true;
+        self.state.replied = true;
         self.state.failures = None;
         self.joined = Some((sent, rank, left));
         self.state.phase = Phase::Queued { number };
@@ -681,24 +681,24 @@ impl<'a> Step<'a> {
         let Some(wait) = self.wait() else {
             return Moment::END;
         };
-        let least = if self.state.answered {
+        let least = if self.state.replied {
             Duration::ZERO
         } else {
-            self.timing.reply()
+            self.timing.reply_timeout()
         };
         self.acquisition.since + wait.max(least)
     }
 
     fn timed_out(&mut self) -> LockError {
         let spec = &self.acquisition.spec;
-        let request = self.timing.request(spec.lease);
+        let request = self.timing.request_timeout(spec.lease);
         let failures = self.state.failures.take();
         // a call that waited in the queue until the end has timed out, even if the storage failed at the last moment
         let lasts =
-            |failures: &Failures| !self.state.answered || self.now.since(failures.since) >= request;
+            |failures: &Failures| !self.state.replied || self.now.since(failures.since) >= request;
         match failures {
             Some(failures) if lasts(&failures) => spec.failed(failures.error),
-            _ if !self.state.answered => {
+            _ if !self.state.replied => {
                 let storage = &self.acquisition.observer.storage;
                 let message = format!("the storage at {storage} gave no reply in time");
                 let error = BackendError::new(BackendErrorKind::Timeout, message);
@@ -833,7 +833,7 @@ impl<'a> Step<'a> {
     /// The caller leaves. From now on, its ticket or lock is being released.
     fn leave(&mut self, awaited: bool) {
         let now = self.now;
-        let (spec, reply) = (&self.acquisition.spec, self.timing.reply());
+        let (spec, reply) = (&self.acquisition.spec, self.timing.reply_timeout());
         let awaited_until = awaited.then(|| now + reply);
         self.acquisition.set_deadline(Moment::ZERO);
         self.state.caller = None;
@@ -878,7 +878,7 @@ impl<'a> Step<'a> {
             leaving.dropped = !awaited;
             leaving.reported = lost;
             if may_keep && self.state.works_since > Moment::ZERO && keep_until > now {
-                leaving.keep_until(keep_until, self.timing.request(spec.lease));
+                leaving.keep_until(keep_until, self.timing.request_timeout(spec.lease));
             }
             if !awaited {
                 self.block_key(true);
@@ -897,7 +897,8 @@ impl<'a> Step<'a> {
             return self.finish(ReleaseOutcome::NotHeld);
         }
         let lease = self.acquisition.spec.lease;
-        let expires = self.now + lease.max(self.timing.presence()) + self.timing.request(lease);
+        let expires =
+            self.now + lease.max(self.timing.presence()) + self.timing.request_timeout(lease);
         let expires = expires
             .max(self.state.renewed_until)
             .max(kept_until.unwrap_or_default());
@@ -1001,7 +1002,7 @@ impl<'a> Step<'a> {
             return self.finish(outcome);
         }
         let lease = self.acquisition.spec.lease;
-        let expires = self.now + lease + self.timing.request(lease);
+        let expires = self.now + lease + self.timing.request_timeout(lease);
         leaving.settle(self.state.in_doubt.until.max(self.now), expires);
         self.effects.changed = true;
         self.block_key(false);
@@ -1134,7 +1135,7 @@ impl<'a> Step<'a> {
                     return self.finish(outcome);
                 }
                 let until = if direct {
-                    now + self.timing.request(spec.lease)
+                    now + self.timing.request_timeout(spec.lease)
                 } else {
                     Moment::END
                 };

@@ -486,7 +486,7 @@ fn an_unbounded_wait_outlives_an_outage_of_less_than_a_lease() {
 }
 
 #[test]
-fn a_storage_that_never_answered_is_not_waited_for() {
+fn a_storage_that_never_replied_is_not_waited_for() {
     for (wait, ends) in [(None, true), (Some(500), false)] {
         let mut bench = Bench::new(spec(Mode::Queue, wait));
         let error = BackendError::new(BackendErrorKind::Unreachable, "refused");

@@ -51,7 +51,7 @@
 //!
 //! The conformance suite in `tests/conformance` runs over every backend.
 
-mod caller_route;
+mod caller_connection;
 mod capability;
 mod listing;
 pub mod memory;
@@ -69,8 +69,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
-pub use caller_route::CallerRoutes;
-pub(crate) use caller_route::{CallerRoute, FindRoute, Pending};
+pub use caller_connection::CallerConnections;
+pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending};
 pub use capability::Capabilities;
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
 pub(crate) use notifier::Notification;
@@ -179,7 +179,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// The connections of the callers' own runtimes. Only for backends of this crate.
     #[doc(hidden)]
-    fn caller_routes(&self) -> Option<CallerRoutes> {
+    fn caller_connections(&self) -> Option<CallerConnections> {
         None
     }
 

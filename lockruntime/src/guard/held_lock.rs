@@ -103,8 +103,8 @@ impl HeldLock {
     #[must_use]
     pub fn of(&self, key: &str) -> Option<Self> {
         let escaped = LockKey::from_text(key, usize::MAX).ok();
-        let matches = |hold: &&KeyHold| {
-            let held = &hold.acquisition.spec.key;
+        let matches = |candidate: &&KeyHold| {
+            let held = &candidate.acquisition.spec.key;
             held.as_str() == key || escaped.as_ref() == Some(held)
         };
         self.keys().find(matches).map(|key| self.one(key))

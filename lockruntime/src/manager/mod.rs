@@ -1,12 +1,12 @@
 //! The lock manager: it acquires locks for calls, and owns the watchdog.
 
-mod acquire;
 mod builder;
 mod call;
 mod current;
 mod inspect;
+mod lock_request;
 mod naming;
-mod once;
+mod once_request;
 pub(crate) mod run;
 mod several;
 #[cfg(not(fuzzing))]
@@ -20,16 +20,16 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acquire::Keys;
-pub use acquire::LockRequest;
 pub use builder::LockManagerBuilder;
 pub use call::Call;
 use call::{CallArguments, CallKey};
 pub use current::InstallError;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub(crate) use current::{manager as current, scoped};
+use lock_request::Keys;
+pub use lock_request::LockRequest;
 use naming::Naming;
-pub use once::{Done, OnceRequest};
+pub use once_request::{Done, OnceRequest};
 use several::Several;
 
 use crate::acquisition::CallSpec;
@@ -186,8 +186,8 @@ impl LockManager {
     /// # async fn body() -> Result<(), lockruntime::LockError> {
     /// let locks = lockruntime::LockManager::memory();
     /// let guard = locks.lock_all(["account:7", "account:3"]).acquire().await?;
-    /// for hold in guard.each() {
-    ///     println!("{} with token {}", hold.key(), hold.fencing_token());
+    /// for lock in guard.each() {
+    ///     println!("{} with token {}", lock.key(), lock.fencing_token());
     /// }
     /// guard.release().await?;
     /// # Ok(()) }

@@ -51,12 +51,12 @@ impl Faults {
             return Err(ReplyFault { executed: false });
         }
         clock::sleep(slow).await;
-        let answer = call.await;
+        let reply = call.await;
         if lock(&self.now).loses_replies {
             clock::sleep(limit - slow).await;
             return Err(ReplyFault { executed: true });
         }
-        Ok(answer)
+        Ok(reply)
     }
 }
 

@@ -19,7 +19,7 @@ use super::window::DirectPermit;
 use crate::acquisition::{
     AcquirePoll, Acquisition, CallSpec, Input, ReleaseOutcome, Request, watchdog_ended,
 };
-use crate::backend::{AcquireReply, BackendError, CallerRoute, Pending};
+use crate::backend::{AcquireReply, BackendError, CallerConnection, Pending};
 use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::options::Mode;
@@ -79,11 +79,11 @@ impl Watchdog {
         now: Moment,
     ) -> Result<WaitingCaller<'_>, LockError> {
         let shared = &self.0.shared;
-        let direct =
-            (shared.route(&spec)).and_then(|route| Some((route, shared.acquiring.try_bypass()?)));
+        let direct = (shared.connection(&spec))
+            .and_then(|connection| Some((connection, shared.acquiring.try_bypass()?)));
         let mut acquisition = shared.acquisition(spec, since);
         let timing = shared.timing(&acquisition);
-        let valid = acquisition.valid(&timing);
+        let valid = acquisition.acquire_timeout(&timing);
         let timer = direct
             .is_some()
             .then(|| acquisition.expect_reply(now, valid));
@@ -95,19 +95,19 @@ impl Watchdog {
             Admission::Starts => {
                 let last = direct
                     .as_ref()
-                    .map(|(route, _)| route.last_execution(valid));
+                    .map(|(connection, _)| connection.last_execution(valid));
                 let mut effects = acquisition.step(Input::Started { last }, now, &timing);
                 let own = effects
                     .request
                     .take_if(|request| direct.is_some() && *request == Request::Acquire);
                 self.apply(&acquisition, &mut effects, now);
-                if let (Some(_), Some((route, permit)), Some(last)) = (own, direct, last) {
+                if let (Some(_), Some((connection, permit)), Some(last)) = (own, direct, last) {
                     let acquire = shared.acquire_request(&acquisition, &timing);
                     request = Some(DirectRequest {
                         watchdog: self,
                         acquisition: Arc::clone(&acquisition),
-                        reply: Some(Arc::clone(&route).acquire(acquire, last)),
-                        route,
+                        reply: Some(Arc::clone(&connection).acquire(acquire, last)),
+                        connection,
                         sent: now,
                         to_input: acquire_reply,
                         permit: Some(permit),
@@ -141,9 +141,9 @@ impl Watchdog {
             return outcome().await;
         }
         let shared = &self.0.shared;
-        let route = shared.route(&acquisition.spec);
+        let connection = shared.connection(&acquisition.spec);
         let (now, timing) = (clock::now(), shared.timing(acquisition));
-        let (awaited, direct) = (true, route.is_some());
+        let (awaited, direct) = (true, connection.is_some());
         // in a block, so that the future doesn't contain the effects
         let own = {
             let mut effects = acquisition.step(Input::Left { awaited, direct }, now, &timing);
@@ -153,13 +153,13 @@ impl Watchdog {
             self.apply(acquisition, &mut effects, now);
             own
         };
-        if let (Some(_), Some(route)) = (own, route) {
+        if let (Some(_), Some(connection)) = (own, connection) {
             let release = shared.release_request(acquisition, None, &timing);
             let mut request = DirectRequest {
                 watchdog: self,
                 acquisition: Arc::clone(acquisition),
-                reply: Some(Arc::clone(&route).release(release)),
-                route,
+                reply: Some(Arc::clone(&connection).release(release)),
+                connection,
                 sent: now,
                 to_input: |reply, _sent| Input::ReleaseReply(reply),
                 permit: None,
@@ -239,7 +239,7 @@ impl Drop for WaitingCaller<'_> {
 struct DirectRequest<'a, T: 'static> {
     watchdog: &'a Watchdog,
     acquisition: Arc<Acquisition>,
-    route: Arc<dyn CallerRoute>,
+    connection: Arc<dyn CallerConnection>,
     sent: Moment,
     /// `None` after the reply.
     reply: Option<Pending<T>>,
@@ -273,10 +273,10 @@ impl<T> Drop for DirectRequest<'_, T> {
         let Some(Pending::Later(reply)) = self.reply.take() else {
             return;
         };
-        let (route, sent, to_input) = (Arc::clone(&self.route), self.sent, self.to_input);
+        let (connection, sent, to_input) = (Arc::clone(&self.connection), self.sent, self.to_input);
         if self.watchdog.is_inherited() {
             // leak them in a forked process, because the connection belongs to the other process
-            return std::mem::forget((reply, route));
+            return std::mem::forget((reply, connection));
         }
         if self.permit.is_none() {
             // nobody waits for this release any more, so the next calls for its key have to
@@ -288,7 +288,7 @@ impl<T> Drop for DirectRequest<'_, T> {
         // fails if the thread has ended; then there is nothing to release
         drop(self.watchdog.0.inbox.send(Message::AwaitReply {
             acquisition: Arc::clone(&self.acquisition),
-            route,
+            connection,
             sent,
             reply,
         }));

@@ -205,19 +205,19 @@ impl Watchdog {
         if self.is_inherited() {
             return Err(BackendError::inherited());
         }
-        let (reply, answer) = oneshot::channel();
+        let (sender, reply) = oneshot::channel();
         let message = Message::Call(Box::new(move |backend| {
             let called = call(backend);
             Box::pin(async move {
                 // fails if the caller is gone
-                drop(reply.send(called.await));
+                drop(sender.send(called.await));
             })
         }));
         self.0
             .inbox
             .send(message)
             .map_err(|_closed| watchdog_ended())?;
-        answer.await.map_err(|_closed| watchdog_ended())?
+        reply.await.map_err(|_closed| watchdog_ended())?
     }
 
     /// Refuses new calls, ends waiting ones, lets functions run for most of `budget`, and then stops them. Completes when nothing is left,

@@ -11,7 +11,8 @@ use super::table::{Changed, Table};
 use super::window::Windows;
 use crate::acquisition::{Acquisition, CallSpec, Effects, Input};
 use crate::backend::{
-    AcquireRequest, Backend, CallerRoute, CallerRoutes, Handoff, ReleaseRequest, WithdrawRequest,
+    AcquireRequest, Backend, CallerConnection, CallerConnections, Handoff, ReleaseRequest,
+    WithdrawRequest,
 };
 use crate::clock::{self, Moment};
 use crate::options::Timing;
@@ -23,7 +24,7 @@ const BLOCKED_CLAIM: Duration = Duration::from_millis(50);
 pub(super) struct Shared {
     pub(super) settings: Settings,
     pub(super) table: Table,
-    routes: Option<CallerRoutes>,
+    connections: Option<CallerConnections>,
     /// The round trip in nanoseconds, if it is long. Otherwise 0.
     round_trip: AtomicU64,
     /// Whether the storage has ever replied.
@@ -40,11 +41,11 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(settings: Settings, backend: &dyn Backend) -> Self {
-        let routes = backend.caller_routes();
-        // only the backends of this crate have routes; another one may just have left out the capability
-        let in_memory = routes.is_some() && !backend.capabilities().across_processes;
+        let connections = backend.caller_connections();
+        // only the backends of this crate have connections; another one may just have left out the capability
+        let in_memory = connections.is_some() && !backend.capabilities().across_processes;
         Self {
-            routes: routes.filter(|_| settings.direct),
+            connections: connections.filter(|_| settings.direct),
             tickets: in_memory.then(AtomicU64::default),
             settings,
             table: Table::default(),
@@ -82,12 +83,12 @@ impl Shared {
     }
 
     /// The connection of the caller's runtime, if it has one and the call can use it.
-    pub(super) fn route(&self, spec: &CallSpec) -> Option<Arc<dyn CallerRoute>> {
-        let routes = self.routes.as_ref()?;
+    pub(super) fn connection(&self, spec: &CallSpec) -> Option<Arc<dyn CallerConnection>> {
+        let connections = self.connections.as_ref()?;
         if !spec.sharing.is_alone() || spec.once.is_some() {
             return None;
         }
-        routes.0.here()
+        connections.0.here()
     }
 
     pub(super) fn acquisition(&self, spec: CallSpec, since: Moment) -> Acquisition {
@@ -163,7 +164,7 @@ impl Shared {
             max_waiters: spec.max_waiters,
             lease: spec.lease,
             presence_timeout: timing.presence(),
-            valid: acquisition.valid(timing),
+            valid: acquisition.acquire_timeout(timing),
             channel: Arc::clone(&self.settings.channel),
             holder: spec.holder.clone(),
         }
@@ -182,7 +183,7 @@ impl Shared {
             sharing: spec.sharing,
             keep,
             result: acquisition.result_to_store(clock::now()),
-            timeout: timing.request(spec.lease),
+            timeout: timing.request_timeout(spec.lease),
         }
     }
 
@@ -196,7 +197,7 @@ impl Shared {
             record: Arc::clone(&spec.record),
             ticket: acquisition.ticket,
             sharing: spec.sharing,
-            timeout: timing.request(spec.lease),
+            timeout: timing.request_timeout(spec.lease),
             holder: spec.holder.clone(),
         }
     }

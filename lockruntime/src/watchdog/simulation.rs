@@ -250,9 +250,9 @@ impl World {
     /// How long a request may take.
     fn limit(acquisition: &Acquisition, request: Request) -> Duration {
         match request {
-            Request::Acquire => acquisition.valid(&timing()),
+            Request::Acquire => acquisition.acquire_timeout(&timing()),
             Request::Renew { .. } | Request::Release { .. } | Request::Withdraw => {
-                timing().request(ms(LEASE))
+                timing().request_timeout(ms(LEASE))
             }
         }
     }
@@ -611,7 +611,8 @@ impl World {
             Acquisition::new(spec, OwnerToken::new(id), now, None, Arc::default());
         let direct = acquisition.spec.sharing.is_alone() && acquisition.spec.once.is_none();
         let direct = self.direct && direct && self.rng.random_range(0..2) == 0;
-        let timer = direct.then(|| acquisition.expect_reply(now, acquisition.valid(&timing())));
+        let timer =
+            direct.then(|| acquisition.expect_reply(now, acquisition.acquire_timeout(&timing())));
         let acquisition = Arc::new(acquisition);
         let cancels = self.rng.random_range(0..4) == 0;
         let cancels_at = cancels.then(|| now + ms(self.rng.random_range(0..150)));
@@ -622,7 +623,7 @@ impl World {
         if entered == Admission::Waits {
             return;
         }
-        let last = direct.then(|| server(now + acquisition.valid(&timing())));
+        let last = direct.then(|| server(now + acquisition.acquire_timeout(&timing())));
         let effects = acquisition.step(Input::Started { last }, now, &timing());
         let sender = if direct {
             Sender::Caller

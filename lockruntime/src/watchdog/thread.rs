@@ -17,7 +17,7 @@ use super::shared::Shared;
 use super::table::TableState;
 use crate::acquisition::{Acquisition, Input, Request};
 use crate::backend::{
-    AcquireReply, Backend, BackendError, BackendErrorKind, BoxFuture, CallerRoute, Handoff,
+    AcquireReply, Backend, BackendError, BackendErrorKind, BoxFuture, CallerConnection, Handoff,
     HeartbeatReply, HeartbeatRequest, Notification, Notifier, RenewRequest, Replies,
 };
 use crate::clock::{self, Moment};
@@ -47,7 +47,7 @@ pub(super) enum Message {
     /// Wait for the reply to a request that a caller sent over its own connection. The caller was dropped.
     AwaitReply {
         acquisition: Arc<Acquisition>,
-        route: Arc<dyn CallerRoute>,
+        connection: Arc<dyn CallerConnection>,
         sent: Moment,
         reply: BoxFuture<Input>,
     },
@@ -206,7 +206,7 @@ impl Thread {
             } => self.send(&acquisition, request, sent),
             Message::AwaitReply {
                 acquisition,
-                route,
+                connection,
                 sent,
                 reply,
             } => {
@@ -214,12 +214,12 @@ impl Thread {
                 let limit = self
                     .shared
                     .timing(&acquisition)
-                    .request(acquisition.spec.lease);
+                    .request_timeout(acquisition.spec.lease);
                 self.requests.push(Box::pin(async move {
                     match clock::within(limit, reply).await {
                         Some(input) => Some(Message::Reply(acquisition, input, sent)),
                         None => {
-                            route.timed_out();
+                            connection.timed_out();
                             None
                         }
                     }
@@ -315,13 +315,13 @@ impl Thread {
                     sharing: acquisition.spec.sharing,
                     token,
                     lease,
-                    timeout: timing.renewal(acquisition.spec.lease),
+                    timeout: timing.renewal_timeout(acquisition.spec.lease),
                 };
                 self.renewals.push((acquisition, sent, renew));
                 return;
             }
             Request::Acquire => Box::pin(async move {
-                let valid = acquisition.valid(&shared.timing(&acquisition));
+                let valid = acquisition.acquire_timeout(&shared.timing(&acquisition));
                 let windows = if acquisition.may_have_lock() {
                     &shared.claiming
                 } else {
@@ -358,7 +358,7 @@ impl Thread {
                 let timing = shared.timing(&acquisition);
                 let window = shared.releasing.of(part);
                 let call = || backend.release(shared.release_request(&acquisition, keep, &timing));
-                let limits = (timing.request(lease), lease);
+                let limits = (timing.request_timeout(lease), lease);
                 let (begun, reply) = window.send(sent, limits, call).await;
                 Some(Message::Reply(
                     acquisition,
@@ -370,7 +370,7 @@ impl Thread {
                 let timing = shared.timing(&acquisition);
                 let window = shared.releasing.of(part);
                 let call = || backend.withdraw(shared.withdraw_request(&acquisition, &timing));
-                let limits = (timing.request(lease), lease);
+                let limits = (timing.request_timeout(lease), lease);
                 let (begun, reply) = window.send(sent, limits, call).await;
                 Some(Message::Reply(
                     acquisition,
@@ -446,12 +446,12 @@ impl Thread {
         let Some(outbox) = self.outbox.upgrade() else {
             return;
         };
-        let unanswered = |subject| (subject, AtomicBool::new(true));
-        let subjects: Arc<[_]> = subjects.into_iter().map(unanswered).collect();
+        let pending = |subject| (subject, AtomicBool::new(true));
+        let subjects: Arc<[_]> = subjects.into_iter().map(pending).collect();
         let all = Arc::clone(&subjects);
         let report = Arc::new(move |index: usize, reply| {
-            if let Some((subject, unanswered)) = subjects.get(index) {
-                unanswered.store(false, Ordering::Relaxed);
+            if let Some((subject, pending)) = subjects.get(index) {
+                pending.store(false, Ordering::Relaxed);
                 drop(outbox.send(message(subject, reply)));
             }
         });
@@ -460,8 +460,8 @@ impl Thread {
         let sent = send(&*self.backend, replies);
         self.requests.push(Box::pin(async move {
             sent.await;
-            for (index, (_, unanswered)) in all.iter().enumerate() {
-                if unanswered.load(Ordering::Relaxed) {
+            for (index, (_, pending)) in all.iter().enumerate() {
+                if pending.load(Ordering::Relaxed) {
                     let message = "there was no reply in time";
                     report(
                         index,

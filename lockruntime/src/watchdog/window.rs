@@ -93,7 +93,7 @@ pub(super) struct Window {
 }
 
 /// A permit for one request. Drop it when the reply is there, or no longer awaited.
-pub(super) struct Permit<'a> {
+pub(super) struct WindowPermit<'a> {
     window: &'a Window,
     /// From then on a reply is late.
     late: Moment,
@@ -111,7 +111,7 @@ impl Window {
     }
 
     /// A permit for a request that is sent now, or `None` if all are taken. After `limit` the reply is late.
-    fn try_enter(&self, now: Moment, limit: Duration) -> Option<Permit<'_>> {
+    fn try_enter(&self, now: Moment, limit: Duration) -> Option<WindowPermit<'_>> {
         self.permits.try_acquire().ok()?.forget();
         Some(self.permit(now + limit))
     }
@@ -121,7 +121,7 @@ impl Window {
         &self,
         limit: Duration,
         lease: Duration,
-    ) -> Result<Permit<'_>, BackendError> {
+    ) -> Result<WindowPermit<'_>, BackendError> {
         if let Some(permit) = self.try_enter(clock::now(), limit) {
             return Ok(permit);
         }
@@ -153,8 +153,8 @@ impl Window {
         }
     }
 
-    fn permit(&self, late: Moment) -> Permit<'_> {
-        Permit { window: self, late }
+    fn permit(&self, late: Moment) -> WindowPermit<'_> {
+        WindowPermit { window: self, late }
     }
 
     fn resize(&self, size: impl Fn(usize) -> Option<usize>) -> bool {
@@ -163,7 +163,7 @@ impl Window {
     }
 }
 
-impl Drop for Permit<'_> {
+impl Drop for WindowPermit<'_> {
     fn drop(&mut self) {
         let (window, now) = (self.window, clock::now());
         let size = window.size.load(Ordering::Relaxed);

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_known_remainder_is_answered_as_retry_after() {
+    fn only_a_known_remainder_is_sent_as_retry_after() {
         let known = busy(Some(Duration::from_millis(1_500))).error_response();
         assert_eq!(known.headers().get(header::RETRY_AFTER).unwrap(), "2");
         assert!(

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_known_remainder_is_answered_as_retry_after() {
+    fn only_a_known_remainder_is_sent_as_retry_after() {
         let known = busy(Some(Duration::from_millis(1_500))).into_response();
         assert_eq!(known.headers()[header::RETRY_AFTER], "2");
         assert!(

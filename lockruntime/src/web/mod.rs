@@ -12,7 +12,7 @@
 //! | `impl` of the framework's trait | `impl IntoResponse` | `impl Responder` |
 //! | anything else | with `or_else` | with `or_else` |
 //!
-//! [`IdempotencyKeys`] answers repeated requests with the first response. [`WithManager`] gives handlers their manager. Without
+//! [`IdempotencyKeys`] replays the first response if a request is repeated. [`WithManager`] gives handlers their manager. Without
 //! `WithManager`, handlers use the process's default manager.
 //!
 //! | Error | Status | The handler |
@@ -126,7 +126,7 @@ impl Refusal {
                 status: 500,
                 name: "lock-no-result",
                 title: "Already done",
-                detail: "This was done before, but the answer of that time is not available. Nothing was done again.",
+                detail: "This was done before, but its response is not available. Nothing was done again.",
             },
             LockError::InvalidLease { .. }
             | LockError::NotConfigured { .. }
@@ -286,7 +286,7 @@ mod tests {
         }
     }
 
-    /// Checks an answer's content against its status.
+    /// Checks a response's content against its status.
     pub(super) fn assert_problem(content: &[u8], status: u16) {
         let problem: serde_json::Value = serde_json::from_slice(content).unwrap();
         assert_eq!(problem["status"], status, "{problem}");

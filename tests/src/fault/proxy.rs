@@ -138,9 +138,9 @@ impl Proxy {
     }
 
     /// Drops all present connections silently, like gateways and load balancers do with idle ones. Nothing passes over them any more, even
-    /// after the network is healed. A client that sends something gets `answer`, or no reply at all. New connections are accepted.
-    pub fn forget(&self, answer: Option<Close>) {
-        self.change(|rules| (rules.forgotten, rules.reminder) = (rules.forgotten + 1, answer));
+    /// after the network is healed. A client that sends something gets `close`, or no reply at all. New connections are accepted.
+    pub fn forget(&self, close: Option<Close>) {
+        self.change(|rules| (rules.forgotten, rules.reminder) = (rules.forgotten + 1, close));
     }
 
     /// Ends all present connections with a reset and refuses new ones.
@@ -388,11 +388,11 @@ mod tests {
     #[test]
     fn forgotten_connections_stay_forgotten() {
         let (server, proxy) = pair();
-        for answer in [Some(Close::Reset), None] {
+        for close in [Some(Close::Reset), None] {
             let mut before = Plain::connect(&proxy);
             before.send("PING\r\n");
             before.expect("+PONG\r\n");
-            proxy.forget(answer);
+            proxy.forget(close);
             // the client notices nothing until it sends something
             before.expect_silence(timing::millis(50));
             let mut after = Plain::connect(&proxy);
@@ -400,7 +400,7 @@ mod tests {
             after.expect("+PONG\r\n");
             proxy.heal();
             before.send("SET a 1\r\n");
-            if answer.is_some() {
+            if close.is_some() {
                 let end = before.end().unwrap_err();
                 assert_eq!(end.kind(), std::io::ErrorKind::ConnectionReset);
             } else {
@@ -527,7 +527,7 @@ mod tests {
             if !hello.is_empty() {
                 timing::block(timing::short_body());
                 let length = client.0.read(&mut [0; 1000]).unwrap();
-                assert!(length > 50, "HELLO was answered by {length} bytes");
+                assert!(length > 50, "the reply to HELLO has {length} bytes");
             }
             client.send("SUBSCRIBE c\r\n");
             client.expect(subscribed);

@@ -219,9 +219,9 @@ impl RedisServer {
         );
         self.spawn();
         timing::block_until("it loads its data", timing::timeout(), || {
-            let answer = answer(&self.address());
-            assert!(answer != *b"+PONG", "it has loaded its data already");
-            answer == *b"-LOAD"
+            let reply = ping(&self.address());
+            assert!(reply != *b"+PONG", "it has loaded its data already");
+            reply == *b"-LOAD"
         });
     }
 
@@ -247,7 +247,7 @@ impl RedisServer {
 
     fn run(&mut self) {
         self.spawn();
-        self.wait_for_answer();
+        self.wait_for_reply();
     }
 
     fn spawn(&mut self) {
@@ -276,9 +276,9 @@ impl RedisServer {
         self.process = Some(process);
     }
 
-    fn wait_for_answer(&mut self) {
+    fn wait_for_reply(&mut self) {
         let start = Instant::now();
-        while !answers(&self.address()) {
+        while !replies(&self.address()) {
             assert!(
                 self.process().runs(),
                 "redis-server ended at once:\n{}",
@@ -286,7 +286,7 @@ impl RedisServer {
             );
             assert!(
                 start.elapsed() < timing::timeout(),
-                "redis-server doesn't answer:\n{}",
+                "redis-server doesn't reply:\n{}",
                 self.log()
             );
             timing::block(Duration::from_millis(2));
@@ -339,19 +339,19 @@ fn missing(error: &std::io::Error) -> String {
 }
 
 /// Whether a server replies to `PING`. An error about the password counts as a reply, but an error about loading its data doesn't.
-fn answers(address: &str) -> bool {
-    matches!(&answer(address), b"+PONG" | b"-NOAU")
+fn replies(address: &str) -> bool {
+    matches!(&ping(address), b"+PONG" | b"-NOAU")
 }
 
 /// The first bytes of a server's reply to `PING`; zeros if there is none.
-fn answer(address: &str) -> [u8; 5] {
+fn ping(address: &str) -> [u8; 5] {
     let ping = || -> std::io::Result<[u8; 5]> {
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(timing::moment()))?;
         stream.write_all(b"PING\r\n")?;
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer)?;
-        Ok(answer)
+        let mut reply = [0; 5];
+        stream.read_exact(&mut reply)?;
+        Ok(reply)
     };
     ping().unwrap_or_default()
 }
@@ -381,7 +381,7 @@ mod tests {
             let address = server.address();
             server.raw().run::<()>(&["SET", "a", "1"]);
             server.kill();
-            assert!(!answers(&address));
+            assert!(!replies(&address));
             server.restart();
             assert_eq!(server.address(), address);
             assert_eq!(server.raw().run::<Option<String>>(&["GET", "a"]), kept);
@@ -389,10 +389,10 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_server_answers_when_resumed() {
+    fn a_paused_server_replies_when_resumed() {
         let mut server = RedisServer::start();
         server.pause();
-        assert!(!answers(&server.address()));
+        assert!(!replies(&server.address()));
         server.resume();
         assert_eq!(server.raw().run::<String>(&["PING"]), "PONG");
     }
@@ -422,7 +422,7 @@ mod tests {
         });
         assert!(test.join().is_err());
         let (address, folder) = receiver.recv().unwrap();
-        assert!(!answers(&address));
+        assert!(!replies(&address));
         assert!(!folder.exists());
     }
 

@@ -59,9 +59,9 @@ impl Monitor {
             .unwrap_or_default();
         write!(stream, "{login}MONITOR\r\n").expect("the server listens");
         for _ in 0..1 + usize::from(password.is_some()) {
-            let mut answer = String::new();
-            reader.read_line(&mut answer).expect("the server answers");
-            assert_eq!(answer, "+OK\r\n");
+            let mut reply = String::new();
+            reader.read_line(&mut reply).expect("the server replies");
+            assert_eq!(reply, "+OK\r\n");
         }
         let seen = Arc::new(Mutex::new(Vec::new()));
         let listener = std::thread::spawn({

@@ -119,7 +119,7 @@ impl Cluster {
     pub fn slot_of(&self, key: &str) -> u16 {
         let raws = self.servers.iter();
         let mut raws = raws.filter_map(|server| Raw::try_connect(&server.address()));
-        let raw = raws.next().expect("a server answers");
+        let raw = raws.next().expect("a server replies");
         raw.run(&["CLUSTER", "KEYSLOT", &wire::record(key)])
     }
 

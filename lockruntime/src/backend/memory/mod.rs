@@ -12,11 +12,11 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use super::{
-    AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, CallerRoute,
-    CallerRoutes, Capabilities, FindRoute, Handoff, HeartbeatReply, HeartbeatRequest, Held, Holder,
-    Inventory, Listed, Listing, LockState, Notifier, Pending, RECORD_VERSION, ReleaseRequest,
-    Released, RenewRequest, Renewed, Replies, Snapshot, StoredResult, WaitingTicket,
-    WithdrawRequest, Withdrawn,
+    AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, CallerConnection,
+    CallerConnections, Capabilities, FindConnection, Handoff, HeartbeatReply, HeartbeatRequest,
+    Held, Holder, Inventory, Listed, Listing, LockState, Notifier, Pending, RECORD_VERSION,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot, StoredResult,
+    WaitingTicket, WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
@@ -654,8 +654,8 @@ impl Backend for MemoryBackend {
         Box::pin(ready(Ok(left)))
     }
 
-    fn caller_routes(&self) -> Option<CallerRoutes> {
-        Some(CallerRoutes(Arc::new(self.clone())))
+    fn caller_connections(&self) -> Option<CallerConnections> {
+        Some(CallerConnections(Arc::new(self.clone())))
     }
 
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
@@ -695,14 +695,14 @@ impl Backend for MemoryBackend {
 }
 
 /// Callers access the store directly, because it is in the same process.
-impl FindRoute for MemoryBackend {
-    fn here(&self) -> Option<Arc<dyn CallerRoute>> {
+impl FindConnection for MemoryBackend {
+    fn here(&self) -> Option<Arc<dyn CallerConnection>> {
         // with virtual time all requests must go through the watchdog's task
         (!clock::is_virtual()).then(|| Arc::clone(&self.store) as _)
     }
 }
 
-impl CallerRoute for Mutex<Store> {
+impl CallerConnection for Mutex<Store> {
     fn last_execution(&self, _valid: Duration) -> u64 {
         0
     }

@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_new_if_the_majority_that_answers_is() {
+    fn a_quorum_is_new_if_the_majority_that_replies_is() {
         let empty_for = |ms: u32| NodeReply::Empty {
             left: FORGETS - MS * ms,
         };

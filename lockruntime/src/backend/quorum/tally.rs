@@ -194,7 +194,7 @@ mod tests {
     /// Two refusals and a dead node aren't enough for a result. With one more reply the request is refused; without one, there is no
     /// quorum.
     #[test]
-    fn a_refusal_takes_a_majority_of_answers() {
+    fn a_refusal_takes_a_majority_of_replies() {
         let mut tally = Tally::new(5);
         tally.no(MS);
         tally.failed(4, silent());
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_answers_name_who_is_missing_and_why() {
+    fn too_few_replies_name_who_is_missing_and_why() {
         let mut tally = Tally::new(3);
         tally.yes(0);
         tally.failed(1, silent());

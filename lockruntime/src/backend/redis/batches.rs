@@ -196,9 +196,9 @@ fn report(
     renewals: &[(usize, &RenewRequest)],
     replies: &Replies<Renewed>,
 ) {
-    let answers = reply::sequence(reply).unwrap_or_default();
+    let values = reply::sequence(reply).unwrap_or_default();
     for (place, (index, _)) in renewals.iter().enumerate() {
-        let renewed = answers.get(place).and_then(reply::renewed);
+        let renewed = values.get(place).and_then(reply::renewed);
         let renewed = renewed.ok_or_else(|| connection.unreadable_reply());
         replies.report(*index, renewed);
     }

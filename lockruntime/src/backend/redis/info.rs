@@ -1,4 +1,4 @@
-//! Reads a server's answer to `INFO`.
+//! Reads a server's reply to `INFO`.
 
 use std::time::Duration;
 

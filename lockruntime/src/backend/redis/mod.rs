@@ -2,6 +2,7 @@
 
 mod arguments;
 mod batches;
+mod caller_connection;
 mod connect;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
@@ -16,7 +17,6 @@ mod renewal;
 mod replicas;
 mod reply;
 mod rights;
-mod runtime_route;
 mod scan;
 mod script;
 mod server_error;
@@ -35,8 +35,8 @@ use tokio::sync::Notify;
 
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture,
-    CallerRoutes, Capabilities, HeartbeatReply, HeartbeatRequest, Inventory, Listing, Notifier,
-    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
+    CallerConnections, Capabilities, HeartbeatReply, HeartbeatRequest, Inventory, Listing,
+    Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
     WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, millis_up};
@@ -204,7 +204,7 @@ impl RedisShared {
             };
             let last = last.load(Ordering::Relaxed);
             let (connection, value) = match called {
-                Ok(answered) => answered,
+                Ok(reply) => reply,
                 Err(no) => {
                     let last = if no.may_have_run { last } else { 0 };
                     return AcquireReply::new(Err(no.error), last);
@@ -476,8 +476,8 @@ impl Backend for RedisBackend {
         Box::pin(async move { shared.result(&record, forget).await })
     }
 
-    fn caller_routes(&self) -> Option<CallerRoutes> {
-        self.shared.caller_routes()
+    fn caller_connections(&self) -> Option<CallerConnections> {
+        self.shared.caller_connections()
     }
 
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

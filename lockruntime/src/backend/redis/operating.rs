@@ -4,11 +4,11 @@ use super::{CONNECT_LIMIT, RedisShared, scan, server_info};
 use crate::backend::{BackendError, Inventory, Listed, Listing, ServerInfo};
 
 impl RedisShared {
-    /// Lists the locks of all servers. If some don't answer, the result has gaps; if none answers, it is an error.
+    /// Lists the locks of all servers. If some don't reply, the result has gaps; if none replies, it is an error.
     pub(super) async fn list(&self, listing: &Listing) -> Result<Inventory, BackendError> {
         let mut inventory = Inventory::default();
         let mut failed = None;
-        let mut answered = false;
+        let mut replied = false;
         for (_, connection) in self.topology.connections(CONNECT_LIMIT).await? {
             let found = match connection {
                 Ok(connection) => scan::list(&connection, &self.scripts.list, listing).await,
@@ -16,7 +16,7 @@ impl RedisShared {
             };
             match found {
                 Ok(found) => {
-                    answered = true;
+                    replied = true;
                     inventory.locks.extend(found.locks);
                     inventory.gaps.extend(found.gaps);
                 }
@@ -27,7 +27,7 @@ impl RedisShared {
             }
         }
         inventory.locks.sort_by(|a: &Listed, b| a.key.cmp(&b.key));
-        failed.filter(|_| !answered).map_or(Ok(inventory), Err)
+        failed.filter(|_| !replied).map_or(Ok(inventory), Err)
     }
 
     /// Checks each server that has locks.

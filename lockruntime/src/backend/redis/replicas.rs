@@ -43,7 +43,7 @@ impl Replicas {
             .replicated(&commands, self.count, limit / 2)
             .await
         {
-            Some((answers, have)) if answers.iter().all(is_done) => have,
+            Some((replies, have)) if replies.iter().all(is_done) => have,
             Some(_) | None => 0,
         };
         if usize::try_from(have).is_ok_and(|have| have >= self.count) {
@@ -60,12 +60,12 @@ impl Replicas {
     }
 }
 
-/// Whether the server did it. The renewal and the write after it have the same answer.
-fn is_done(answer: &Value) -> bool {
-    reply::renewed(answer) == Some(Renewed::Renewed)
+/// Whether the server did it. The renewal and the write after it have the same reply.
+fn is_done(reply: &Value) -> bool {
+    reply::renewed(reply) == Some(Renewed::Renewed)
 }
 
-/// Removes the grant from a handoff, because it isn't confirmed yet. The waiter then acquires as usual, and the answer is confirmed.
+/// Removes the grant from a handoff, because it isn't confirmed yet. The waiter then acquires as usual, and the reply is confirmed.
 pub(super) fn without_grant(handoff: Handoff) -> Handoff {
     Handoff::new(handoff.ticket, handoff.number, FencingToken::new(0))
 }

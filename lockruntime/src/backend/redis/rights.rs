@@ -12,7 +12,7 @@ use crate::backend::BackendErrorKind;
 use crate::health::Finding;
 
 const SCRIPT: &str = include_str!("scripts/rights.lua");
-/// The hash of no script. If the user may call scripts by hash, the server answers that this one doesn't exist.
+/// The hash of no script. If the user may call scripts by hash, the server replies that this one doesn't exist.
 const NO_SCRIPT: &str = "0000000000000000000000000000000000000000";
 
 /// What every lock needs, but the server refuses.
@@ -128,7 +128,7 @@ pub(super) fn requests(record: &str, channel: &str) -> [Cmd; 2] {
     [by_hash, script]
 }
 
-/// Reads the answers to [`requests`]. Returns errors that aren't about rights.
+/// Reads the replies to [`requests`]. Returns errors that aren't about rights.
 pub(super) fn evaluate(
     channel: &str,
     by_hash: Result<Value, RedisError>,
@@ -136,9 +136,9 @@ pub(super) fn evaluate(
 ) -> Result<RightsCheck, RedisError> {
     let mut check = RightsCheck::default();
     let mut missing = Missing::new(prefix_of(channel));
-    for (command, answer) in [("evalsha", by_hash), ("eval", script)] {
-        match answer {
-            // the expected answer: calling by hash is allowed
+    for (command, reply) in [("evalsha", by_hash), ("eval", script)] {
+        match reply {
+            // the expected reply: calling by hash is allowed
             Err(error) if error.kind() == ServerErrorKind::NoScript.into() => {}
             // the cluster is moving these keys; a missing right is found with the first lock
             Err(error) if server_error::is_elsewhere(&error) => {}
@@ -146,10 +146,10 @@ pub(super) fn evaluate(
                 Some(error_text) if is_refused(&error_text) => missing.add(command, &error_text),
                 Some(_) | None => return Err(error),
             },
-            Ok(answer) => {
-                let answered = reply::refusals(&answer).unwrap_or_default();
-                check.now = check.now.or(answered.now);
-                for (command, error_text) in answered.refused {
+            Ok(reply) => {
+                let refusals = reply::refusals(&reply).unwrap_or_default();
+                check.now = check.now.or(refusals.now);
+                for (command, error_text) in refusals.refused {
                     if is_refused(&error_text) && command == "PUBLISH" {
                         check.unpublished = Some(channel_right("+publish", channel, &error_text));
                     } else if is_refused(&error_text) {
@@ -230,11 +230,11 @@ mod tests {
     }
 
     fn check(refused: &[(&str, &str)]) -> RightsCheck {
-        let mut answer = vec![bulk("1796000000"), bulk("5000")];
+        let mut reply = vec![bulk("1796000000"), bulk("5000")];
         for (command, error_text) in refused {
-            answer.extend([bulk(command), bulk(error_text)]);
+            reply.extend([bulk(command), bulk(error_text)]);
         }
-        evaluate(CHANNEL, Ok(Value::Nil), Ok(Value::Array(answer))).unwrap()
+        evaluate(CHANNEL, Ok(Value::Nil), Ok(Value::Array(reply))).unwrap()
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub(super) async fn names(
         let mut scan = redis::cmd("SCAN");
         scan.arg(&cursor).arg("MATCH").arg(&pattern);
         scan.arg("COUNT").arg(BATCH);
-        let page = answer(connection, connection.send(&scan)).await?;
+        let page = read_reply(connection, connection.send(&scan)).await?;
         let page = page.as_ref().and_then(page_of);
         let (next, found) = page.ok_or_else(|| connection.unreadable_reply())?;
         names.extend(found.iter().filter_map(reply::text).map(str::to_owned));
@@ -41,8 +41,8 @@ pub(super) async fn names(
 }
 
 /// The next cursor, and the names that were found.
-fn page_of(answer: &Value) -> Option<(&str, &[Value])> {
-    let [next, found] = reply::sequence(answer)? else {
+fn page_of(reply: &Value) -> Option<(&str, &[Value])> {
+    let [next, found] = reply::sequence(reply)? else {
         return None;
     };
     Some((reply::text(next)?, reply::sequence(found)?))
@@ -89,7 +89,7 @@ async fn read(
         command.arg(TICKETS);
     };
     let value = script.call(connection, false, keys::ALONE, write);
-    let Some(value) = answer(connection, value).await? else {
+    let Some(value) = read_reply(connection, value).await? else {
         return Ok(None);
     };
     let key = listing.key_of(&record).unwrap_or(&record);
@@ -114,12 +114,12 @@ pub(super) async fn endless(
 async fn is_endless(connection: &Connection, name: String) -> Result<Option<String>, BackendError> {
     let mut command = redis::cmd("PTTL");
     command.arg(&name);
-    let left = answer(connection, connection.send(&command)).await?;
+    let left = read_reply(connection, connection.send(&command)).await?;
     Ok((left == Some(Value::Int(-1))).then_some(name))
 }
 
-/// Waits for an answer. `None` means that the cluster is moving the key.
-async fn answer(
+/// Waits for a reply. `None` means that the cluster is moving the key.
+async fn read_reply(
     connection: &Connection,
     call: impl Future<Output = Result<Value, RedisError>>,
 ) -> Result<Option<Value>, BackendError> {

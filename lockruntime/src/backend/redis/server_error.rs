@@ -12,7 +12,7 @@
 
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the client's enums grow; what isn't named has one answer"
+    reason = "the client's enums grow; all other variants are treated alike"
 )]
 
 use redis::{ErrorKind, RedisError};
@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     /// Parses an error like the client library does.
-    fn answered(error_text: &str) -> RedisError {
+    fn error_reply(error_text: &str) -> RedisError {
         let line = format!("-{error_text}\r\n");
         let value = redis::parse_redis_value(line.as_bytes()).unwrap();
         value.extract_error().unwrap_err()
@@ -505,7 +505,7 @@ mod tests {
                 Protocol,
             ),
         ] {
-            assert_eq!(kind_of(&answered(error_text)), kind, "{error_text}");
+            assert_eq!(kind_of(&error_reply(error_text)), kind, "{error_text}");
         }
     }
 

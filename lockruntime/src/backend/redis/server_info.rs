@@ -62,7 +62,7 @@ async fn read_info(connection: &Connection) -> Result<String, String> {
     }
 }
 
-/// Adds the checks that need nothing but the answer to `INFO`.
+/// Adds the checks that need nothing but the reply to `INFO`.
 fn add_info(info: &mut ServerInfo, text: &str) {
     let field = |name| super::info::field(text, name).unwrap_or_default();
     let health = super::info::read(text);

@@ -15,13 +15,13 @@ use actix_web::{Error, HttpMessage, HttpRequest, HttpResponse, ResponseError};
 use futures_util::StreamExt;
 
 use super::{
-    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, RunToCompletion, StoredAnswer, TOO_LARGE,
+    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, RunToCompletion, StoredResponse, TOO_LARGE,
     hash, is_final, rest, to_bytes, to_text,
 };
 use crate::manager::Done;
 use crate::web::actix::respond;
 
-/// A service that answers repeated requests, see [`IdempotencyKeys`].
+/// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
 #[derive(Debug)]
 pub struct IdempotencyMiddleware<S, U> {
     inner: Rc<S>,
@@ -70,16 +70,16 @@ where
                 Box::pin(async move { Ok(inner.call(request).await?.map_into_boxed_body()) })
             }
             Ok(Some(key)) => {
-                let answer = answer(keys, key, inner, request);
+                let response = run_once(keys, key, inner, request);
                 let spawn = |handler, locks| drop(actix_web::rt::spawn(rest(handler, locks)));
-                Box::pin(RunToCompletion::new(answer, spawn))
+                Box::pin(RunToCompletion::new(response, spawn))
             }
             Err(refusal) => Box::pin(ready(Ok(request.into_response(respond(&refusal, None))))),
         }
     }
 }
 
-async fn answer<S, B, U>(
+async fn run_once<S, B, U>(
     keys: Rc<IdempotencyKeys<U>>,
     key: String,
     inner: Rc<S>,
@@ -104,14 +104,14 @@ where
     request.set_payload(Payload::from(content));
     // the handler takes the request when it starts; a clone isn't allowed then
     let mut request = Cell::new(Some(request));
-    // the first answer is sent as the handler made it
+    // the first response is sent as the handler made it
     let mut first = None;
     let handler = async {
         let request = request.take().expect("it starts once");
         let response = inner.call(request).await.map_err(Err)?;
-        let (answer, response) = store(response.map_into_boxed_body()).await?;
+        let (stored, response) = store(response.map_into_boxed_body()).await?;
         first = Some(response);
-        Ok(answer)
+        Ok(stored)
     };
     let lock = keys.locks.lock(&key).template("idempotency:<user>:<key>");
     let once = lock.once(keys.keep).fingerprint(&fingerprint);
@@ -140,10 +140,10 @@ async fn content_of(mut payload: Payload) -> Option<Bytes> {
     Some(content.freeze())
 }
 
-type Answer = ServiceResponse<BoxBody>;
+type Response = ServiceResponse<BoxBody>;
 
-/// Reads an answer in order to store it. Returns it as an error if it isn't stored.
-async fn store(response: Answer) -> Result<(StoredAnswer, Answer), Result<Answer, Error>> {
+/// Reads a response in order to store it. Returns it as an error if it isn't stored.
+async fn store(response: Response) -> Result<(StoredResponse, Response), Result<Response, Error>> {
     let length = match response.response().body().size() {
         BodySize::None => Some(0),
         BodySize::Sized(length) => Some(length),
@@ -160,7 +160,7 @@ async fn store(response: Answer) -> Result<(StoredAnswer, Answer), Result<Answer
     let (head, body) = response.into_parts();
     let content = actix_web::body::to_bytes(body).await;
     let content = content.map_err(|error| Err(Error::from(error)))?;
-    let answer = StoredAnswer {
+    let stored = StoredResponse {
         status: head.status().as_u16(),
         headers: (head.headers().iter())
             .map(|(name, value)| (name.to_string(), to_text(value.as_bytes())))
@@ -168,13 +168,13 @@ async fn store(response: Answer) -> Result<(StoredAnswer, Answer), Result<Answer
         content: to_text(&content),
     };
     let response = head.set_body(BoxBody::new(content));
-    Ok((answer, ServiceResponse::new(request, response)))
+    Ok((stored, ServiceResponse::new(request, response)))
 }
 
-fn replay(answer: &StoredAnswer) -> HttpResponse {
-    let status = StatusCode::from_u16(answer.status).unwrap_or_default();
+fn replay(stored: &StoredResponse) -> HttpResponse {
+    let status = StatusCode::from_u16(stored.status).unwrap_or_default();
     let mut response = HttpResponse::build(status);
-    for (name, value) in &answer.headers {
+    for (name, value) in &stored.headers {
         if let (Ok(name), Ok(value)) = (
             HeaderName::from_bytes(name.as_bytes()),
             HeaderValue::from_bytes(&to_bytes(value)),
@@ -183,5 +183,5 @@ fn replay(answer: &StoredAnswer) -> HttpResponse {
         }
     }
     response.insert_header((REPLAYED, "true"));
-    response.body(to_bytes(&answer.content))
+    response.body(to_bytes(&stored.content))
 }

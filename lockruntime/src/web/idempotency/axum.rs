@@ -15,13 +15,13 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::{
-    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, RunToCompletion, StoredAnswer, TOO_LARGE,
+    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, RunToCompletion, StoredResponse, TOO_LARGE,
     hash, is_final, rest, to_bytes, to_text,
 };
 use crate::manager::Done;
 use crate::web::axum::respond;
 
-/// A service that answers repeated requests, see [`IdempotencyKeys`].
+/// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
 #[derive(Clone, Debug)]
 pub struct IdempotencyService<S, U> {
     inner: S,
@@ -64,17 +64,17 @@ where
         match key {
             Ok(None) => Box::pin(async move { inner.call(request).await }),
             Ok(Some(key)) => {
-                let answer = answer(keys, key, inner, request);
+                let response = run_once(keys, key, inner, request);
                 #[expect(clippy::disallowed_methods, reason = "the rest has its manager")]
                 let spawn = |handler, locks| drop(tokio::spawn(rest(handler, locks)));
-                Box::pin(RunToCompletion::new(answer, spawn))
+                Box::pin(RunToCompletion::new(response, spawn))
             }
             Err(refusal) => Box::pin(ready(Ok(respond(&refusal, None)))),
         }
     }
 }
 
-async fn answer<S, U>(
+async fn run_once<S, U>(
     keys: IdempotencyKeys<U>,
     key: String,
     mut inner: S,
@@ -98,13 +98,13 @@ where
         &content,
     ]);
     let request = Request::from_parts(parts, Body::from(content));
-    // the first answer is sent as the handler made it
+    // the first response is sent as the handler made it
     let mut first = None;
     let handler = async {
         let response = inner.call(request).await.map_err(Err)?;
-        let (answer, response) = store(response).await?;
+        let (stored, response) = store(response).await?;
         first = Some(response);
-        Ok(answer)
+        Ok(stored)
     };
     let lock = keys.locks.lock(&key).template("idempotency:<user>:<key>");
     let once = lock.once(keys.keep).fingerprint(&fingerprint);
@@ -115,8 +115,8 @@ where
     }
 }
 
-/// Reads an answer in order to store it. Returns it as an error if it isn't stored.
-async fn store<E>(response: Response) -> Result<(StoredAnswer, Response), Result<Response, E>> {
+/// Reads a response in order to store it. Returns it as an error if it isn't stored.
+async fn store<E>(response: Response) -> Result<(StoredResponse, Response), Result<Response, E>> {
     let (status, length) = (response.status(), response.body().size_hint().exact());
     let header = |name| {
         let value = response.headers().get(name)?;
@@ -131,20 +131,20 @@ async fn store<E>(response: Response) -> Result<(StoredAnswer, Response), Result
     };
     let content = content.to_bytes();
     let headers = parts.headers.iter();
-    let answer = StoredAnswer {
+    let stored = StoredResponse {
         status: parts.status.as_u16(),
         headers: headers
             .map(|(name, value)| (name.to_string(), to_text(value.as_bytes())))
             .collect(),
         content: to_text(&content),
     };
-    Ok((answer, Response::from_parts(parts, Body::from(content))))
+    Ok((stored, Response::from_parts(parts, Body::from(content))))
 }
 
-fn replay(answer: StoredAnswer) -> Response {
-    let mut response = Response::new(Body::from(to_bytes(&answer.content)));
-    *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or_default();
-    for (name, value) in &answer.headers {
+fn replay(stored: StoredResponse) -> Response {
+    let mut response = Response::new(Body::from(to_bytes(&stored.content)));
+    *response.status_mut() = StatusCode::from_u16(stored.status).unwrap_or_default();
+    for (name, value) in &stored.headers {
         if let (Ok(name), Ok(value)) = (
             HeaderName::from_bytes(name.as_bytes()),
             HeaderValue::from_bytes(&to_bytes(value)),

@@ -1,4 +1,4 @@
-//! Answers repeated HTTP requests with the first answer.
+//! Replays the first response if an HTTP request is repeated.
 
 #[cfg(feature = "actix")]
 mod actix;
@@ -24,13 +24,13 @@ use crate::manager::{self, LockManager};
 
 /// The largest content of a request that has a key, in bytes.
 const LARGEST_REQUEST: usize = 1_024 * 1_024;
-/// These answers ask the client to try again, or to log in first, so they aren't stored. Neither are those from 500 on.
+/// These responses ask the client to try again, or to log in first, so they aren't stored. Neither are those from 500 on.
 const NOT_YET: [u16; 6] = [401, 408, 409, 423, 425, 429];
 const HEADER: &str = "idempotency-key";
-/// In answers that are repeated.
+/// In responses that are repeated.
 const REPLAYED: &str = "idempotency-replayed";
 
-/// Answers a repeated request with the first response: a layer for axum, a middleware for actix-web. The layer recognizes repeated requests
+/// Replays the first response if a request is repeated: a layer for axum, a middleware for actix-web. The layer recognizes repeated requests
 /// by their header `Idempotency-Key`, and follows the IETF draft *The Idempotency-Key HTTP Header Field*.
 ///
 /// A client that gets no response sends its request again with the same idempotency key. The handler runs once. The layer stores the
@@ -189,7 +189,7 @@ const TOO_LARGE: Refusal = Refusal {
 };
 
 /// A handler that runs to its end, even if its client closes the connection: dropping this spawns the rest of it. The client will repeat
-/// its request, and must get this answer.
+/// its request, and must get this response.
 struct RunToCompletion<F> {
     handler: Option<Pin<Box<F>>>,
     /// The manager of this task.
@@ -233,14 +233,14 @@ impl<F> Drop for RunToCompletion<F> {
 
 /// The rest of a handler whose client is gone, with its manager.
 async fn rest<F: Future>(handler: Pin<Box<F>>, locks: Option<LockManager>) {
-    // nobody is there to get the answer
+    // nobody is there to get the response
     match locks {
         Some(locks) => drop(locks.scope(handler).await),
         None => drop(handler.await),
     }
 }
 
-/// Whether an answer is stored. `length`: of its content, if it is known.
+/// Whether a response is stored. `length`: of its content, if it is known.
 fn is_final(
     status: u16,
     header: impl Fn(&'static str) -> Option<String>,
@@ -271,9 +271,9 @@ fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> String {
     digits
 }
 
-/// An answer in the storage. Header values and content are bytes: each is stored as the character with its number.
+/// A response in the storage. Header values and content are bytes: each is stored as the character with its number.
 #[derive(Debug, Serialize, Deserialize)]
-struct StoredAnswer {
+struct StoredResponse {
     status: u16,
     headers: Vec<(String, String)>,
     content: String,

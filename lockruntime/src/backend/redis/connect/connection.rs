@@ -8,7 +8,7 @@
 //! - **suspect**: the connection stays silent, or a reply can't be read. The supervisor opens a new connection. Until that one is there,
 //!   this one stays in use.
 //! - **closed**: nothing can be sent any more.
-//! - **retired**: another server has become the master. Answers that still arrive are turned into errors, because the new master
+//! - **retired**: another server has become the master. Replies that still arrive are turned into errors, because the new master
 //!   doesn't have what they report.
 //!
 //! A connection can skip states, but only a silent one goes back.
@@ -34,11 +34,11 @@ use crate::options::SLOW_ROUND_TRIP;
 
 /// A connection counts as silent after this many timeouts in a row.
 const SILENT_TIMEOUTS: u32 = 2;
-/// It must also have had no reply for this long: on a busy machine, short requests time out while others are answered.
+/// It must also have had no reply for this long: on a busy machine, short requests time out while others get replies.
 const LEAST_SILENCE: Duration = Duration::from_millis(200);
 /// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection.
 const IDLE: Duration = Duration::from_secs(1);
-/// An idle connection counts as silent after this time without an answer. Shorter pauses happen on a busy machine.
+/// An idle connection counts as silent after this time without a reply. Shorter pauses happen on a busy machine.
 const IDLE_SILENCE: Duration = Duration::from_millis(300);
 /// A silent connection becomes suspect after this many pauses. The runtime reads the socket during each pause. One long pause wouldn't do:
 /// on a busy thread, it can be over before the requests are even written.
@@ -49,24 +49,24 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// How long a connection has not answered.
+/// How long a connection has not replied.
 #[derive(Default)]
 struct Silence {
     timeouts: AtomicU32,
-    /// When the latest answer came, by the boot-time clock in nanoseconds.
-    last_answer: AtomicU64,
+    /// When the latest reply came, by the boot-time clock in nanoseconds.
+    last_reply: AtomicU64,
 }
 
 impl Silence {
     fn end(&self) {
         self.timeouts.store(0, Ordering::Relaxed);
         let now = clock::now().as_nanos();
-        self.last_answer.store(now, Ordering::Relaxed);
+        self.last_reply.store(now, Ordering::Relaxed);
     }
 
     fn lasts(&self, at_least: Duration) -> bool {
-        let last_answer = Moment::from_nanos(self.last_answer.load(Ordering::Relaxed));
-        clock::now().since(last_answer) >= at_least
+        let last_reply = Moment::from_nanos(self.last_reply.load(Ordering::Relaxed));
+        clock::now().since(last_reply) >= at_least
     }
 
     /// Counts a timeout. Returns whether the connection is silent now.
@@ -96,7 +96,7 @@ impl Liveness {
         self.broken.notify_one();
     }
 
-    /// Another server is the master. Answers on this connection no longer count, whenever the request was sent.
+    /// Another server is the master. Replies on this connection no longer count, whenever the request was sent.
     pub(super) fn retire(&self) {
         self.retired.store(true, Ordering::Release);
         self.close();
@@ -267,7 +267,7 @@ impl Connection {
         BackendError::new(BackendErrorKind::Protocol, message)
     }
 
-    /// Reports that a request was not answered in time.
+    /// Reports that a request got no reply in time.
     pub(in crate::backend::redis) fn timed_out(&self) {
         self.liveness.timed_out();
     }
@@ -278,11 +278,11 @@ impl Connection {
     }
 
     pub(in crate::backend::redis) async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
-        let answer = match &self.transport {
+        let reply = match &self.transport {
             Transport::Multiplexed(inner) => inner.clone().send_packed_command(command).await,
             Transport::Plain(inner) => inner.send(command).await,
         };
-        self.check(answer.and_then(Value::extract_error))
+        self.check(reply.and_then(Value::extract_error))
     }
 
     /// Sends a command for a key that the cluster is moving to this server.
@@ -301,16 +301,16 @@ impl Connection {
         // in one pipeline, because ASKING counts for the next command only
         let mut both = Pipeline::new();
         both.cmd("ASKING").add_command(command.clone());
-        let answers = inner.clone().send_packed_commands(&both, 1, 1).await;
-        self.check(answers.and_then(|answers| {
-            let last = answers.into_iter().next_back().unwrap_or(Value::Nil);
+        let replies = inner.clone().send_packed_commands(&both, 1, 1).await;
+        self.check(replies.and_then(|replies| {
+            let last = replies.into_iter().next_back().unwrap_or(Value::Nil);
             last.extract_error()
         }))
     }
 
     /// Sends `commands`, then waits until `replicas` replicas have everything that was written before.
     ///
-    /// Returns the answers, and how many replicas have it. `None` if the server isn't a master, doesn't answer, or if there is no
+    /// Returns the replies, and how many replicas have it. `None` if the server isn't a master, doesn't reply, or if there is no
     /// connection for `WAIT`.
     pub(in crate::backend::redis) async fn replicated(
         &self,
@@ -350,19 +350,19 @@ impl Connection {
         self.liveness.is_retired()
     }
 
-    /// Rejects answers of a retired connection: a master that was frozen during a failover still believes that it is the master.
-    fn check(&self, answer: Result<Value, RedisError>) -> Result<Value, RedisError> {
-        if answer.is_ok() && self.is_retired() {
+    /// Rejects replies of a retired connection: a master that was frozen during a failover still believes that it is the master.
+    fn check(&self, reply: Result<Value, RedisError>) -> Result<Value, RedisError> {
+        if reply.is_ok() && self.is_retired() {
             let too_late = "it replied after another server had become the master";
             return Err((ErrorKind::Io, too_late).into());
         }
-        match &answer {
+        match &reply {
             Err(error) if error.is_connection_dropped() || error.is_io_error() => {
                 self.liveness.close();
             }
             _ => self.liveness.replied(),
         }
-        answer
+        reply
     }
 
     /// Whether handoff messages arrive. If not, waiters depend on heartbeats.
@@ -406,40 +406,40 @@ impl Connection {
     ) -> Option<T> {
         let mut call = pin!(call);
         let early = IDLE_SILENCE.max(self.round_trip() * 2);
-        let answer = if early < limit && self.liveness.silence.lasts(IDLE) {
+        let reply = if early < limit && self.liveness.silence.lasts(IDLE) {
             match clock::within(early, &mut call).await {
-                Some(answer) => return Some(answer),
+                Some(reply) => return Some(reply),
                 None if self.liveness.silence.lasts(early) => self.liveness.mark_silent(),
-                // other requests were answered, so the server is only busy
+                // other requests got replies, so the server is only busy
                 None => {}
             }
-            let answer = clock::within(limit - early, &mut call);
-            match future::select(pin!(answer), pin!(self.liveness.replacement())).await {
-                Either::Left((answer, _)) => answer,
+            let reply = clock::within(limit - early, &mut call);
+            match future::select(pin!(reply), pin!(self.liveness.replacement())).await {
+                Either::Left((reply, _)) => reply,
                 Either::Right(((), _)) => None,
             }
         } else {
             clock::within(limit, &mut call).await
         };
-        if answer.is_some() {
-            return answer;
+        if reply.is_some() {
+            return reply;
         }
         // after a pause of this thread, the timer fires before the connection's task has read the reply from the socket
-        let answer = clock::within(SILENT_PAUSE, call).await;
-        if answer.is_none() {
+        let reply = clock::within(SILENT_PAUSE, call).await;
+        if reply.is_none() {
             self.liveness.timed_out();
         }
-        answer
+        reply
     }
 
-    /// The server's clock now, in milliseconds, estimated from its latest answer. It is never ahead of the real one, unless a clock
+    /// The server's clock now, in milliseconds, estimated from its latest reply. It is never ahead of the real one, unless a clock
     /// was set.
     pub(in crate::backend::redis) fn server_now(&self) -> u64 {
         let ours = i64::try_from(clock::now().as_nanos() / 1_000_000).unwrap_or(i64::MAX);
         u64::try_from(ours.saturating_add(self.offset.load(Ordering::Relaxed))).unwrap_or(0)
     }
 
-    /// Takes the server's clock from an answer that arrived at `received`.
+    /// Takes the server's clock from a reply that arrived at `received`.
     pub(in crate::backend::redis) fn set_server_time(&self, server: u64, received: Moment) {
         let server = i64::try_from(server).unwrap_or(i64::MAX);
         let ours = i64::try_from(millis_up(received.since(Moment::ZERO))).unwrap_or(i64::MAX);

@@ -144,8 +144,8 @@ impl Endpoint {
             Ok(connection) => connection,
             Err(failure) => return Some(failure),
         };
-        let answer = connection.send_packed_command(&auth).await;
-        let error = answer.and_then(redis::Value::extract_error).err();
+        let reply = connection.send_packed_command(&auth).await;
+        let error = reply.and_then(redis::Value::extract_error).err();
         error.map(Failure::Redis)
     }
 

@@ -10,7 +10,7 @@ use crate::health::Health;
 /// Why an attempt to connect failed.
 #[derive(Clone)]
 pub(in crate::backend::redis) enum Failure {
-    /// No answer in time. With `tls` it may be the handshake that got none.
+    /// No reply in time. With `tls` it may be the handshake that got none.
     NoReply { tls: bool },
     /// An error of the client library or the server.
     Redis(RedisError),
@@ -23,7 +23,7 @@ pub(in crate::backend::redis) enum Failure {
     Replica(Box<Health>),
     /// None of the possible masters is one. A failover may still be running.
     NoMaster,
-    /// No sentinel answered. The last one's error, if there was one.
+    /// No sentinel replied. The last one's error, if there was one.
     #[cfg(feature = "sentinel")]
     NoSentinel(Option<RedisError>),
     /// The sentinels know no master of this name.

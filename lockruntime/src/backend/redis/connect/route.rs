@@ -1,12 +1,12 @@
 //! Finds the server for one call, and follows redirections.
 //!
 //! ```text
-//! connection() ──► send ──► answer
+//! connection() ──► send ──► reply
 //!      ▲             │
 //!      └─────────────┘ retries_after(error)
 //! ```
 //!
-//! | the server answers | the next attempt |
+//! | the server replies | the next attempt |
 //! |---|---|
 //! | `MOVED` | at once, on the server that it names |
 //! | `ASK` | at once, on the server that it names, after `ASKING` |

@@ -34,7 +34,7 @@ use crate::backend::redis::{reply, server_error};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 
-/// How long the rest may still take once most have answered.
+/// How long the rest may still take once most have replied.
 const STRAGGLERS: Duration = Duration::from_millis(50);
 /// How often the sentinels are queried, in case an announcement was missed, and pinged.
 const CHECK: Duration = Duration::from_secs(2);
@@ -50,7 +50,7 @@ pub(in crate::backend::redis) struct Sentinels {
     master: String,
     /// Master and sentinels, for logs and errors.
     name: String,
-    /// Those in the URL, and those that were found and have answered.
+    /// Those in the URL, and those that were found and have replied.
     sentinels: Mutex<Vec<Arc<Endpoint>>>,
     /// Sentinels that others named. Each is tried once.
     found: Mutex<HashSet<Address>>,
@@ -103,15 +103,15 @@ impl Known {
         self.against = 0;
     }
 
-    /// Takes the answers of some of the `sentinels`. Returns whether the master is another one now.
-    fn learn(&mut self, answers: Vec<Master>, sentinels: usize) -> bool {
+    /// Takes the replies of some of the `sentinels`. Returns whether the master is another one now.
+    fn learn(&mut self, replies: Vec<Master>, sentinels: usize) -> bool {
         let before = self.master.clone();
-        let most = answers.len() > sentinels / 2;
-        let mut newest = newest(answers.iter().cloned());
+        let most = replies.len() > sentinels / 2;
+        let mut newest = newest(replies.iter().cloned());
         let Some(first) = (newest.len() == 1).then(|| newest.remove(0)) else {
             return false;
         };
-        let agree = answers.iter().all(|one| one.address == first.address);
+        let agree = replies.iter().all(|one| one.address == first.address);
         if first.epoch > self.epoch {
             self.set(first);
         } else if most && agree && before.as_ref() != Some(&first.address) {
@@ -256,12 +256,12 @@ impl Sentinels {
     /// The possible masters, the likeliest first.
     async fn candidates(&self, known: &Known) -> Result<Vec<Master>, Failure> {
         let remembered = known.master();
-        let answers = match self.query_all().await {
-            Ok(answers) => answers,
+        let replies = match self.query_all().await {
+            Ok(replies) => replies,
             Err(_) if remembered.is_some() => Vec::new(),
             Err(failure) => return Err(failure),
         };
-        Ok(newest(remembered.into_iter().chain(answers)))
+        Ok(newest(remembered.into_iter().chain(replies)))
     }
 
     /// Queries all sentinels at once.
@@ -269,11 +269,11 @@ impl Sentinels {
         let sentinels = self.sentinels();
         let queries = sentinels.iter().map(|one| self.query(one)).collect();
         let (replies, failure) = self.queries.run(queries, STRAGGLERS).await;
-        let answered = replies.len();
+        let replied = replies.len();
         let masters: Vec<_> = replies.into_iter().flatten().collect();
         if masters.is_empty() {
             return Err(match failure {
-                _ if answered > 0 => Failure::UnknownMaster,
+                _ if replied > 0 => Failure::UnknownMaster,
                 Some(Failure::Redis(error)) => Failure::NoSentinel(Some(error)),
                 Some(failure) => failure,
                 None => Failure::NoSentinel(None),
@@ -285,15 +285,15 @@ impl Sentinels {
     async fn query(&self, sentinel: &Endpoint) -> Result<Option<Master>, Failure> {
         let mut connection = sentinel.connect(endpoint::without_timeouts()).await?;
         let mut all = Pipeline::new();
-        // during a failover, the leading sentinel already answers this with the new master
+        // during a failover, the leading sentinel already names the new master
         all.cmd("SENTINEL")
             .arg("GET-MASTER-ADDR-BY-NAME")
             .arg(&self.master);
         all.cmd("SENTINEL").arg("MASTER").arg(&self.master);
         all.cmd("SENTINEL").arg("SENTINELS").arg(&self.master);
         all.ignore_errors();
-        let answers = connection.send_packed_commands(&all, 0, 3).await?;
-        let [master, fields, others] = answers.as_slice() else {
+        let replies = connection.send_packed_commands(&all, 0, 3).await?;
+        let [master, fields, others] = replies.as_slice() else {
             return Ok(None);
         };
         self.find(others);
@@ -360,7 +360,7 @@ impl Sentinels {
         future::join(listening, self.verify()).await;
     }
 
-    /// Adds a sentinel that was found, once it has answered: the address that the others use may not be reachable from here.
+    /// Adds a sentinel that was found, once it has replied: the address that the others use may not be reachable from here.
     fn add(&self, sentinel: &Arc<Endpoint>) {
         let mut sentinels = lock(&self.sentinels);
         if sentinels.iter().all(|one| one.address != sentinel.address) {
@@ -420,11 +420,11 @@ impl Sentinels {
     async fn verify(&self) {
         loop {
             let _ = clock::within(CHECK, self.check.notified()).await;
-            let Ok(answers) = self.query_all().await else {
+            let Ok(replies) = self.query_all().await else {
                 continue;
             };
             self.known
-                .send_if_modified(|known| known.learn(answers, self.sentinels().len()));
+                .send_if_modified(|known| known.learn(replies, self.sentinels().len()));
         }
     }
 }
@@ -474,10 +474,10 @@ mod tests {
     #[test]
     fn redeployed_sentinels_win_after_some_checks() {
         let mut known = knowing("old", 5);
-        let answers = || vec![master("new", 0), master("new", 0)];
-        assert!(!known.learn(answers(), 3));
-        assert!(!known.learn(answers(), 3));
-        assert!(known.learn(answers(), 3));
+        let replies = || vec![master("new", 0), master("new", 0)];
+        assert!(!known.learn(replies(), 3));
+        assert!(!known.learn(replies(), 3));
+        assert!(known.learn(replies(), 3));
         assert!(known.is_over("old:6379"));
         assert!(!known.is_over("new:6379"));
     }

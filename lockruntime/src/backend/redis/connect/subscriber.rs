@@ -20,7 +20,7 @@ use crate::backend::Notifier;
 use crate::backend::redis::{reply, rights, server_error};
 use crate::clock;
 
-/// How often a second connection is checked with `PING`, and how long the answer may take.
+/// How often a second connection is checked with `PING`, and how long the reply may take.
 const CHECK: Duration = Duration::from_secs(5);
 const SILENCE: Duration = Duration::from_secs(1);
 /// Pauses between attempts to subscribe, doubling.
@@ -43,7 +43,7 @@ pub(super) fn pushes(
 }
 
 /// The subscription of a connection.
-pub(super) struct ChannelSubscription {
+pub(super) struct Subscriber {
     /// Whether messages arrive at the moment.
     pub(super) active: Arc<AtomicBool>,
     /// The missing right, as written in an ACL rule.
@@ -52,7 +52,7 @@ pub(super) struct ChannelSubscription {
     pub(super) task: BoxFuture<'static, ()>,
 }
 
-impl ChannelSubscription {
+impl Subscriber {
     /// The URL disables subscriptions.
     pub(super) fn disabled() -> Self {
         Self {
@@ -67,9 +67,9 @@ impl ChannelSubscription {
 pub(super) async fn subscribe_on(
     connection: &MultiplexedConnection,
     channel: &str,
-) -> Result<ChannelSubscription, RedisError> {
+) -> Result<Subscriber, RedisError> {
     let refused = refused(channel, connection.clone().subscribe(channel).await)?;
-    Ok(ChannelSubscription {
+    Ok(Subscriber {
         active: Arc::new(AtomicBool::new(refused.is_none())),
         refused,
         task: future::pending().boxed(),
@@ -100,7 +100,7 @@ pub(super) async fn subscribe_separately(
     channel: &str,
     notifier: &Notifier,
     liveness: &Arc<Liveness>,
-) -> ChannelSubscription {
+) -> Subscriber {
     let first = clock::within(SILENCE, open_second(endpoint, channel)).await;
     let first = first.and_then(Result::ok);
     let refused = first.as_ref().map_or_else(
@@ -128,7 +128,7 @@ pub(super) async fn subscribe_separately(
         // whatever ended this connection may have ended the other one too
         liveness.suspect();
     };
-    ChannelSubscription {
+    Subscriber {
         active,
         refused,
         task: task.boxed(),
@@ -144,7 +144,7 @@ async fn open_second(
     Ok((connection, refused))
 }
 
-/// Calls `each` for every message, until the connection ends. With `check`, also until it doesn't answer a `PING`.
+/// Calls `each` for every message, until the connection ends. With `check`, also until it doesn't reply to a `PING`.
 pub(super) async fn listen(connection: PubSub, check: Option<Duration>, each: impl Fn(&Msg)) {
     let (mut sink, mut messages) = connection.split();
     let receiving = async {
@@ -156,7 +156,7 @@ pub(super) async fn listen(connection: PubSub, check: Option<Duration>, each: im
         loop {
             clock::sleep(check.unwrap_or(CHECK)).await;
             match clock::within(SILENCE, sink.ping::<Value>()).await {
-                // an error from the server is an answer too
+                // an error from the server is a reply too
                 Some(Ok(_)) => {}
                 Some(Err(_)) | None if check.is_some() => return,
                 Some(Err(_)) | None => future::pending().await,

@@ -36,7 +36,7 @@ use super::failure::Failure;
 use super::health_check;
 #[cfg(feature = "sentinel")]
 use super::sentinel::Sentinels;
-use super::subscriber::{self, ChannelSubscription};
+use super::subscriber::{self, Subscriber};
 use crate::backend::redis::{info, reply, rights, server_error};
 use crate::backend::{BackendError, Notifier};
 use crate::clock::{self, Moment, millis_up};
@@ -492,8 +492,8 @@ impl Supervisor {
         let [by_hash, script] = self.rights_requests(channel);
         let sent = clock::now();
         let by_hash = async {
-            let answer = send(&inner, &by_hash).await;
-            (answer, clock::now().since(sent))
+            let reply = send(&inner, &by_hash).await;
+            (reply, clock::now().since(sent))
         };
         let rights = future::join(by_hash, send(&inner, &script));
         let checks = future::join4(
@@ -504,7 +504,7 @@ impl Supervisor {
         );
         let subscribing = async {
             match (endpoint.subscribes, endpoint.pushes) {
-                (false, _) => Ok(ChannelSubscription::disabled()),
+                (false, _) => Ok(Subscriber::disabled()),
                 (true, true) => subscriber::subscribe_on(&inner, channel).await,
                 (true, false) => Ok(subscriber::subscribe_separately(
                     endpoint, channel, notifier, &liveness,
@@ -524,7 +524,7 @@ impl Supervisor {
         };
         let (wait, subscription) = (wait?, subscription?);
         let mut rights = rights::evaluate(channel, by_hash, script)?;
-        // not before the errors: a server that loads its data answers late, whatever the network
+        // not before the errors: a server that loads its data replies late, whatever the network
         self.report_round_trip(round_trip, notifier);
         if let Some((_, Some(refused))) = &wait {
             rights.add_missing("wait", refused, channel);
@@ -565,8 +565,8 @@ impl Supervisor {
             return Ok(true);
         }
         match send(connection, &redis::cmd("ROLE")).await {
-            Ok(answer) => Ok(reply::sequence(&answer)
-                .and_then(|answer| reply::text(answer.first()?))
+            Ok(reply) => Ok(reply::sequence(&reply)
+                .and_then(|reply| reply::text(reply.first()?))
                 .is_none_or(|role| role == "master")),
             Err(error) if server_error::is_withheld(&error) => Ok(true),
             Err(error) => Err(error.into()),
@@ -600,8 +600,8 @@ impl Supervisor {
         }
         let connection = endpoint.connect(endpoint::without_timeouts()).await?;
         // for 0 replicas; a replica refuses this too, but with an error that isn't about rights
-        let answer = send(&connection, redis::cmd("WAIT").arg(0).arg(1)).await;
-        let refused = answer.err().filter(server_error::is_withheld);
+        let reply = send(&connection, redis::cmd("WAIT").arg(0).arg(1)).await;
+        let refused = reply.err().filter(server_error::is_withheld);
         let refused = refused.and_then(|error| server_error::message(&error));
         Ok(Some((connection, refused)))
     }
@@ -640,6 +640,6 @@ fn no_handoff_messages(unpublished: Option<String>, unsubscribed: Option<String>
 }
 
 async fn send(connection: &MultiplexedConnection, command: &Cmd) -> Result<Value, RedisError> {
-    let answer = connection.clone().send_packed_command(command).await;
-    answer.and_then(Value::extract_error)
+    let reply = connection.clone().send_packed_command(command).await;
+    reply.and_then(Value::extract_error)
 }

@@ -4,7 +4,7 @@
 //! connection. Callers that arrive while it runs therefore form a batch, and the next `WAIT` confirms the whole batch:
 //!
 //! ```text
-//! caller ──► batch ──► all commands, then one WAIT ──► each caller gets its answers
+//! caller ──► batch ──► all commands, then one WAIT ──► each caller gets its replies
 //! ```
 //!
 //! The caller that gets the `turn` lock sends the batch for all. If that caller is dropped, the others see their channel close and
@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use crate::clock::{self, Moment, millis_up};
 use crate::mutex::lock;
 
-/// The answers to a caller's commands, and how many replicas have what they wrote.
+/// The replies to a caller's commands, and how many replicas have what they wrote.
 pub(super) type Confirmed = (Vec<Value>, u64);
 
 /// A connection for `WAIT`.
@@ -39,7 +39,7 @@ struct WaitRequest {
     limit: Duration,
     until: Moment,
     /// `None` if the server isn't a master.
-    answer: oneshot::Sender<Result<Option<Confirmed>, RedisError>>,
+    sender: oneshot::Sender<Result<Option<Confirmed>, RedisError>>,
 }
 
 impl WaitConnection {
@@ -60,16 +60,16 @@ impl WaitConnection {
     ) -> Result<Option<Confirmed>, RedisError> {
         let until = clock::now() + limit * 2;
         loop {
-            let (answer, mut answered) = oneshot::channel();
+            let (sender, mut receiver) = oneshot::channel();
             lock(&self.batch).push(WaitRequest {
                 commands: commands.to_vec(),
                 limit,
                 until,
-                answer,
+                sender,
             });
             loop {
-                match future::select(&mut answered, Box::pin(self.turn.lock())).await {
-                    Either::Left((Ok(answer), _)) => return answer,
+                match future::select(&mut receiver, Box::pin(self.turn.lock())).await {
+                    Either::Left((Ok(reply), _)) => return reply,
                     // the caller that sent the batch was dropped
                     Either::Left((Err(_), _)) => break,
                     Either::Right((_turn, _)) => {
@@ -100,21 +100,21 @@ impl WaitConnection {
             .send_packed_commands(&all, 0, count)
             .await;
         match sent {
-            Ok(answers) => {
-                let mut answers = answers.into_iter();
-                let have = match answers.next_back() {
+            Ok(replies) => {
+                let mut replies = replies.into_iter();
+                let have = match replies.next_back() {
                     Some(Value::Int(have)) => u64::try_from(have).ok(),
                     _ => None,
                 };
                 for caller in callers {
-                    let own = answers.by_ref().take(caller.commands.len()).collect();
+                    let own = replies.by_ref().take(caller.commands.len()).collect();
                     // fails if the caller is gone
-                    drop(caller.answer.send(Ok(have.map(|have| (own, have)))));
+                    drop(caller.sender.send(Ok(have.map(|have| (own, have)))));
                 }
             }
             Err(error) => {
                 for caller in callers {
-                    drop(caller.answer.send(Err(error.clone())));
+                    drop(caller.sender.send(Err(error.clone())));
                 }
             }
         }

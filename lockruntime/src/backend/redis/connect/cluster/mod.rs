@@ -167,7 +167,7 @@ impl Cluster {
         self.refresh.notify_one();
     }
 
-    /// Takes a `MOVED` answer.
+    /// Takes a `MOVED` reply.
     pub(super) fn moved(&self, slot: u16, to: &str) {
         self.slots.send_modify(|slots| slots.moved(slot, to));
         self.refresh();

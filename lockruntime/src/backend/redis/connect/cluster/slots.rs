@@ -4,7 +4,7 @@
 //!
 //! 1. The map that most servers report counts, because a server that was cut off reports an old one.
 //! 2. A replica that reports itself as the new master of a silent one counts before most servers know it.
-//! 3. A `MOVED` answer for one slot counts until most servers report a new master for that slot.
+//! 3. A `MOVED` reply for one slot counts until most servers report a new master for that slot.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -39,17 +39,17 @@ fn crc16(bytes: &[u8]) -> u16 {
 pub(super) struct Slots {
     /// First and last slot, and their master. Sorted, without overlaps.
     ranges: Vec<(u16, u16, Arc<str>)>,
-    /// Single slots that a `MOVED` answer named (invariant 3).
+    /// Single slots that a `MOVED` reply named (invariant 3).
     moved: HashMap<u16, Arc<str>>,
     replicas: BTreeSet<Arc<str>>,
 }
 
 impl Slots {
-    /// Reads the answer to `CLUSTER SLOTS` of the server at `source`.
-    pub(super) fn read(answer: &Value, source: &str) -> Option<Self> {
+    /// Reads the reply to `CLUSTER SLOTS` of the server at `source`.
+    pub(super) fn read(reply: &Value, source: &str) -> Option<Self> {
         let own_host = source.rsplit_once(':')?.0;
         let mut slots = Self::default();
-        for range in reply::sequence(answer)? {
+        for range in reply::sequence(reply)? {
             let [first, last, nodes @ ..] = reply::sequence(range)? else {
                 return None;
             };
@@ -92,7 +92,7 @@ impl Slots {
         Some(promoted.map_or(most, |(_, map)| map).clone())
     }
 
-    /// Invariant 2: whether this replica has slots now whose master, as most servers know it, doesn't answer. Most servers learn of
+    /// Invariant 2: whether this replica has slots now whose master, as most servers know it, doesn't reply. Most servers learn of
     /// it within a second.
     fn has_taken_over(&self, server: &str, most: &Self, maps: &[(Arc<str>, Self)]) -> bool {
         self.ranges.iter().any(|(first, _, master)| {
@@ -127,7 +127,7 @@ impl Slots {
         (slot <= *last).then_some(master)
     }
 
-    /// Takes a `MOVED` answer.
+    /// Takes a `MOVED` reply.
     pub(super) fn moved(&mut self, slot: u16, to: &str) {
         self.moved.insert(slot, to.into());
     }
@@ -280,7 +280,7 @@ mod tests {
         let (old, new) = (halves("a", "b"), halves("b", "a"));
         let reported = [("b:1", &new), ("c:1", &old), ("d:1", &old)];
         assert_eq!(Slots::of_most(&reported.map(by)), Some(new.clone()));
-        // the old master answers, so one of the two maps is old
+        // the old master replies, so one of the two maps is old
         let reported = [("a:1", &old), ("b:1", &new), ("c:1", &old)];
         assert_eq!(Slots::of_most(&reported.map(by)), Some(old.clone()));
         // most servers know another master, and this one isn't its replica: it was cut off
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_answers_are_none() {
+    fn odd_replies_are_none() {
         for odd in [
             Value::Nil,
             Value::Array(vec![]),

@@ -14,7 +14,7 @@ use crate::backend::redis::connect::failure::Failure;
 use crate::backend::redis::connect::queries::Queries;
 use crate::mutex::lock;
 
-/// How long the rest may still take once most have answered.
+/// How long the rest may still take once most have replied.
 const STRAGGLERS: Duration = Duration::from_millis(30);
 
 /// Keeps one connection to each server for `CLUSTER SLOTS`.
@@ -63,13 +63,13 @@ impl TopologyProbe {
                 endpoint.connect(without_timeouts()).await?
             }
         };
-        let answer = connection
+        let reply = connection
             .send_packed_command(redis::cmd("CLUSTER").arg("SLOTS"))
             .await?
             .extract_error()?;
-        // not before the answer, so that a connection without one is dropped
+        // not before the reply, so that a connection without one is dropped
         lock(&self.connections).insert(Arc::clone(address), connection);
-        let slots = Slots::read(&answer, address).ok_or_else(|| {
+        let slots = Slots::read(&reply, address).ok_or_else(|| {
             Failure::Redis(RedisError::from((
                 redis::ErrorKind::UnexpectedReturnType,
                 "the server has no map of slots; is it part of a cluster?",

@@ -11,21 +11,21 @@ use super::{AcquireReply, AcquireRequest, BackendError, BoxFuture, ReleaseReques
 /// The connections of all runtimes. Only backends of this crate have them.
 #[doc(hidden)]
 #[derive(Clone)]
-pub struct CallerRoutes(pub(crate) Arc<dyn FindRoute>);
+pub struct CallerConnections(pub(crate) Arc<dyn FindConnection>);
 
-impl fmt::Debug for CallerRoutes {
+impl fmt::Debug for CallerConnections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CallerRoutes")
+        f.write_str("CallerConnections")
     }
 }
 
-pub(crate) trait FindRoute: Send + Sync {
+pub(crate) trait FindConnection: Send + Sync {
     /// The connection of the current runtime, if it has one. Never waits.
-    fn here(&self) -> Option<Arc<dyn CallerRoute>>;
+    fn here(&self) -> Option<Arc<dyn CallerConnection>>;
 }
 
 /// The connection of one runtime. Only for locks that nobody shares.
-pub(crate) trait CallerRoute: Send + Sync {
+pub(crate) trait CallerConnection: Send + Sync {
     /// Until when the server may execute a request that is sent now and is valid for this time, as in [`AcquireReply::last`].
     fn last_execution(&self, valid: Duration) -> u64;
 

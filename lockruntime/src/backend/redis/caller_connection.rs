@@ -9,17 +9,17 @@ use super::connect::{Connection, Endpoint, RuntimeConnections, Supervisor, is_sa
 use super::recent::RecentRelease;
 use super::{RedisShared, arguments, keys, reply, server_error};
 use crate::backend::{
-    AcquireReply, AcquireRequest, BackendError, CallerRoute, CallerRoutes, FindRoute, Pending,
-    ReleaseRequest, Released,
+    AcquireReply, AcquireRequest, BackendError, CallerConnection, CallerConnections,
+    FindConnection, Pending, ReleaseRequest, Released,
 };
 use crate::clock::{self, millis_up};
 
-struct RedisRoutes {
+struct RedisCallerConnections {
     shared: Arc<RedisShared>,
-    connections: Arc<RuntimeConnections<Arc<RedisRoute>>>,
+    connections: Arc<RuntimeConnections<Arc<RedisCallerConnection>>>,
 }
 
-struct RedisRoute {
+struct RedisCallerConnection {
     shared: Arc<RedisShared>,
     connection: Arc<Connection>,
     /// The watchdog's connection when this one was made.
@@ -42,10 +42,10 @@ impl RedisShared {
     }
 
     /// `None` for a cluster, or if replicas must confirm grants.
-    pub(super) fn caller_routes(self: &Arc<Self>) -> Option<CallerRoutes> {
+    pub(super) fn caller_connections(self: &Arc<Self>) -> Option<CallerConnections> {
         let one = self.replicas.is_none() && self.endpoint().is_some();
         one.then(|| {
-            CallerRoutes(Arc::new(RedisRoutes {
+            CallerConnections(Arc::new(RedisCallerConnections {
                 shared: Arc::clone(self),
                 connections: RuntimeConnections::new(),
             }))
@@ -53,23 +53,23 @@ impl RedisShared {
     }
 }
 
-impl FindRoute for RedisRoutes {
-    fn here(&self) -> Option<Arc<dyn CallerRoute>> {
+impl FindConnection for RedisCallerConnections {
+    fn here(&self) -> Option<Arc<dyn CallerConnection>> {
         let main = self.shared.topology.single()?.current()?;
         let server = || Server(Arc::clone(&self.shared));
-        let route = (self.connections).current(main, server, |server, connection, main| {
+        let connection = (self.connections).current(main, server, |server, connection, main| {
             let shared = Arc::clone(&server.0);
-            Arc::new(RedisRoute {
+            Arc::new(RedisCallerConnection {
                 shared,
                 connection,
                 main,
             })
         })?;
-        Some(route)
+        Some(connection)
     }
 }
 
-impl RedisRoute {
+impl RedisCallerConnection {
     /// The error of a request that wasn't executed. `None` if the server may have executed it.
     fn failed(&self, error: RedisError) -> Option<BackendError> {
         let settled = !server_error::may_have_run(&error);
@@ -92,7 +92,7 @@ impl RedisRoute {
     }
 }
 
-impl CallerRoute for RedisRoute {
+impl CallerConnection for RedisCallerConnection {
     fn last_execution(&self, valid: Duration) -> u64 {
         self.connection.server_now() + millis_up(valid)
     }
