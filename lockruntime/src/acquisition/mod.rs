@@ -18,6 +18,7 @@
 //! - `Granted` goes back to `Acquiring` after a reconnect, or if too little of the lease is left to start the function.
 //! - A shutdown refuses all calls before `Held`. At the end of the shutdown, or of `max_hold`, a guard goes to `Lost`. For a function, see
 //!   invariant 8.
+//! - If the watchdog's thread panics, `Held` goes to `Lost`, and calls that wait or leave go to `Done`.
 //!
 //! Everything that happens is an [`Input`]. [`Acquisition::step`] changes the state and the deadline while it holds a mutex. It does no
 //! I/O, reads no clock, and wakes no task. It returns [`Effects`], which the calling thread performs after it has unlocked the mutex. The
@@ -28,7 +29,9 @@
 //! 1. **Stopped before replaced.** The function only runs before `deadline`: the moment at which the last confirmed request was *sent*,
 //!    plus the lease, minus a margin for clocks that run at different speeds. The server starts to count later, so its lease ends after
 //!    `deadline`. `deadline` is an atomic outside the mutex. `LockedCall::poll_function` in `manager/run.rs` checks it before each poll.
-//!    A function can opt out, with `on_lost = "continue"` or by releasing its lock early.
+//!    After a handoff message, the lease counts from the last request that found the ticket waiting. Until the first renewal it is at most
+//!    the presence timeout: `Table::handoff` in `watchdog/table.rs`. A function can opt out, with `on_lost = "continue"` or by releasing its
+//!    lock early.
 //! 2. **The release comes last.** While an acquire request has no reply, nothing is released or withdrawn. So the server executes the
 //!    withdrawal or release of a ticket after all its acquire requests. A request that timed out is *in doubt*: the server may execute it
 //!    until a known time of its own clock. Then the withdrawal is repeated until one was executed after that time, or until the
@@ -40,7 +43,8 @@
 //!    Otherwise a late copy of that release could free the lock while the function runs. The caller gets a new ticket when it is polled
 //!    again.
 //! 5. **Renewals never create.** The server compares owner and token, so a late renewal has no effect, and a release needn't wait for it.
-//! 6. **A living waiter keeps its place** even if two heartbeats in a row are lost. Heartbeats are in `watchdog/key_queue.rs`.
+//! 6. **A living waiter keeps its place** even if two heartbeats in a row are lost. Heartbeats are in `watchdog/key_queue.rs`, and their
+//!    times in [`Timing`].
 //! 7. **A lost message costs one heartbeat**: if a ticket's number is smaller than the first in the queue, the ticket sends another acquire
 //!    request.
 //! 8. **Renewed until dropped.** If `max_hold` or a shutdown stops a function, its acquisition stays in `Held`, and the lease is renewed
@@ -56,7 +60,7 @@
 //! |---|---|---|
 //! | while it waits for the lock | `WaitingCaller` in `watchdog/caller.rs` | [`Input::Left`]: the ticket is withdrawn in the background (`Step::leave`) |
 //! | before the reply to its own request | `DirectRequest` in the same file | the watchdog's thread waits for the reply |
-//! | while the function runs | `manager::run::Run` | the function's locals are dropped, then the guard |
+//! | while the function runs | `Run` or `RunInBackground` in `manager/run.rs` | the function's locals are dropped, then the guard |
 //! | a guard, or its release | `guard::LockGuard` | the release continues in the background |
 
 mod effects;

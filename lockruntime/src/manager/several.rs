@@ -5,6 +5,8 @@
 //!
 //! If a key can't be locked, the call releases the keys that it has. The function only runs with all keys. With `watchdog = false` the
 //! leases are renewed until the function starts, but not after that.
+//!
+//! A call can be dropped at any point: [`Taken`] has the guard of the keys so far, and dropping that guard releases them.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,9 +1,13 @@
 //! The caller's side of an acquisition: it waits for the lock, and later for the release.
 //!
 //! If the caller's runtime has a connection of its own, the caller sends its first acquire request and its release itself. All other
-//! requests go through the watchdog's thread, and so does each repetition.
+//! requests go through the watchdog's thread, and so does each repetition. The thread also sends:
 //!
-//! Both futures can be dropped at any point: [`WaitingCaller`] leaves the queue, and [`DirectRequest`] leaves its reply to the thread.
+//! - all requests of calls with `once`, and of calls that share their lock;
+//! - the first acquire request, if earlier requests wait for the window, or if an earlier call still releases the key.
+//!
+//! The futures of [`Watchdog::acquire`] and [`Watchdog::release`] can be dropped at any point: [`WaitingCaller`] leaves the queue, and
+//! [`DirectRequest`] leaves its reply to the thread.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -4,8 +4,23 @@
 //! only grow, and only the first ticket gets the lock. So all our tickets with a smaller number no longer wait. A quorum needs more
 //! than numbers: see `backend/quorum/heartbeat.rs`.
 //!
+//! ```text
+//!          a ticket joins            due
+//!  none ------------------> planned -----> sent, and the next one is planned for an interval later
+//!    ^                       |  ^            |
+//!    +-- the last one leaves +  +------------+ a reply: sooner, if the lock may be free for one of our tickets by then
+//! ```
+//!
 //! If a heartbeat has no reply, the next one follows after the usual interval. If none had a reply for the presence timeout, the storage may
 //! have removed our tickets, and each of them sends another acquire request. [`KeyQueue::reply`] decides this.
+//!
+//! The queue keeps these invariants of [`acquisition`](crate::acquisition):
+//!
+//! - Invariant 1: a lock that was handed off counts from a request that was sent before the handoff, see [`KeyQueue::waited_at`].
+//! - Invariant 6: heartbeats are at most [`Timing::interval`] apart, whether or not they get replies.
+//! - Invariant 7: each reply shows which tickets have left the queue.
+//!
+//! No caller awaits a heartbeat, so dropping a call only removes its ticket. A late heartbeat can only extend the presence of this process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -124,7 +139,7 @@ impl KeyQueue {
     }
 
     /// When the latest request was sent that found this ticket waiting. A handoff to the ticket happened after that, so its lease counts
-    /// from then on. `None` if the ticket doesn't wait here.
+    /// from then on (invariant 1 of `acquisition`). `None` if the ticket doesn't wait here.
     pub(super) fn waited_at(&self, number: u64, ticket: OwnerToken) -> Option<Moment> {
         let sent = self.waiting.get(&(number, ticket))?.sent;
         let (confirmed, first) = self.confirmed;

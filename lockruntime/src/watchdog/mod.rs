@@ -4,7 +4,7 @@
 //! ```text
 //!   caller --- step ---> Acquisition <--- step --- watchdog's thread <--- timers, replies, handoffs
 //!     |                                                  ^
-//!     |  effects: table, wakers, reports                 |
+//!     |  effects: table, wakers, events                  |
 //!     +--- request over a connection of its own runtime  |
 //!     +--- or a message -------------------------------- +---> backend
 //! ```

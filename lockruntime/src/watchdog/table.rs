@@ -2,6 +2,12 @@
 //!
 //! It has one mutex. An uncontended call locks it twice: when it enters, and at its end. Never lock an acquisition's mutex while this one is
 //! locked.
+//!
+//! The table also keeps two rules that concern several acquisitions:
+//!
+//! - A new call waits at a [`Gate`] while an earlier call releases the same key in the background (invariant 9 of `acquisition`).
+//! - If a caller wasn't polled in time, its runtime counts as blocked until any of its callers is polled. Meanwhile its other callers have a
+//!   claim timeout of 50 ms. So a blocked runtime delays a queue by one full claim timeout, and not by one for each of its callers.
 
 use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
@@ -297,7 +303,7 @@ impl Table {
     }
 
     /// The acquisition that got its lock, and the input for it. `whole`: when the release was sent, if the ticket got the lock for its full
-    /// lease. Otherwise the lock lasts as long as the presence of this process.
+    /// lease. Otherwise the lock lasts as long as the presence of this process (invariant 1 of `acquisition`).
     pub(super) fn handoff(
         &self,
         handoff: Handoff,

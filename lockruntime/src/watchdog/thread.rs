@@ -1,7 +1,13 @@
 //! The watchdog's thread. It runs timers, requests, heartbeats and batches of renewals, and shuts the manager down.
 //!
-//! All decisions about locks are in [`Acquisition`]. Requests run concurrently, each with its own timeout, so a slow key doesn't delay the
-//! others.
+//! The thread turns each timer, reply and message into a step of an [`Acquisition`]. Requests run concurrently, each with its own timeout,
+//! so a slow key doesn't delay the others.
+//!
+//! A shutdown has three stages. It ends early when no acquisition is left.
+//!
+//! 1. At once, the table refuses new calls, and waiting calls leave their queues.
+//! 2. Shortly before the budget is over, running functions are stopped, and release their locks.
+//! 3. When the budget is over, `shutdown` returns. The thread still sends the releases that are left.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -5,6 +5,8 @@
 //!
 //! Requests get their permits in the order of their calls. A caller with a connection of its own bypasses the window, but only while the
 //! window has room. Otherwise new calls would overtake the waiting ones for as long as the server is busy.
+//!
+//! A request can be dropped at any point, because dropping a permit returns it to the window.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -1,6 +1,8 @@
 //! Releases what tickets may have left on one node. There is at most one task for each node.
 //!
 //! New leftovers are released at once, even if older ones are still pending, because other tickets wait for them.
+//!
+//! The task only ends early if the watchdog's thread ends. Then leases end the locks that are left, and the presence timeout the tickets.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
