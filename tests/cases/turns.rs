@@ -124,6 +124,26 @@ async fn b43_busy_loop_while_not_first() {
     tidy::end(&server, "boleto:b43", timing::lease(), 0).await;
 }
 
+/// Somebody has removed the expiry of a lock. Each heartbeat reports that no lease is left, but the first waiter doesn't get the lock.
+#[tokio::test]
+async fn b43_busy_loop_while_first() {
+    let (server, key) = (RedisServer::start(), "boleto:b43-first");
+    let (locks, raw, monitor) = (server.manager(), server.raw(), server.monitor());
+    let holder = locks.lock(key).lease(timing::long_lease());
+    let holder = holder.acquire().await.unwrap();
+    raw.run::<u64>(&["PERSIST", &wire::record(key)]);
+    let (start, mark) = (Instant::now(), monitor.mark());
+    let waiter = locks.lock(key).wait(timing::heartbeat() * 6).acquire();
+    let error = waiter.await.unwrap_err();
+    assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error:?}");
+    let heartbeats = wire::executed(&monitor.since(mark), Verb::Heartbeat);
+    // the pauses grow from 5 ms to the interval
+    let allowed = start.elapsed().as_millis() / timing::heartbeat().as_millis() + 20;
+    assert!(heartbeats as u128 <= allowed, "{heartbeats} heartbeats");
+    holder.release().await.unwrap();
+    tidy::end(&server, key, timing::lease(), 0).await;
+}
+
 /// With five hundred waiters of five managers, a handoff costs as much as with few. Waiting costs two commands a second for each manager.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b44_thundering_herd() {

@@ -18,6 +18,8 @@ use tokio::task::JoinSet;
 
 const KEY: &str = "boleto:queues";
 const MASTERS: usize = 5;
+/// In arrival numbers, which count microseconds.
+const MINUTE: i64 = 60_000_000;
 
 /// A held lock, and waiters of two managers that are in the queues of all masters.
 struct Queues {
@@ -51,7 +53,11 @@ impl Queues {
         let (queue, mut waiters) = (wire::queue(KEY), JoinSet::new());
         for waiting in 1..=count {
             let locks = managers[waiting % 2].clone();
-            waiters.spawn(async move { locks.lock(KEY).run(async {}).await.unwrap() });
+            waiters.spawn(async move {
+                // the limit admits all of them, whatever happens to the queues later
+                let lock = locks.lock(KEY).max_waiters(count.try_into().unwrap());
+                lock.run(async {}).await.unwrap();
+            });
             let has_it = |raw: &Raw| raw.run::<usize>(&["ZCARD", &queue]) == waiting;
             timing::until("it waits", timing::timeout(), || raws.iter().all(has_it)).await;
         }
@@ -143,6 +149,32 @@ async fn a_waiter_has_another_number_on_the_masters() {
     let queues = Queues::with_waiters(1).await;
     queues.lose_messages();
     (0..MASTERS).for_each(|master| queues.renumber(master, 0, -200_000));
+    queues.assert_served().await;
+}
+
+/// Each heartbeat shows a first number that is greater than the waiter's own. The waiter would send another request after each of them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_corrects_a_greater_number_on_the_masters() {
+    let queues = Queues::with_waiters(1).await;
+    (0..MASTERS).for_each(|master| queues.renumber(master, 0, MINUTE));
+    let (name, number, _) = &queues.tickets[0];
+    let is_corrected =
+        |raw: &&Raw| raw.run::<i64>(&["ZSCORE", &wire::queue(KEY), name]) < number + MINUTE;
+    let on_a_majority = || queues.raws.iter().filter(is_corrected).count() > MASTERS / 2;
+    timing::until("it is corrected", timing::timeout(), on_a_majority).await;
+    queues.assert_served().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_is_not_refused_by_a_master_with_a_full_queue() {
+    let queues = Queues::with_waiters(1).await;
+    queues.slow_down_from(1);
+    queues.add_cut_off_waiter(0);
+    queues.remove(0, 0);
+    // this makes the waiter send another request
+    (1..MASTERS).for_each(|master| queues.renumber(master, 0, MINUTE));
+    let is_back = || queues.raws[0].run::<u64>(&["ZCARD", &wire::queue(KEY)]) == 2;
+    timing::until("it waits on all masters", timing::timeout(), is_back).await;
     queues.assert_served().await;
 }
 

@@ -281,6 +281,12 @@ impl Acquisition {
         lock(&self.state).may_have_lock()
     }
 
+    /// The limit of the queue for the next acquire request. It only applies until the ticket has joined the queue. Later, one master of a
+    /// quorum may lack the ticket and have a full queue, and that must not end the call.
+    pub(crate) fn max_waiters(&self) -> Option<u32> {
+        (self.spec.max_waiters).filter(|_| !lock(&self.state).was_queued())
+    }
+
     /// The result of `once` for a release at `now`. The second release, after `min_hold`, has none: the first one has stored the result,
     /// and somebody may have deleted it on purpose since then.
     pub(crate) fn result_to_store(&self, now: Moment) -> Option<StoredResult> {

@@ -196,6 +196,10 @@ impl State {
         self.stored
     }
 
+    pub(super) fn was_queued(&self) -> bool {
+        self.rank.is_some()
+    }
+
     pub(super) fn is_kept(&self) -> bool {
         matches!(&self.phase, Phase::Leaving(leaving) if leaving.keeps())
     }

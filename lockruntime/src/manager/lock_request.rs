@@ -82,6 +82,8 @@ impl<'a> LockRequest<'a> {
     }
 
     /// The call returns [`LockError::Busy`] if this many callers are already waiting for the key. Zero means that the call never waits.
+    /// The limit doesn't affect a call that is already in the queue.
+    ///
     /// If a process dies, its waiting calls can still count towards this limit for a while. Each new call that finds the queue full checks
     /// a part of the queue, and removes the calls of dead processes from that part.
     pub fn max_waiters(mut self, most: u32) -> Self {

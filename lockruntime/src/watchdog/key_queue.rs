@@ -55,6 +55,8 @@ pub(super) struct KeyQueue {
     pub(super) next: Moment,
     /// When the latest heartbeat with a reply was sent, and the first ticket that still waited then.
     confirmed: (Moment, u64),
+    /// The number of our first ticket, and since when heartbeats have reported that no lease is left before it.
+    overdue: Option<(u64, Moment)>,
 }
 
 impl KeyQueue {
@@ -64,6 +66,7 @@ impl KeyQueue {
             interval: Duration::MAX,
             next: Moment::END,
             confirmed: (Moment::ZERO, u64::MAX),
+            overdue: None,
         }
     }
 
@@ -126,6 +129,14 @@ impl KeyQueue {
         self.next = self.next.min(next.max(now + SHORTEST_PAUSE));
     }
 
+    /// When the ticket `first` may get the lock: after the rest of the lease. If no lease is left and the ticket still waits, the time grows
+    /// with each heartbeat. The lock may have no expiry, or the masters of a quorum may disagree, and either can last long.
+    fn expected_wait(&mut self, first: u64, left: Duration, now: Moment) -> Duration {
+        let same = self.overdue.filter(|(number, _)| *number == first);
+        self.overdue = left.is_zero().then(|| same.unwrap_or((first, now)));
+        self.overdue.map_or(left, |(_, since)| now.since(since) / 2)
+    }
+
     pub(super) fn leave(&mut self, number: u64, ticket: OwnerToken) {
         self.waiting.remove(&(number, ticket));
     }
@@ -166,7 +177,8 @@ impl KeyQueue {
                 }
                 let next = self.waiting.range((first, OwnerToken::ALL)..).next();
                 let ours = next.is_some_and(|((number, _), _)| *number == first);
-                self.plan(sent, ours, reply.left, now);
+                let left = self.expected_wait(first, reply.left, now);
+                self.plan(sent, ours, left, now);
                 if reply.more {
                     self.next = self.next.min(now + SHORTEST_PAUSE);
                 }

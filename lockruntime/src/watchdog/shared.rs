@@ -161,7 +161,7 @@ impl Shared {
             mode: spec.request_mode(),
             sharing: spec.sharing,
             once: spec.once.is_some(),
-            max_waiters: spec.max_waiters,
+            max_waiters: acquisition.max_waiters(),
             lease: spec.lease,
             presence_timeout: timing.presence(),
             valid: acquisition.acquire_timeout(timing),

@@ -29,7 +29,10 @@ end
 if mode == 'queue' then
   local waits = redis.call('ZSCORE', Q, own_name)
   local ends = extend_presence(string.sub(ticket, 1, 16), presence, waits)
-  if not waits then
+  if waits then
+    -- with a greater number here than in its process, every heartbeat would show the ticket as no longer waiting
+    redis.call('ZADD', Q, 'LT', arrival, own_name)
+  else
     if max_waiters ~= '' and (record or head()) and full(tonumber(max_waiters)) then return { 'FULL', now, left, redis.call('ZCARD', Q) } end
     -- join the queue first: all nodes sort it in the same way, and its first ticket may have the lock
     enqueue(own_name, arrival, lease .. ' ' .. channel .. rest, ends)
