@@ -11,6 +11,7 @@ use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::{Event, LockManager};
 use rand::RngExt;
 use tests::fault::{FaultyBackend, Proxy};
+use tests::joined::Joined;
 use tests::server::{Raw, Settings};
 use tests::{RedisServer, tidy, timing, wire};
 use tokio::task::JoinSet;
@@ -217,10 +218,10 @@ async fn goes_before_new_calls(fault: fn(&FaultyBackend<MemoryBackend>)) {
 async fn a_result_is_fetched_once_for_all() {
     const CALLS: usize = 100;
     let key = "boleto:result";
-    let server = RedisServer::start();
+    let (server, joined) = (RedisServer::start(), Joined::default());
     let managers = [(); 3].map(|()| {
-        server
-            .manager_builder()
+        joined
+            .watch(server.manager_builder())
             .heartbeat(timing::timeout() / 8)
             .build()
             .unwrap()
@@ -239,8 +240,7 @@ async fn a_result_is_fetched_once_for_all() {
             once.await.unwrap().unwrap()
         });
     }
-    let waiting = || server.raw().run::<usize>(&["ZCARD", &wire::queue(key)]) == 3 * CALLS;
-    timing::until("all wait", timing::timeout(), waiting).await;
+    joined.until(3 * CALLS).await;
     let monitor = server.monitor();
     let start = monitor.mark();
     first.release().await.unwrap();

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use lockruntime::LockError;
+use tests::joined::Joined;
 use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::server::Settings;
@@ -149,14 +150,13 @@ async fn b43_busy_loop_while_first() {
 async fn b44_thundering_herd() {
     const WAITERS: usize = 500;
     const HANDOFFS: usize = 100;
-    let server = RedisServer::start();
-    let monitor = server.monitor();
+    let (server, joined) = (RedisServer::start(), Joined::default());
     // the default timings
     let (lease, heartbeat, presence) = timing::DEFAULTS;
     let managers: Vec<_> = (0..5)
         .map(|_| {
-            let builder = server.manager_builder();
-            let builder = builder
+            let builder = joined
+                .watch(server.manager_builder())
                 .lease(lease)
                 .heartbeat(heartbeat)
                 .presence_timeout(presence)
@@ -174,20 +174,17 @@ async fn b44_thundering_herd() {
             manager.lock("boleto:b44").run(body).await.unwrap()
         });
     }
-    let raw = server.raw();
-    let queue = wire::queue("boleto:b44");
-    timing::until("all queue", timing::timeout(), || {
-        raw.run::<usize>(&["ZCARD", &queue]) == WAITERS
-    })
-    .await;
+    joined.until(WAITERS).await;
+    // only now, or a mark would have to wait until the test has read the commands of all those calls
+    let monitor = server.monitor();
     let start = monitor.mark();
     timing::pass(heartbeat * 6).await;
     let seen = monitor.since(start);
     let heartbeats = wire::executed(&seen, Verb::Heartbeat);
-    let all = seen.iter().filter(|seen| Verb::of_seen(seen).is_some());
+    let all: Vec<_> = seen.iter().filter_map(Verb::of_seen).collect();
     assert!(
-        (5 * 4..=5 * 7).contains(&heartbeats) && all.count() <= heartbeats + 5,
-        "{heartbeats} heartbeats"
+        (5 * 4..=5 * 7).contains(&heartbeats) && all.len() <= heartbeats + 5,
+        "{heartbeats} heartbeats in {all:?}"
     );
 
     let (start, begun) = (monitor.mark(), Instant::now());

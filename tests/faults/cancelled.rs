@@ -2,9 +2,10 @@
 
 use rand::RngExt;
 use tests::{RedisServer, tidy, timing};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-/// 1,000 calls with ten keys, each dropped at a random moment: while it acquires, waits, holds or releases.
+/// 1,000 calls with ten keys, most of them dropped at a random moment: while they acquire, wait, hold or release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_cancelled_callers_leave_nothing() {
     let server = RedisServer::start();
@@ -14,21 +15,36 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
         let manager = managers[caller % 2].clone();
         callers.spawn(async move {
             let key = format!("boleto:cancelled-{}", caller % 10);
-            let (start, cancel_after) = {
+            let (start, stage, cancel_after) = {
                 let mut random = rand::rng();
                 (
                     random.random_range(0..500_000),
+                    random.random_range(0..10),
                     random.random_range(0..4_000),
                 )
             };
             timing::pass(timing::micros(start)).await;
-            let body = timing::pass(timing::micros(500));
+            let (holds, releases) = (Notify::new(), Notify::new());
+            let body = async {
+                holds.notify_one();
+                timing::pass(timing::micros(500)).await;
+                releases.notify_one();
+            };
+            let cancel = async {
+                // on a slow machine, hardly any call gets to these stages within the random time
+                match stage {
+                    0 => holds.notified().await,
+                    1 => releases.notified().await,
+                    2 => std::future::pending().await,
+                    _ => timing::pass(timing::micros(cancel_after)).await,
+                }
+            };
             // long leases, so that leftover locks would still be there at the end
             let call = manager.lock(&key).lease(timing::long_lease()).run(body);
-            matches!(
-                tokio::time::timeout(timing::micros(cancel_after), call).await,
-                Ok(Ok(()))
-            )
+            tokio::select! {
+                result = call => result.is_ok(),
+                () = cancel => false,
+            }
         });
     }
     let done = timing::soon("all callers are gone", callers.join_all()).await;

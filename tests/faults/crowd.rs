@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use lockruntime::backend::memory::MemoryBackend;
-use lockruntime::{Event, LockManager, LossReason};
+use lockruntime::{LockManager, LossReason};
 use tests::history::What;
+use tests::joined::Joined;
 use tests::process::{Api, Holder, Instruction, Setup};
 use tests::register::Register;
 use tests::server::RedisServer;
@@ -116,24 +117,15 @@ async fn d11_tasks_that_watch_one_lock_sleep() {
 /// Five thousand tasks of one process have a lock in memory, one after the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d12_a_crowd_in_memory_is_served() {
-    let queued = Arc::new(AtomicUsize::new(0));
-    let seen = Arc::clone(&queued);
-    let builder = LockManager::builder().backend(MemoryBackend::new());
-    let builder = builder.on_event(move |event| {
-        if let Event::Waiting { joined: true, .. } = event {
-            seen.fetch_add(1, Ordering::Relaxed);
-        }
-    });
+    let joined = Joined::default();
+    let builder = joined.watch(LockManager::builder().backend(MemoryBackend::new()));
     let (locks, mut crowd) = (builder.build().unwrap(), JoinSet::new());
     let guard = locks.lock("boleto:d12").acquire().await.unwrap();
     for _ in 0..5_000 {
         let locks = locks.clone();
         crowd.spawn(async move { locks.lock("boleto:d12").run(async {}).await.unwrap() });
     }
-    timing::until("all of them queue", timing::timeout(), || {
-        queued.load(Ordering::Relaxed) == 5_000
-    })
-    .await;
+    joined.until(5_000).await;
     guard.release().await.unwrap();
     timing::soon("all of them had it", crowd.join_all()).await;
 }

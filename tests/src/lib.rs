@@ -13,6 +13,7 @@
 //! | [`chaos`] | long runs with a random schedule of faults: the schedule, the records, and their checks |
 //! | [`tidy`], [`logs`] | checks at the end of every test: no keys left, no panics, no unexpected warnings |
 //! | [`lockctl`], [`meters`] | the program for operators, and the metrics of this process |
+//! | [`joined`] | how many calls have joined a queue |
 //! | [`wire`] | the names of the locks' keys, and the lock's commands |
 //! | [`memory`] | the memory of this process |
 //! | [`timing`], [`stall`] | all durations of the tests, and pauses of the whole machine |
@@ -23,6 +24,7 @@ pub mod chaos;
 pub mod check;
 pub mod fault;
 pub mod history;
+pub mod joined;
 pub mod lockctl;
 pub mod logs;
 pub mod masters;
