@@ -197,7 +197,10 @@ fn inside(url: &str) -> bool {
     let lock = locks
         .lock("boleto:inside")
         .on_lost(lockruntime::OnLost::Continue);
-    let ran = runtime().block_on(lock.run(async {
+    // without I/O: both processes would share the runtime's epoll instance, and the child could take the event that wakes the parent
+    let runtime = Builder::new_current_thread().build();
+    let runtime = runtime.expect("a runtime can be built");
+    let ran = runtime.block_on(lock.run(async {
         #[expect(unsafe_code, reason = "there is no other way to fork")]
         let forked = unsafe { libc::fork() };
         child = forked;
