@@ -12,7 +12,7 @@
 //!           +--- refused, timed out, cancelled (also from Acquiring) ------------------+
 //! ```
 //!
-//! The drawing leaves out these transitions:
+//! "Left" means that the function has ended, or that the call or its guard was dropped. The drawing omits these transitions:
 //!
 //! - A call that has nothing in the storage skips `Leaving`, for example after a refusal in reject mode.
 //! - `Granted` goes back to `Acquiring` after a reconnect, or if too little of the lease is left to start the function.
@@ -29,13 +29,13 @@
 //! 1. **Stopped before replaced.** The function only runs before `deadline`: the moment at which the last confirmed request was *sent*,
 //!    plus the lease, minus a margin for clocks that run at different speeds. The server starts to count later, so its lease ends after
 //!    `deadline`. `deadline` is an atomic outside the mutex. `LockedCall::poll_function` in `manager/run.rs` checks it before each poll.
-//!    After a handoff message, the lease counts from the last request that found the ticket waiting. Until the first renewal it is at most
-//!    the presence timeout: `Table::handoff` in `watchdog/table.rs`. A function can opt out, with `on_lost = "continue"` or by releasing its
+//!    After a handoff message, the lease counts from the last request that found the ticket waiting. That first lease is no longer than the
+//!    presence timeout: `Table::handoff` in `watchdog/table.rs`. A function can opt out, with `on_lost = "continue"` or by releasing its
 //!    lock early.
 //! 2. **The release comes last.** While an acquire request has no reply, nothing is released or withdrawn. So the server executes the
-//!    withdrawal or release of a ticket after all its acquire requests. A request that timed out is *in doubt*: the server may execute it
-//!    until a known time of its own clock. Then the withdrawal is repeated until one was executed after that time, or until the
-//!    ticket's lease and presence are over.
+//!    withdrawal or release of a ticket after all its acquire requests. A request that timed out is *in doubt*: the server may still execute
+//!    it, until a limit that the request contains. The watchdog repeats the withdrawal until the server has executed a withdrawal after that
+//!    limit, or until the ticket's lease and presence are over.
 //! 3. **A handoff needs its number.** Numbers are never reused, and only the first ticket of a queue gets the lock. So a handoff message is
 //!    valid, even if it comes late, if it contains the number under which the ticket waits now. Any other message only causes another
 //!    acquire request. So does a message without a token: a quorum sends those, and so does a master whose replicas must confirm locks.
@@ -45,8 +45,8 @@
 //! 5. **Renewals never create.** The server compares owner and token, so a late renewal has no effect, and a release needn't wait for it.
 //! 6. **A living waiter keeps its place** even if two heartbeats in a row are lost. Heartbeats are in `watchdog/key_queue.rs`, and their
 //!    times in [`Timing`].
-//! 7. **A lost message costs one heartbeat**: if a ticket's number is smaller than the first in the queue, the ticket sends another acquire
-//!    request.
+//! 7. **A lost handoff message costs one heartbeat.** The heartbeat's reply shows that the ticket has left the queue. The ticket then sends
+//!    another acquire request, and finds its lock.
 //! 8. **Renewed until dropped.** If `max_hold` or a shutdown stops a function, its acquisition stays in `Held`, and the lease is renewed
 //!    until the function's locals are dropped. A destructor may block for longer than the lease.
 //! 9. **No call overtakes a release.** While a release or withdrawal runs in the background, new calls of this manager for the key wait

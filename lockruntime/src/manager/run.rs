@@ -103,7 +103,7 @@ impl LockedCall {
                 Poll::Pending => Polled::Pending,
             };
         };
-        // invariant 1 of `acquisition`: after a pause the lease may be over, and somebody else may have the lock
+        // invariant 1 of `acquisition`: check the deadline, because after a pause somebody else may have the lock
         let now = clock::now();
         for key in chain.keys() {
             if let Some(reason) = key.stops(now) {

@@ -4,10 +4,10 @@
 //! requests go through the watchdog's thread, and so does each repetition. The thread also sends:
 //!
 //! - all requests of calls with `once`, and of calls that share their lock;
-//! - the first acquire request, if earlier requests wait for the window, or if an earlier call still releases the key.
+//! - the first acquire request, if too many requests have no reply yet (`window.rs`), or if an earlier call still releases the key.
 //!
-//! The futures of [`Watchdog::acquire`] and [`Watchdog::release`] can be dropped at any point: [`WaitingCaller`] leaves the queue, and
-//! [`DirectRequest`] leaves its reply to the thread.
+//! The futures of [`Watchdog::acquire`] and [`Watchdog::release`] can be dropped at any point: [`WaitingCaller`] withdraws the ticket,
+//! and [`DirectRequest`] makes the thread wait for its reply.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -11,8 +11,8 @@
 //!    +-- the last one leaves +  +------------+ a reply: sooner, if the lock may be free for one of our tickets by then
 //! ```
 //!
-//! If a heartbeat has no reply, the next one follows after the usual interval. If none had a reply for the presence timeout, the storage may
-//! have removed our tickets, and each of them sends another acquire request. [`KeyQueue::reply`] decides this.
+//! If a heartbeat has no reply, the next one follows after the usual interval. The storage keeps our tickets for the *presence timeout* after
+//! each heartbeat. After that long without a reply, [`KeyQueue::reply`] makes each ticket send another acquire request.
 //!
 //! The queue keeps these invariants of [`acquisition`](crate::acquisition):
 //!
@@ -55,7 +55,7 @@ pub(super) struct KeyQueue {
     pub(super) next: Moment,
     /// When the latest heartbeat with a reply was sent, and the first ticket that still waited then.
     confirmed: (Moment, u64),
-    /// The number of our first ticket, and since when heartbeats have reported that no lease is left before it.
+    /// The number of the first ticket, and since when heartbeats have reported that no lease is left before it.
     overdue: Option<(u64, Moment)>,
 }
 

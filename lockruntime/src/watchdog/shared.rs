@@ -42,7 +42,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(settings: Settings, backend: &dyn Backend) -> Self {
         let connections = backend.caller_connections();
-        // only the backends of this crate have connections; another one may just have left out the capability
+        // only the backends of this crate have connections for callers; another one may just have left out the capability
         let in_memory = connections.is_some() && !backend.capabilities().across_processes;
         Self {
             connections: connections.filter(|_| settings.direct),
