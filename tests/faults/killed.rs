@@ -1,9 +1,13 @@
 //! `kill -9`.
 
+use std::time::Duration;
+
+use lockruntime::LockManager;
+use tests::fault::Proxy;
 use tests::history::What;
 use tests::process::{Api, Body, Setup};
 use tests::register::Register;
-use tests::{RedisServer, check, tidy, timing};
+use tests::{RedisServer, check, tidy, timing, wire};
 
 use super::{event, expiry, holding, queued, until_queued};
 
@@ -110,4 +114,41 @@ async fn d09_ten_dead_waiters_cost_one_presence_timeout() {
         "entered {waited:?} after the release, allowed are {bound:?}"
     );
     tidy::end(&server, "killed-waiters", timing::lease(), 0).await;
+}
+
+/// The server pauses while the manager reconnects, so connecting looks like one long round trip. If the process asked for a presence of five
+/// such round trips and was then killed, its waiters would block the queue for that long.
+#[tokio::test]
+async fn d09_a_paused_server_does_not_lengthen_the_presence() {
+    let (mut server, key) = (RedisServer::start(), "boleto:d09-paused");
+    let (proxy, raw) = (Proxy::before(&server.address()), server.raw());
+    // not scaled, because the timeout for connecting isn't either
+    let heartbeat = Duration::from_millis(240);
+    // so that a heartbeat is due before the manager has measured the round trip again
+    proxy.delay(heartbeat / 2);
+    let builder = LockManager::builder().url(&server.url_at(&proxy.address()));
+    let builder = builder.heartbeat(heartbeat).presence_timeout(heartbeat * 4);
+    let locks = builder.build().unwrap();
+    let lock = || {
+        let lock = locks.lock(key).lease(timing::long_lease());
+        lock.wait(timing::timeout())
+    };
+    let holder = lock().acquire().await.unwrap();
+    let check = async {
+        let queue = wire::queue(key);
+        timing::until("it waits", timing::timeout(), || raw.has(&queue)).await;
+        server.pause();
+        timing::pass(heartbeat * 20).await;
+        server.resume();
+        let reconnected = || raw.calls("subscribe") > 1;
+        timing::until("it reconnects", timing::timeout(), reconnected).await;
+        timing::pass(heartbeat * 4).await;
+        timing::until("it still waits", timing::timeout(), || raw.has(&queue)).await;
+        // a queue lasts for twice the longest presence, which is eight heartbeats with this delay
+        let left = raw.left(&queue).unwrap();
+        assert!(left < heartbeat * 32, "{left:?}");
+        holder.release().await.unwrap();
+    };
+    tokio::join!(lock().run(async {}), check).0.unwrap();
+    tidy::end(&server, key, heartbeat * 32, 0).await;
 }

@@ -27,6 +27,8 @@ pub(super) struct Shared {
     connections: Option<CallerConnections>,
     /// The round trip in nanoseconds, if it is long. Otherwise 0.
     round_trip: AtomicU64,
+    /// When the round trip last became longer, in nanoseconds of the boot-time clock.
+    round_trip_raised: AtomicU64,
     /// Whether the storage has ever replied.
     pub(super) known: AtomicBool,
     /// Counts tickets if the locks stay in this process. Otherwise tickets are random, see [`identity`](crate::identity).
@@ -50,6 +52,7 @@ impl Shared {
             settings,
             table: Table::default(),
             round_trip: AtomicU64::new(0),
+            round_trip_raised: AtomicU64::new(0),
             known: AtomicBool::new(false),
             acquiring: Windows::new(),
             claiming: Windows::new(),
@@ -60,6 +63,9 @@ impl Shared {
     /// Records the round trip.
     pub(super) fn set_round_trip(&self, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        if nanos > self.round_trip.load(Ordering::Relaxed) {
+            (self.round_trip_raised).store(clock::now().as_nanos(), Ordering::Relaxed);
+        }
         self.round_trip.store(nanos, Ordering::Relaxed);
         for windows in [&self.acquiring, &self.claiming, &self.releasing] {
             windows.set_round_trip(time);
@@ -71,6 +77,19 @@ impl Shared {
         let mut timing = self.settings.timing;
         timing.round_trip = Duration::from_nanos(self.round_trip.load(Ordering::Relaxed));
         timing
+    }
+
+    /// The presence timeout to send with a request. It only follows a longer round trip once that round trip has passed again.
+    ///
+    /// A paused server looks like one long round trip, and the next measurement corrects that. But the server never shortens a presence. If
+    /// this process died then, its tickets would block their queues for five times the pause.
+    pub(super) fn presence(&self, timing: &Timing) -> Duration {
+        let raised = Moment::from_nanos(self.round_trip_raised.load(Ordering::Relaxed));
+        if timing.round_trip.is_zero() || clock::now() >= raised + timing.round_trip {
+            timing.presence()
+        } else {
+            timing.least_presence()
+        }
     }
 
     /// The times for one acquisition. If a runtime didn't poll a caller in time, the claim timeout of its other callers is shorter.
@@ -163,7 +182,7 @@ impl Shared {
             once: spec.once.is_some(),
             max_waiters: acquisition.max_waiters(),
             lease: spec.lease,
-            presence_timeout: timing.presence(),
+            presence_timeout: self.presence(timing),
             valid: acquisition.acquire_timeout(timing),
             channel: Arc::clone(&self.settings.channel),
             holder: spec.holder.clone(),

@@ -415,6 +415,7 @@ impl Thread {
     fn send_heartbeats(&mut self, mut due: Vec<(Arc<str>, bool, Duration)>, now: Moment) {
         let timing = self.shared.general_timing();
         let process = self.shared.settings.process;
+        let presence_timeout = self.shared.presence(&timing);
         while !due.is_empty() {
             let rest = due.split_off(due.len().min(BATCH));
             let records: Vec<_> = due.iter().map(|(record, ..)| Arc::clone(record)).collect();
@@ -424,7 +425,7 @@ impl Thread {
                     record,
                     process,
                     shares,
-                    presence_timeout: timing.presence(),
+                    presence_timeout,
                     timeout: interval.max(timing.round_trip * 2),
                 })
                 .collect();
