@@ -124,8 +124,10 @@ impl Witness {
     /// Connects to a register's URL.
     pub async fn connect(url: &str) -> Self {
         let client = redis::Client::open(url).expect("the register's URL is valid");
-        // no timeout, because a failure here would say nothing about the lock
-        let config = AsyncConnectionConfig::new().set_response_timeout(None);
+        // no timeouts, because a test may stop this process at any time, and a failure here would say nothing about the lock
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(None)
+            .set_response_timeout(None);
         Self(
             client
                 .get_multiplexed_async_connection_with_config(&config)
