@@ -26,8 +26,16 @@ async fn idle(protocol: u32, close: Option<Close>) {
     first.release().await.unwrap();
     // long enough for a connection to count as idle
     let idle = Duration::from_millis(1_100);
+    let raw = server.raw();
+    let scripts = || raw.calls("evalsha") + raw.calls("eval");
     for mode in ["queue", "reject", "skip"] {
-        timing::pass(idle).await;
+        // after a reconnect, the manager still withdraws a request in doubt, and may measure the round trip again
+        let is_idle = async || {
+            let before = scripts();
+            timing::pass(idle).await;
+            scripts() == before
+        };
+        timing::until_async("the connection is idle", is_idle).await;
         proxy.forget(close);
         let start = Instant::now();
         let guard = match mode {
