@@ -31,7 +31,7 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
                 releases.notify_one();
             };
             let cancel = async {
-                // on a slow machine, hardly any call gets to these stages within the random time
+                // a tenth each is dropped while it holds, while it releases, or never; on a slow machine, a random time ends before that
                 match stage {
                     0 => holds.notified().await,
                     1 => releases.notified().await,
@@ -51,7 +51,7 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
     let through = done.iter().filter(|through| **through).count();
     assert!(
         (10..990).contains(&through),
-        "{through} of 1000 got through: the moments were not random enough"
+        "{through} of 1000 got through, although a tenth is never dropped and most are"
     );
     tidy::gone_within(&server, timing::millis(500)).await;
     tidy::end(&server, "boleto:cancelled-", timing::lease(), 0).await;

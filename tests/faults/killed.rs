@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use lockruntime::LockManager;
 use tests::fault::Proxy;
 use tests::history::What;
 use tests::process::{Api, Body, Setup};
 use tests::register::Register;
+use tests::server::manager_builder;
 use tests::{RedisServer, check, tidy, timing, wire};
 
 use super::{event, expiry, holding, queued, until_queued};
@@ -126,7 +126,7 @@ async fn d09_a_paused_server_does_not_lengthen_the_presence() {
     let heartbeat = Duration::from_millis(240);
     // so that a heartbeat is due before the manager has measured the round trip again
     proxy.delay(heartbeat / 2);
-    let builder = LockManager::builder().url(&server.url_at(&proxy.address()));
+    let builder = manager_builder(&server.url_at(&proxy.address()));
     let builder = builder.heartbeat(heartbeat).presence_timeout(heartbeat * 4);
     let locks = builder.build().unwrap();
     let lock = || {
@@ -137,11 +137,13 @@ async fn d09_a_paused_server_does_not_lengthen_the_presence() {
     let check = async {
         let queue = wire::queue(key);
         timing::until("it waits", timing::timeout(), || raw.has(&queue)).await;
+        // long enough for the manager to give up its connection, and for the next one to take seconds
         server.pause();
         timing::pass(heartbeat * 20).await;
         server.resume();
         let reconnected = || raw.calls("subscribe") > 1;
         timing::until("it reconnects", timing::timeout(), reconnected).await;
+        // so that the server has executed the heartbeats from the time of the reconnect
         timing::pass(heartbeat * 4).await;
         timing::until("it still waits", timing::timeout(), || raw.has(&queue)).await;
         // a queue lasts for twice the longest presence, which is eight heartbeats with this delay

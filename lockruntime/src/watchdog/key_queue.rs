@@ -129,8 +129,8 @@ impl KeyQueue {
         self.next = self.next.min(next.max(now + SHORTEST_PAUSE));
     }
 
-    /// When the ticket `first` may get the lock: after the rest of the lease. If no lease is left and the ticket still waits, the time grows
-    /// with each heartbeat. The lock may have no expiry, or the masters of a quorum may disagree, and either can last long.
+    /// How long until the ticket `first` may get the lock: the rest of the holder's lease. A ticket can also wait although no lease is left,
+    /// if the lock has no expiry or the masters of a quorum disagree. Then the result grows with each heartbeat, to avoid a busy loop.
     fn expected_wait(&mut self, first: u64, left: Duration, now: Moment) -> Duration {
         let same = self.overdue.filter(|(number, _)| *number == first);
         self.overdue = left.is_zero().then(|| same.unwrap_or((first, now)));

@@ -79,10 +79,10 @@ impl Shared {
         timing
     }
 
-    /// The presence timeout to send with a request. It only follows a longer round trip once that round trip has passed again.
+    /// The presence timeout to send with a request. If the round trip becomes longer, the presence only grows one round trip later.
     ///
-    /// A paused server looks like one long round trip, and the next measurement corrects that. But the server never shortens a presence. If
-    /// this process died then, its tickets would block their queues for five times the pause.
+    /// A pause of the server looks like a long round trip until the next measurement. The server never shortens a presence. So without
+    /// this delay, a process that dies after the pause would block its queues for five times the pause.
     pub(super) fn presence(&self, timing: &Timing) -> Duration {
         let raised = Moment::from_nanos(self.round_trip_raised.load(Ordering::Relaxed));
         if timing.round_trip.is_zero() || clock::now() >= raised + timing.round_trip {

@@ -2,7 +2,7 @@
 //!
 //! New leftovers are released at once, even if older ones are still pending, because other tickets wait for them.
 //!
-//! The task only ends early if the watchdog's thread ends. Then leases end the locks that are left, and the presence timeout the tickets.
+//! The task only ends early if the watchdog's thread ends. Then the remaining locks and tickets expire.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
