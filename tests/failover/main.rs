@@ -9,6 +9,7 @@
 
 mod announced;
 mod confirmed;
+mod connecting;
 mod examples;
 mod far;
 mod forgotten;

@@ -22,6 +22,7 @@ mod supervisor;
 mod tls;
 mod topology;
 mod wait_connection;
+mod watchers;
 
 #[cfg(feature = "cluster")]
 pub(super) use cluster::Cluster;

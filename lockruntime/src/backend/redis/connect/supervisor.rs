@@ -37,6 +37,7 @@ use super::health_check;
 #[cfg(feature = "sentinel")]
 use super::sentinel::Sentinels;
 use super::subscriber::{self, Subscriber};
+use super::watchers::Watchers;
 use crate::backend::redis::{info, reply, rights, server_error};
 use crate::backend::{BackendError, Notifier};
 use crate::clock::{self, Moment, millis_up};
@@ -61,6 +62,7 @@ pub(in crate::backend::redis) struct Supervisor {
     /// Notified when a connection is lost, because another server may be the master now.
     refresh: Option<Arc<Notify>>,
     state: watch::Sender<ConnectionState>,
+    watchers: Watchers,
     /// When the server became unreachable, by the boot-time clock in nanoseconds. 0 while it is reachable.
     down_since: AtomicU64,
     /// The server is one node of a quorum.
@@ -140,6 +142,7 @@ impl Supervisor {
                 attempts: 0,
                 failure: source.no_reply(),
             }),
+            watchers: Watchers::default(),
             down_since: AtomicU64::new(0),
             is_node: false,
             slow: AtomicBool::new(false),
@@ -205,26 +208,19 @@ impl Supervisor {
         &self,
         limit: Duration,
     ) -> Result<Arc<Connection>, Failure> {
-        let mut state = self.state.subscribe();
-        let before = match &*state.borrow_and_update() {
+        let before = match &*self.state.borrow() {
             ConnectionState::Up(connection) => return Ok(Arc::clone(connection)),
             ConnectionState::Down { attempts, .. } => *attempts,
         };
         self.demand.notify_one();
-        let outcome = clock::within(
-            limit,
-            state.wait_for(|state| match state {
-                ConnectionState::Up(_) => true,
-                ConnectionState::Down { attempts, .. } => *attempts > before,
-            }),
-        );
-        match outcome.await {
-            Some(Ok(state)) => match &*state {
-                ConnectionState::Up(connection) => Ok(Arc::clone(connection)),
-                ConnectionState::Down { failure, .. } => Err(failure.clone()),
-            },
-            Some(Err(_)) | None => Err(self.source.no_reply()),
-        }
+        let outcome = self.watchers.find(&self.state, |state| match state {
+            ConnectionState::Up(connection) => Some(Ok(Arc::clone(connection))),
+            ConnectionState::Down { attempts, failure } => {
+                (*attempts > before).then(|| Err(failure.clone()))
+            }
+        });
+        let outcome = clock::within(limit, outcome).await;
+        outcome.unwrap_or_else(|| Err(self.source.no_reply()))
     }
 
     /// Keeps a connection open, forever.

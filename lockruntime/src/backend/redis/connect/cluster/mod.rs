@@ -32,6 +32,7 @@ use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::supervisor::{Source, Supervisor};
 use super::topology::Addressed;
+use super::watchers::Watchers;
 use crate::backend::{BackendError, BackendErrorKind, Notification, Notifier};
 use crate::clock;
 use crate::health::{Finding, Health};
@@ -53,6 +54,7 @@ pub(in crate::backend::redis) struct Cluster {
     /// An endpoint with the user and settings of all servers.
     server: Endpoint,
     slots: Arc<watch::Sender<Slots>>,
+    watchers: Watchers,
     /// Why the latest attempt to read the map failed.
     failure: Mutex<Option<Failure>>,
     members: Mutex<HashMap<Arc<str>, Member>>,
@@ -80,6 +82,7 @@ impl Cluster {
         Self {
             name: seeds.join(","),
             slots: Arc::new(watch::Sender::default()),
+            watchers: Watchers::default(),
             failure: Mutex::new(None),
             members: Mutex::default(),
             new,
@@ -101,21 +104,21 @@ impl Cluster {
         limit: Duration,
     ) -> Result<Arc<Connection>, BackendError> {
         let until = clock::now() + limit;
-        let mut slots = self.slots.subscribe();
-        let known = slots.borrow_and_update().master_of(slot).cloned();
+        let master_of = |slots: &Slots| slots.master_of(slot).cloned();
+        let known = master_of(&self.slots.borrow());
         let master = match known {
             Some(master) => master,
             None => {
                 let found = async {
+                    let mut found = pin!(self.watchers.find(&self.slots, master_of));
                     loop {
                         self.refresh();
-                        let found = slots.wait_for(|slots| slots.master_of(slot).is_some());
-                        if let Some(found) = clock::within(LAST_PAUSE, found).await {
-                            return found.ok()?.master_of(slot).cloned();
+                        if let Some(master) = clock::within(LAST_PAUSE, &mut found).await {
+                            return master;
                         }
                     }
                 };
-                let found = clock::within(limit, found).await.flatten();
+                let found = clock::within(limit, found).await;
                 found.ok_or_else(|| self.no_master(slot))?
             }
         };
