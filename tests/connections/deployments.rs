@@ -24,18 +24,10 @@ async fn idle(protocol: u32, close: Option<Close>) {
     let key = &*format!("boleto:d01-{protocol}-{}", close.is_some());
     let first = locks.lock(key).acquire().await.unwrap();
     first.release().await.unwrap();
-    // long enough for a connection to count as idle
+    // so long that the runtime stops using its own connection
     let idle = Duration::from_millis(1_100);
-    let raw = server.raw();
-    let scripts = || raw.calls("evalsha") + raw.calls("eval");
     for mode in ["queue", "reject", "skip"] {
-        // after a reconnect, the manager still withdraws a request in doubt, and may measure the round trip again
-        let is_idle = async || {
-            let before = scripts();
-            timing::pass(idle).await;
-            scripts() == before
-        };
-        timing::until_async("the connection is idle", is_idle).await;
+        timing::pass(idle).await;
         proxy.forget(close);
         let start = Instant::now();
         let guard = match mode {
@@ -63,6 +55,21 @@ async fn d01_idle_connections_are_forgotten() {
     let each = ends.map(|close| [idle(3, close), idle(2, close)]);
     let each = each.into_iter().flatten();
     futures_util::future::join_all(each).await;
+}
+
+/// A load balancer restarts, and silently drops a connection that was just used. A call that can't wait still reconnects in time.
+#[tokio::test(flavor = "multi_thread")]
+async fn d01_a_connection_is_forgotten_right_after_a_reply() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let locks = as_users_have_it(&server.url_at(&proxy.address()));
+    let key = "boleto:d01-used";
+    let first = locks.lock(key).acquire().await.unwrap();
+    first.release().await.unwrap();
+    proxy.forget(None);
+    let second = locks.lock(key).try_acquire().await.unwrap();
+    second.release().await.unwrap();
+    tidy::end(&server, key, timing::lease(), 0).await;
 }
 
 /// A managed service points the host name to the new master. The old master becomes a replica and keeps its connections.

@@ -4,7 +4,7 @@
 //! open ◄──► silent ──► suspect ──► closed ──► retired
 //! ```
 //!
-//! - **silent**: requests time out. The reason may be this process, if it was paused or too busy to read the replies.
+//! - **silent**: requests get no reply. The reason may be this process, if it was paused or too busy to read the replies.
 //! - **suspect**: the connection stays silent, or a reply can't be read. The supervisor opens a new connection. Until that one is there,
 //!   this one stays in use.
 //! - **closed**: nothing can be sent any more.
@@ -36,10 +36,9 @@ use crate::options::SLOW_ROUND_TRIP;
 const SILENT_TIMEOUTS: u32 = 2;
 /// It must also have had no reply for this long: on a busy machine, short requests time out while others get replies.
 const LEAST_SILENCE: Duration = Duration::from_millis(200);
-/// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection.
-const IDLE: Duration = Duration::from_secs(1);
-/// An idle connection counts as silent after this time without a reply. Shorter pauses happen on a busy machine.
-const IDLE_SILENCE: Duration = Duration::from_millis(300);
+/// A connection also counts as silent if a request has waited this long, and no other request got a reply meanwhile. A NAT gateway or
+/// load balancer may have dropped it, and a `reject` call has only a second to reconnect. Shorter pauses happen on a busy machine.
+const LONG_SILENCE: Duration = Duration::from_millis(300);
 /// A silent connection becomes suspect after this many pauses. The runtime reads the socket during each pause. One long pause wouldn't do:
 /// on a busy thread, it can be over before the requests are even written.
 const SILENT_PAUSES: u32 = 10;
@@ -397,7 +396,7 @@ impl Connection {
 
     /// Waits for a call for `limit`, and one [`SILENT_PAUSE`] more. Returns `None` on a timeout.
     ///
-    /// A connection that was idle counts as silent early, before `limit` is over. As soon as the new connection is there, this
+    /// After [`LONG_SILENCE`], the connection counts as silent, even if `limit` isn't over. As soon as the new connection is there, this
     /// returns `None`, so that the caller can repeat the call on it.
     pub(in crate::backend::redis) async fn within<T>(
         &self,
@@ -405,8 +404,8 @@ impl Connection {
         call: impl Future<Output = T>,
     ) -> Option<T> {
         let mut call = pin!(call);
-        let early = IDLE_SILENCE.max(self.round_trip() * 2);
-        let reply = if early < limit && self.liveness.silence.lasts(IDLE) {
+        let early = LONG_SILENCE.max(self.round_trip() * 2);
+        let reply = if early < limit {
             match clock::within(early, &mut call).await {
                 Some(reply) => return Some(reply),
                 None if self.liveness.silence.lasts(early) => self.liveness.mark_silent(),
