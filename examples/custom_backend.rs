@@ -75,7 +75,7 @@ impl<B: Backend> Backend for Audited<B> {
     }
 }
 
-#[distributed_lock(key = "boleto:<id>", mode = "reject")]
+#[distributed_lock(key = "boleto:<id>")]
 async fn pay(id: u64) -> Result<(), LockError> {
     Ok(())
 }

@@ -7,43 +7,53 @@
 //!
 //! Call `shutdown` when your service has to stop, for example upon SIGTERM as in the web examples. Give it less time than your supervisor gives
 //! the process. If a process ends without it, other callers wait until the leases end.
+//!
+//! Without `LOCK_URL`, this example runs in virtual time.
 
 use std::error::Error;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, distributed_lock};
+use tokio::time::{Instant, sleep};
 
 #[distributed_lock(key = "boleto:<boleto>")]
 async fn pay(boleto: u64, takes: Duration) -> Result<(), LockError> {
-    tokio::time::sleep(takes).await;
+    sleep(takes).await;
     Ok(())
 }
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let locks = match std::env::var_os("LOCK_URL").filter(|url| !url.is_empty()) {
         Some(_) => LockManager::from_env()?,
-        None => LockManager::memory(),
+        None => {
+            tokio::time::pause();
+            TestLocks::new().manager().clone()
+        }
     };
-    locks.install()?;
-    let quick = tokio::spawn(pay(1, Duration::from_millis(300)));
-    let waiting = tokio::spawn(pay(1, Duration::ZERO));
-    let endless = tokio::spawn(pay(2, Duration::from_secs(3600)));
-    tokio::time::sleep(Duration::from_millis(100)).await;
-
-    let start = Instant::now();
-    locks.shutdown(Duration::from_secs(1)).await;
-    say(&format!(
-        "shut down after {} ms",
-        start.elapsed().as_millis()
-    ));
-    quick.await??;
+    let stop = async {
+        sleep(Duration::from_millis(100)).await;
+        let start = Instant::now();
+        locks.shutdown(Duration::from_secs(1)).await;
+        start.elapsed()
+    };
+    // `biased` starts the calls in this order; spawned tasks may start in any order
+    let (quick, waiting, endless, taken) = tokio::join!(
+        biased;
+        locks.scope(pay(1, Duration::from_millis(300))),
+        locks.scope(pay(1, Duration::ZERO)),
+        locks.scope(pay(2, Duration::from_secs(3600))),
+        stop,
+    );
+    say(&format!("shut down after {} ms", taken.as_millis()));
+    quick?;
     say("the function that was nearly done has finished");
-    match waiting.await? {
+    match waiting {
         Err(error @ LockError::ShuttingDown { .. }) => say(&format!("the waiting call: {error}")),
         other => return Err(format!("a waiting call must return an error, but: {other:?}").into()),
     }
-    match endless.await? {
+    match endless {
         Err(error) if error.is_lost() => say(&format!("the endless function: {error}")),
         other => return Err(format!("an endless function must be stopped, but: {other:?}").into()),
     }

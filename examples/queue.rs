@@ -13,9 +13,10 @@ use tokio::time::sleep;
 
 /// At most five callers wait, each for at most 8 s.
 #[distributed_lock(key = "counter:<name>", lease = "5s", wait = "8s", max_waiters = 5)]
-async fn serve(name: &str, caller: u32) -> Result<u32, LockError> {
+async fn serve(name: &str, caller: u32) -> Result<(), LockError> {
+    say(&format!("caller {caller} is served"));
     sleep(Duration::from_millis(120)).await;
-    Ok(caller)
+    Ok(())
 }
 
 #[tokio::main]
@@ -25,30 +26,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
         None => LockManager::memory(),
     };
     locks.install()?;
-    let callers = (1..=8).map(|caller| {
-        tokio::spawn(async move {
-            // one after the other, for a known order
-            sleep(Duration::from_millis(10) * caller).await;
-            (caller, serve("post", caller).await)
-        })
-    });
-    let (mut served, mut refused) = (Vec::new(), Vec::new());
-    for call in callers.collect::<Vec<_>>() {
-        match call.await? {
-            (caller, Ok(_)) => served.push(caller),
-            (caller, Err(error)) if error.is_busy() => {
-                say(&format!("caller {caller}: {error}"));
-                refused.push(caller);
-            }
-            (_, Err(error)) => return Err(error.into()),
+    let call = async |caller| match serve("post", caller).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.is_busy() => {
+            say(&format!("caller {caller} is refused: {error}"));
+            Ok(false)
         }
-    }
+        Err(error) => Err(error),
+    };
+    // `biased` starts the calls in this order
+    let served =
+        tokio::try_join!(biased; call(1), call(2), call(3), call(4), call(5), call(6), call(7))?;
     locks.shutdown(Duration::from_secs(2)).await;
-    say(&format!(
-        "served in their order: {served:?}; the queue was full for {refused:?}"
-    ));
-    if served.len() != 6 {
-        return Err("one running and five waiting: six must be served".into());
+    if served != (true, true, true, true, true, true, false) {
+        return Err("one runs and five wait, so only the seventh must be refused".into());
     }
     Ok(())
 }

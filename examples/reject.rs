@@ -24,11 +24,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         None => LockManager::memory(),
     };
     locks.install()?;
-    let second = async {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        close_day("2026-12-01", "Bruno").await
-    };
-    let (first, second) = tokio::join!(close_day("2026-12-01", "Anna"), second);
+    // `biased` starts the calls in this order
+    let (first, second) = tokio::join!(
+        biased;
+        close_day("2026-12-01", "Anna"),
+        close_day("2026-12-01", "Bruno"),
+    );
     first?;
     match second {
         // use the methods of the error instead of matching: new variants may be added

@@ -7,11 +7,12 @@
 //!
 //! Three replicas start the same job once a second. Their clocks differ by up to 400 ms. With `mode = "skip"`, a call does nothing if the
 //! lock is held, and with `once` it does nothing if the job was done in the last 600 ms. So late replicas don't run it again. If your replicas
-//! run on different machines, set `LOCK_URL`.
+//! run on different machines, set `LOCK_URL`. Without it, this example runs in virtual time.
 
 use std::error::Error;
 use std::time::Duration;
 
+use lockruntime::testing::TestLocks;
 use lockruntime::{LockManager, distributed_lock};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -39,11 +40,14 @@ async fn replica(name: &str, locks: LockManager, midnight: Instant) -> Vec<u32> 
     locks.scope(job).await
 }
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let locks = match std::env::var_os("LOCK_URL").filter(|url| !url.is_empty()) {
         Some(_) => LockManager::from_env()?,
-        None => LockManager::memory(),
+        None => {
+            tokio::time::pause();
+            TestLocks::new().manager().clone()
+        }
     };
     let now = Instant::now();
     let late = |millis| now + Duration::from_millis(millis);
