@@ -1,4 +1,4 @@
-//! The masters of a quorum disagree about the queue. Late and lost requests cause that; these tests edit the masters' keys instead.
+//! The queues of a quorum. Late and lost requests make the masters disagree about them; most of these tests edit the masters' keys instead.
 #![expect(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tests::fault::Proxy;
 use tests::masters::Masters;
-use tests::server::Raw;
+use tests::server::{Raw, Settings};
 use tests::{RedisServer, timing, wire};
 use tokio::task::JoinSet;
 
@@ -267,4 +267,59 @@ async fn all_waiters_get_the_lock_whatever_the_queues_are() {
         let what = format!("all waiters get the lock with seed {seed}");
         queues.serve(&what).await;
     }
+}
+
+/// Each manager starts a call when the one before waits. They must get the lock in that order after `guard` is released.
+async fn assert_in_order(guard: LockGuard, managers: [LockManager; 2]) {
+    let mut waiters = Vec::new();
+    for locks in managers.clone() {
+        let token = async { lockruntime::current().unwrap().fencing_token() };
+        waiters.push(tokio::spawn(
+            async move { locks.lock(KEY).run(token).await },
+        ));
+        let waits =
+            async || managers[0].snapshot(KEY).await.unwrap().waiting.len() == waiters.len();
+        timing::until_async("it waits", waits).await;
+    }
+    guard.release().await.unwrap();
+    let mut tokens = Vec::new();
+    for waiter in waiters {
+        tokens.push(timing::soon("it runs", waiter).await.unwrap().unwrap());
+    }
+    assert!(tokens.is_sorted(), "{tokens:?}");
+}
+
+/// A late reply makes the masters' clocks look slow. The manager's next call must not count as earlier because of that.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_reply_does_not_move_a_call_to_the_front() {
+    let masters = Masters::start(MASTERS);
+    let (other, late) = (masters.manager(), masters.fragile_manager());
+    let lock = other.lock(KEY).lease(timing::long_lease());
+    let guard = lock.acquire().await.unwrap();
+    late.health().await.unwrap();
+    for proxy in masters.proxies.iter() {
+        proxy.delay(Duration::from_millis(100));
+    }
+    assert!(late.lock(KEY).try_acquire().await.is_err());
+    masters.proxies.iter().for_each(Proxy::heal);
+    assert_in_order(guard, [other, late]).await;
+}
+
+/// A manager follows the masters' clocks when they are set back. Otherwise the calls of newer managers would overtake its calls.
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_keep_their_order_after_the_masters_clocks_are_set_back() {
+    let masters = Masters::with((0..MASTERS).map(|_| Settings::default().own_clock()));
+    let old = masters.manager();
+    for ahead in [Duration::from_secs(10), Duration::ZERO] {
+        for server in &masters.servers {
+            server.set_clock_ahead(ahead);
+        }
+        // the first call reads the clocks, and the second one uses them
+        for _ in 0..2 {
+            old.lock(KEY).run(async {}).await.unwrap();
+        }
+    }
+    let lock = old.lock(KEY).lease(timing::long_lease());
+    let guard = lock.acquire().await.unwrap();
+    assert_in_order(guard, [old, masters.manager()]).await;
 }

@@ -31,7 +31,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LAST_PAUSE: Duration = Duration::from_millis(25);
 /// A node that has been without data for less than this may be one of a new quorum.
 const JUST_STARTED: Duration = Duration::from_secs(1);
-/// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them, or replies were late.
+/// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them.
 const CLOCK_JUMP: u64 = 50_000;
 
 /// The replies to one request under one token.
@@ -199,8 +199,12 @@ impl Quorum {
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
         let created = u64::try_from(created.as_micros()).unwrap_or(u64::MAX);
-        let ahead = signed_difference(self.server_micros(), clock::wall_micros());
+        // Late replies and pauses of this thread only widen the bounds. Otherwise a slow process would get to the front of the queue.
+        let (before, (least, most)) = (clock::wall_micros(), self.server_micros());
+        let least = signed_difference(least, clock::wall_micros());
+        let most = signed_difference(most, before);
         let mut known = self.ahead.load(Ordering::Relaxed);
+        let ahead = known.min(most).max(least);
         // the requests of a ticket should have the same arrival, but nothing may rely on that
         if known.abs_diff(ahead) > CLOCK_JUMP {
             self.ahead.store(ahead, Ordering::Relaxed);
@@ -209,12 +213,15 @@ impl Quorum {
         created.saturating_add_signed(known)
     }
 
-    /// The median of the nodes' clocks.
-    fn server_micros(&self) -> u64 {
-        let mut clocks: Vec<_> = self.nodes.iter().filter_map(Node::server_micros).collect();
-        clocks.sort_unstable();
-        let median = clocks.get(clocks.len() / 2).copied();
-        median.unwrap_or_else(clock::wall_micros)
+    /// The medians of the lower and of the upper bounds of the nodes' clocks.
+    fn server_micros(&self) -> (u64, u64) {
+        let median = |mut clocks: Vec<u64>| {
+            clocks.sort_unstable();
+            let median = clocks.get(clocks.len() / 2).copied();
+            median.unwrap_or_else(clock::wall_micros)
+        };
+        let (least, most) = self.nodes.iter().filter_map(Node::server_micros).unzip();
+        (median(least), median(most))
     }
 
     /// Requests the lock on all nodes under one token. Without a majority, releases it on the nodes that granted it (rule 3).
@@ -225,7 +232,7 @@ impl Quorum {
         until: Moment,
     ) -> (FencingToken, Votes) {
         // rule 1
-        let token = next_token(&self.greatest, self.server_micros());
+        let token = next_token(&self.greatest, self.server_micros().0);
         let mut short = request.clone();
         short.lease = short_lease(request);
         short.valid = until.since(clock::now());

@@ -96,10 +96,11 @@ impl Node {
         self.backend.shared.topology.name()
     }
 
-    /// The server's clock in microseconds, as far as we know it.
-    pub(crate) fn server_micros(&self) -> Option<u64> {
+    /// A lower and an upper bound of the server's clock, in microseconds. They are one round trip apart.
+    pub(crate) fn server_micros(&self) -> Option<(u64, u64)> {
         let connection = self.backend.shared.topology.single()?.current()?;
-        Some(connection.server_now() * 1_000)
+        let (least, most) = (connection.server_now(), connection.server_now_at_most());
+        Some((least * 1_000, most * 1_000))
     }
 
     /// Calls a script that must not be executed later than `valid` after it was sent. `write` gets that time by the server's clock,
@@ -123,7 +124,7 @@ impl Node {
         };
         let shared = &self.backend.shared;
         for _ in 0..=CORRECTIONS {
-            let mut route = shared.short_route(record, valid);
+            let (mut route, sent) = (shared.short_route(record, valid), clock::now());
             let called = shared.call(&mut route, script, keys::ALONE + 1, &write);
             let (connection, value) = called.await.map_err(|no| no.error)?;
             let unknown = || connection.unreadable_reply();
@@ -133,6 +134,7 @@ impl Node {
             let (word, now) = (reply::text(word), reply::number(now));
             let (word, now) = word.zip(now).ok_or_else(unknown)?;
             connection.set_server_time(now, clock::now());
+            connection.bound_server_time(now, sent);
             if word != "STALE" {
                 return read(word, rest).ok_or_else(unknown);
             }

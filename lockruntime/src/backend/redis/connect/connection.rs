@@ -189,6 +189,9 @@ pub(in crate::backend::redis) struct Connection {
     liveness: Arc<Liveness>,
     /// The server's clock minus ours, in milliseconds.
     offset: AtomicI64,
+    /// An upper bound of that difference.
+    #[cfg(feature = "quorum")]
+    greatest_offset: AtomicI64,
     /// The shortest round trip so far, in nanoseconds.
     round_trip: AtomicU64,
     /// One bit for each script whose text was sent on this connection.
@@ -220,6 +223,8 @@ impl Connection {
             wait_silence: Silence::default(),
             liveness,
             offset: AtomicI64::new(0),
+            #[cfg(feature = "quorum")]
+            greatest_offset: AtomicI64::new(0),
             round_trip: AtomicU64::new(nanos(round_trip)),
             scripts: AtomicU64::new(0),
             subscribed,
@@ -434,15 +439,38 @@ impl Connection {
     /// The server's clock now, in milliseconds, estimated from its latest reply. It is never ahead of the real one, unless a clock
     /// was set.
     pub(in crate::backend::redis) fn server_now(&self) -> u64 {
-        let ours = i64::try_from(clock::now().as_nanos() / 1_000_000).unwrap_or(i64::MAX);
-        u64::try_from(ours.saturating_add(self.offset.load(Ordering::Relaxed))).unwrap_or(0)
+        now_with(&self.offset)
     }
 
     /// Takes the server's clock from a reply that arrived at `received`.
     pub(in crate::backend::redis) fn set_server_time(&self, server: u64, received: Moment) {
-        let server = i64::try_from(server).unwrap_or(i64::MAX);
-        let ours = i64::try_from(millis_up(received.since(Moment::ZERO))).unwrap_or(i64::MAX);
         self.offset
-            .store(server.saturating_sub(ours), Ordering::Relaxed);
+            .store(offset(server, received), Ordering::Relaxed);
     }
+
+    /// An upper bound of the server's clock now, in milliseconds. [`server_now`](Self::server_now) is the lower bound.
+    #[cfg(feature = "quorum")]
+    pub(in crate::backend::redis) fn server_now_at_most(&self) -> u64 {
+        now_with(&self.greatest_offset)
+    }
+
+    /// Takes the upper bound from the reply to a request that was sent at `sent`.
+    #[cfg(feature = "quorum")]
+    pub(in crate::backend::redis) fn bound_server_time(&self, server: u64, sent: Moment) {
+        self.greatest_offset
+            .store(offset(server, sent), Ordering::Relaxed);
+    }
+}
+
+/// The server's clock minus ours, in milliseconds.
+fn offset(server: u64, ours: Moment) -> i64 {
+    let server = i64::try_from(server).unwrap_or(i64::MAX);
+    let ours = i64::try_from(millis_up(ours.since(Moment::ZERO))).unwrap_or(i64::MAX);
+    server.saturating_sub(ours)
+}
+
+/// Our clock plus `offset`, in milliseconds.
+fn now_with(offset: &AtomicI64) -> u64 {
+    let ours = i64::try_from(clock::now().as_nanos() / 1_000_000).unwrap_or(i64::MAX);
+    u64::try_from(ours.saturating_add(offset.load(Ordering::Relaxed))).unwrap_or(0)
 }

@@ -541,6 +541,8 @@ impl Supervisor {
             no_handoff_messages(rights.unpublished, subscription.refused),
         );
         connection.set_server_time(rights.now.unwrap_or(0), received);
+        #[cfg(feature = "quorum")]
+        connection.bound_server_time(rights.now.unwrap_or(0), sent);
         let (run, uptime) = run?;
         let started = |uptime| connection.server_now().saturating_sub(millis_up(uptime));
         connection.run = (run, uptime.map_or(0, started));
