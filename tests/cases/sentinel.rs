@@ -87,8 +87,14 @@ async fn b62_demoted_under_sentinels() {
     assert!(held.is_held());
     held.release().await.unwrap();
     // clients disconnect when the server is demoted, so it has executed few commands since
-    let raw = tests::server::Raw::try_connect(&topology.servers().get(old).unwrap().address());
-    let calls = raw.unwrap().calls("evalsha") - before;
+    let demoted = topology.servers().get(old).unwrap();
+    // a sentinel closes all connections to the server in the transaction that demotes it
+    let is_replica = || {
+        let info = demoted.raw().attempt::<String>(&["INFO", "replication"]);
+        info.is_ok_and(|info| info.contains("role:slave"))
+    };
+    timing::until("it is a replica", timing::timeout(), is_replica).await;
+    let calls = demoted.raw().calls("evalsha") - before;
     assert!(calls <= 100, "{calls} on the old master");
     assert_eq!(logs::panics(), Vec::<String>::new());
 }

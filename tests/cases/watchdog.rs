@@ -54,6 +54,10 @@ async fn b01_watchdog_outlives_release() {
     }
     timing::soon("all rounds are over", tasks.join_all()).await;
     tidy::gone_within(&server, timing::moment()).await;
+    // the last heartbeat may still be on its way; a snapshot follows it on the same connection
+    for manager in &managers {
+        manager.snapshot("boleto:b01-0").await.unwrap();
+    }
     let over = monitor.mark();
     let releases = monitor
         .between(start, over)

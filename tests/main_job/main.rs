@@ -92,7 +92,11 @@ fn charge(
     keyed: bool,
     killed: usize,
 ) -> Vec<Vec<u64>> {
-    let setup = Setup::new(server, register).lease(timing::crash_lease());
+    // the load can starve a process for longer than the short timings allow, so use them only if processes are killed
+    let setup = match killed {
+        0 => Setup::new(server, register).with_defaults(),
+        _ => Setup::new(server, register).lease(timing::crash_lease()),
+    };
     let start = || {
         let mut holder = Holder::start(env!("CARGO_BIN_EXE_holder"), &setup);
         let (boletos, requests) = (CHARGED, 5);
