@@ -59,11 +59,12 @@ async fn b04_releases_anothers_lock() {
             .acquire()
             .await
             .unwrap();
+        let start = Instant::now();
         let (before, left) = (
             raw.run::<String>(&["GET", &record]),
             raw.left(&record).unwrap(),
         );
-        let (start, ending) = (Instant::now(), monitor.mark());
+        let ending = monitor.mark();
         if matches!(end, End::Cancelled) {
             call.abort();
         } else {

@@ -262,7 +262,8 @@ pub(crate) fn disturb(worker: &mut Worker, planned: &Planned) -> Option<(u64, u6
                 .collect();
             let sprung = || traps.iter().any(Trap::is_sprung);
             let start = Instant::now();
-            while !sprung() && start.elapsed() < planned.length * 2 {
+            // during a failover, the worker may have no server to send a script to for several seconds
+            while !sprung() && start.elapsed() < timing::timeout() {
                 timing::block(Duration::from_millis(1));
             }
             if !sprung() {

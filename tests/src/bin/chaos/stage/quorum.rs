@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockruntime::LockManager;
 use tests::chaos::now;
 use tests::chaos::plan::{CLOCK_FORWARD, Kind, Planned};
 use tests::fault::Proxy;
@@ -17,7 +18,13 @@ pub(super) struct Quorum(Vec<Node>);
 
 impl Quorum {
     pub(super) fn start() -> Self {
-        Self((0..MASTERS).map(|_| Node::start()).collect())
+        let nodes: Vec<_> = (0..MASTERS).map(|_| Node::start()).collect();
+        // Use the quorum before the faults begin. If a fault interrupts the first call, the masters may not count for a minute.
+        let hosts: Vec<_> = nodes.iter().map(|node| node.server.address()).collect();
+        let locks = LockManager::from_url(&masters::redlock("", &hosts)).expect("the URL is valid");
+        let first = locks.lock("first").wait(timing::timeout());
+        first.blocking_run(|| ()).expect("there are no faults yet");
+        Self(nodes)
     }
 
     /// Returns `count` masters, starting with a random one.
