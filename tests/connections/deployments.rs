@@ -72,6 +72,20 @@ async fn d01_a_connection_is_forgotten_right_after_a_reply() {
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 
+/// A proxy may take long for `INFO`, which the manager sends on each new connection. That must not replace the connection.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_reply_to_info_causes_no_reconnect() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let info = proxy.swallow_requests(|request| request.is("INFO"));
+    let _locks = as_users_have_it(&server.url_at(&proxy.address()));
+    timing::until("it is sent", timing::timeout(), || info.is_sprung()).await;
+    let raw = server.raw();
+    let before = raw.calls("subscribe");
+    timing::pass(Duration::from_millis(1_500)).await;
+    assert_eq!(raw.calls("subscribe"), before);
+}
+
 /// A managed service points the host name to the new master. The old master becomes a replica and keeps its connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn d02_a_name_moves_to_another_master() {

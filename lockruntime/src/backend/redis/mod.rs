@@ -105,6 +105,13 @@ impl RedisShared {
         Route::new(&self.topology, record, limit, limit)
     }
 
+    /// The route of an operator's request, which isn't repeated.
+    fn query_route<'a>(&'a self, record: &'a str) -> Route<'a> {
+        let mut route = self.route(record, SNAPSHOT_TIMEOUT);
+        route.urgent = false;
+        route
+    }
+
     /// Calls a script on the server that has these keys. Returns the connection that was used, and the reply.
     ///
     /// `keys`: how many keys `write` adds, before the arguments.
@@ -124,7 +131,10 @@ impl RedisShared {
             })?;
             let write = |command: &mut Cmd| write(&connection, command);
             let sent = script.call(&connection, route.is_asking(), keys, write);
-            match connection.within(route.time_left(), sent).await {
+            match connection
+                .within_urgent(route.urgent, route.time_left(), sent)
+                .await
+            {
                 Some(Ok(value)) => return Ok((connection, value)),
                 Some(Err(error)) => {
                     may_have_run |= server_error::may_have_run(&error);
@@ -316,7 +326,7 @@ impl RedisShared {
 
     /// How long a stored result is still kept.
     async fn result(&self, record: &str, forget: bool) -> Result<Option<Duration>, BackendError> {
-        let mut route = self.route(record, SNAPSHOT_TIMEOUT);
+        let mut route = self.query_route(record);
         let write = |_: &Connection, command: &mut Cmd| {
             command.arg(keys::of_result(record));
             command.arg(if forget { "forget" } else { "" });
@@ -327,7 +337,7 @@ impl RedisShared {
     }
 
     async fn snapshot(&self, record: &str) -> Result<Snapshot, BackendError> {
-        let mut route = self.route(record, SNAPSHOT_TIMEOUT);
+        let mut route = self.query_route(record);
         let write = |_: &Connection, command: &mut Cmd| {
             keys::write(record, keys::SHARED, command);
             command.arg(SHOWN);

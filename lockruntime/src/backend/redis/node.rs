@@ -96,7 +96,7 @@ impl Node {
         self.backend.shared.topology.name()
     }
 
-    /// A lower and an upper bound of the server's clock, in microseconds. They are one round trip apart.
+    /// A lower and an upper bound of the server's clock, in microseconds.
     pub(crate) fn server_micros(&self) -> Option<(u64, u64)> {
         let connection = self.backend.shared.topology.single()?.current()?;
         let (least, most) = (connection.server_now(), connection.server_now_at_most());

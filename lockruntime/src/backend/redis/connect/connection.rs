@@ -36,9 +36,11 @@ use crate::options::SLOW_ROUND_TRIP;
 const SILENT_TIMEOUTS: u32 = 2;
 /// It must also have had no reply for this long: on a busy machine, short requests time out while others get replies.
 const LEAST_SILENCE: Duration = Duration::from_millis(200);
-/// A connection also counts as silent if a request has waited this long, and no other request got a reply meanwhile. A NAT gateway or
-/// load balancer may have dropped it, and a `reject` call has only a second to reconnect. Shorter pauses happen on a busy machine.
+/// A connection also counts as silent if an urgent request has waited this long, and no other request got a reply meanwhile. A `reject`
+/// call has only a second to reconnect. Shorter pauses happen on a busy machine.
 const LONG_SILENCE: Duration = Duration::from_millis(300);
+/// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection. The next request is urgent.
+const IDLE: Duration = Duration::from_secs(1);
 /// A silent connection becomes suspect after this many pauses. The runtime reads the socket during each pause. One long pause wouldn't do:
 /// on a busy thread, it can be over before the requests are even written.
 const SILENT_PAUSES: u32 = 10;
@@ -399,18 +401,28 @@ impl Connection {
         self.liveness.replaced.load(Ordering::Acquire)
     }
 
+    /// Like [`within_urgent`](Self::within_urgent), for a call that may be slow or isn't repeated.
+    pub(in crate::backend::redis) fn within<T>(
+        &self,
+        limit: Duration,
+        call: impl Future<Output = T>,
+    ) -> impl Future<Output = Option<T>> {
+        self.within_urgent(false, limit, call)
+    }
+
     /// Waits for a call for `limit`, and one [`SILENT_PAUSE`] more. Returns `None` on a timeout.
     ///
-    /// After [`LONG_SILENCE`], the connection counts as silent, even if `limit` isn't over. As soon as the new connection is there, this
-    /// returns `None`, so that the caller can repeat the call on it.
-    pub(in crate::backend::redis) async fn within<T>(
+    /// If the call is `urgent` or the connection was idle, the connection counts as silent after [`LONG_SILENCE`]. As soon as the new
+    /// connection is there, this returns `None`, so that the caller can repeat the call on it.
+    pub(in crate::backend::redis) async fn within_urgent<T>(
         &self,
+        urgent: bool,
         limit: Duration,
         call: impl Future<Output = T>,
     ) -> Option<T> {
         let mut call = pin!(call);
         let early = LONG_SILENCE.max(self.round_trip() * 2);
-        let reply = if early < limit {
+        let reply = if early < limit && (urgent || self.liveness.silence.lasts(IDLE)) {
             match clock::within(early, &mut call).await {
                 Some(reply) => return Some(reply),
                 None if self.liveness.silence.lasts(early) => self.liveness.mark_silent(),
@@ -448,7 +460,7 @@ impl Connection {
             .store(offset(server, received), Ordering::Relaxed);
     }
 
-    /// An upper bound of the server's clock now, in milliseconds. [`server_now`](Self::server_now) is the lower bound.
+    /// An upper bound of the server's clock now, in milliseconds, but for rounding. [`server_now`](Self::server_now) is the lower bound.
     #[cfg(feature = "quorum")]
     pub(in crate::backend::redis) fn server_now_at_most(&self) -> u64 {
         now_with(&self.greatest_offset)

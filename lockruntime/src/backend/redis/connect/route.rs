@@ -42,6 +42,8 @@ pub(in crate::backend::redis) struct Route<'a> {
     pub(in crate::backend::redis) record: &'a str,
     connect: Duration,
     pub(in crate::backend::redis) limit: Duration,
+    /// The call is fast, and is repeated if it fails. So it doesn't wait long on a connection that seems dead.
+    pub(in crate::backend::redis) urgent: bool,
     until: Option<Moment>,
     retries: u32,
     /// The server that an `ASK` named.
@@ -62,6 +64,7 @@ impl<'a> Route<'a> {
             record,
             connect,
             limit,
+            urgent: true,
             until: None,
             retries: 0,
             #[cfg(feature = "cluster")]
