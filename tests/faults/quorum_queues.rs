@@ -269,8 +269,8 @@ async fn all_waiters_get_the_lock_whatever_the_queues_are() {
     }
 }
 
-/// Each manager starts a call when the one before waits. They must get the lock in that order after `guard` is released.
-async fn assert_in_order(guard: LockGuard, managers: [LockManager; 2]) {
+/// Each manager starts a call `gap` after the one before waits. They must get the lock in that order after `guard` is released.
+async fn assert_in_order(guard: LockGuard, managers: [LockManager; 2], gap: Duration) {
     let mut waiters = Vec::new();
     for locks in managers.clone() {
         let token = async { lockruntime::current().unwrap().fencing_token() };
@@ -280,6 +280,7 @@ async fn assert_in_order(guard: LockGuard, managers: [LockManager; 2]) {
         let waits =
             async || managers[0].snapshot(KEY).await.unwrap().waiting.len() == waiters.len();
         timing::until_async("it waits", waits).await;
+        timing::pass(gap).await;
     }
     guard.release().await.unwrap();
     let mut tokens = Vec::new();
@@ -302,7 +303,7 @@ async fn a_late_reply_does_not_move_a_call_to_the_front() {
     }
     assert!(late.lock(KEY).try_acquire().await.is_err());
     masters.proxies.iter().for_each(Proxy::heal);
-    assert_in_order(guard, [other, late]).await;
+    assert_in_order(guard, [other, late], Duration::ZERO).await;
 }
 
 /// A manager follows the masters' clocks when they are set back. Otherwise the calls of newer managers would overtake its calls.
@@ -321,5 +322,6 @@ async fn calls_keep_their_order_after_the_masters_clocks_are_set_back() {
     }
     let lock = old.lock(KEY).lease(timing::long_lease());
     let guard = lock.acquire().await.unwrap();
-    assert_in_order(guard, [old, masters.manager()]).await;
+    // a manager doesn't correct its estimate by less than 50 ms
+    assert_in_order(guard, [old, masters.manager()], timing::moment()).await;
 }
