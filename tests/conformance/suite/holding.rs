@@ -15,6 +15,7 @@ use super::{Log, Scene, Storage};
 /// The function is dropped after `max_hold`, although its lease is renewed. The call returns an error, and the next waiter gets the lock.
 pub(crate) async fn max_hold<S: Storage>(scene: Scene<S>) {
     let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    scene.connect(&manager).await;
     let (lease, cap) = (timing::millis(200), timing::millis(500));
     let begun = Arc::new(tokio::sync::Notify::new());
     let call = tokio::spawn({
@@ -47,6 +48,7 @@ pub(crate) async fn max_hold<S: Storage>(scene: Scene<S>) {
 /// After `max_hold`, a guard's `lost` completes, its lease is no longer renewed, and the release returns an error.
 pub(crate) async fn max_hold_of_a_guard<S: Storage>(scene: Scene<S>) {
     let manager = scene.storage.manager();
+    scene.connect(&manager).await;
     let cap = timing::millis(300);
     let start = Instant::now();
     // `max_hold` is over before the first renewal, so it must have its own timer
@@ -163,6 +165,7 @@ pub(crate) async fn min_hold_on_every_exit_path<S: Storage>(scene: Scene<S>) {
 /// With `watchdog = false` the lease is the time limit: the function is dropped at its end, with `HoldCapReached` instead of `Lost`.
 pub(crate) async fn no_watchdog<S: Storage>(scene: Scene<S>) {
     let manager = scene.storage.manager();
+    scene.connect(&manager).await;
     let lease = timing::millis(400);
     let call = manager.lock(&scene.key).lease(lease).watchdog(false);
     let start = Instant::now();
@@ -244,6 +247,7 @@ pub(crate) async fn extend<S: Storage>(scene: Scene<S>) {
 /// With `watchdog = false` the lock is extended once. Then it reaches its limit.
 pub(crate) async fn extend_without_a_watchdog<S: Storage>(scene: Scene<S>) {
     let manager = scene.storage.manager();
+    scene.connect(&manager).await;
     let (lease, length) = (timing::millis(200), timing::millis(600));
     let begun = Mutex::new(Instant::now());
     let body = async {
@@ -493,6 +497,7 @@ pub(crate) async fn runs_on_to_its_end<S: Storage>(scene: Scene<S>) {
     let (lease, cap) = (timing::millis(300), timing::millis(800));
     for capped in [true, false] {
         let (fragile, connection) = scene.storage.fragile();
+        scene.connect(&fragile).await;
         let (begun, lost) = (Notify::new(), Notify::new());
         let body = async {
             begun.notify_one();

@@ -76,6 +76,13 @@ impl<S: Storage> Scene<S> {
         }
     }
 
+    /// Uses the manager once, so that a time that a case measures doesn't include connecting.
+    pub(crate) async fn connect(&self, manager: &LockManager) {
+        let key = format!("{}-first", self.key);
+        let first = manager.lock(&key).wait(timing::timeout());
+        first.run(async {}).await.unwrap();
+    }
+
     /// Waits until the key's snapshot meets the condition.
     pub(crate) async fn until(
         &self,

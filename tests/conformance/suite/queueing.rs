@@ -44,6 +44,7 @@ pub(crate) async fn fifo<S: Storage>(scene: Scene<S>) {
 /// A call waits exactly for `wait`. Then its function doesn't run, and no ticket is left.
 pub(crate) async fn wait_limit<S: Storage>(scene: Scene<S>) {
     let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    scene.connect(&other).await;
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let (limit, ran, start) = (timing::millis(150), AtomicBool::new(false), Instant::now());
     let call = other
@@ -69,6 +70,7 @@ pub(crate) async fn wait_limit<S: Storage>(scene: Scene<S>) {
 /// `wait` 0 means one attempt: the call gets a free lock, or returns an error at once.
 pub(crate) async fn no_wait<S: Storage>(scene: Scene<S>) {
     let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    scene.connect(&other).await;
     let guard = manager
         .lock(&scene.key)
         .wait(Duration::ZERO)

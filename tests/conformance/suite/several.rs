@@ -72,6 +72,7 @@ pub(crate) async fn all_at_once<S: Storage>(scene: Scene<S>) {
 /// Somebody else holds the second key. The call is refused and holds no key when it returns, in spite of `min_hold`.
 pub(crate) async fn all_or_none<S: Storage>(scene: Scene<S>) {
     let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    scene.connect(&manager).await;
     let [a, b, c] = &keys(&scene, ["a", "b", "c"]);
     let taken = other.lock(b).acquire().await.unwrap();
     let request = || {
@@ -107,6 +108,7 @@ pub(crate) async fn all_or_none<S: Storage>(scene: Scene<S>) {
 /// One `wait` is for all keys together.
 pub(crate) async fn one_wait_budget<S: Storage>(scene: Scene<S>) {
     let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    scene.connect(&manager).await;
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let (first, second) = (
         other.lock(a).acquire().await.unwrap(),
