@@ -90,8 +90,9 @@ async fn b62_demoted_under_sentinels() {
     let demoted = topology.servers().get(old).unwrap();
     // a sentinel closes all connections to the server in the transaction that demotes it
     let is_replica = || {
-        let info = demoted.raw().attempt::<String>(&["INFO", "replication"]);
-        info.is_ok_and(|info| info.contains("role:slave"))
+        let raw = Raw::try_connect(&demoted.address());
+        let info = raw.and_then(|raw| raw.attempt::<String>(&["INFO", "replication"]).ok());
+        info.is_some_and(|info| info.contains("role:slave"))
     };
     timing::until("it is a replica", timing::timeout(), is_replica).await;
     let calls = demoted.raw().calls("evalsha") - before;

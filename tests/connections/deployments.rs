@@ -72,6 +72,21 @@ async fn d01_a_connection_is_forgotten_right_after_a_reply() {
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 
+/// A snapshot isn't repeated, so it may fail on an idle connection that was dropped. But the next one finds a new connection.
+#[tokio::test(flavor = "multi_thread")]
+async fn d01_one_snapshot_replaces_an_idle_connection() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let locks = as_users_have_it(&server.url_at(&proxy.address()));
+    let key = "boleto:d01-snapshot";
+    locks.snapshot(key).await.unwrap();
+    // a connection is idle after a second; after a slow connect, the manager sends one more request in that second
+    timing::pass(Duration::from_millis(2_200)).await;
+    proxy.forget(None);
+    drop(locks.snapshot(key).await);
+    locks.snapshot(key).await.unwrap();
+}
+
 /// A proxy may take long for `INFO`, which the manager sends on each new connection. That must not replace the connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_reply_to_info_causes_no_reconnect() {
@@ -82,6 +97,7 @@ async fn a_slow_reply_to_info_causes_no_reconnect() {
     timing::until("it is sent", timing::timeout(), || info.is_sprung()).await;
     let raw = server.raw();
     let before = raw.calls("subscribe");
+    // the manager waits a second for `INFO`; nothing may happen until then, or right after it
     timing::pass(Duration::from_millis(1_500)).await;
     assert_eq!(raw.calls("subscribe"), before);
 }

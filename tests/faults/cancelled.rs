@@ -31,7 +31,8 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
                 releases.notify_one();
             };
             let cancel = async {
-                // a tenth each is dropped while it holds, while it releases, or never; on a slow machine, a random time ends before that
+                // On a slow machine, the random time ends before most calls get the lock. So a tenth of the calls is dropped while it
+                // holds the lock, a tenth while it releases, and a tenth never.
                 match stage {
                     0 => holds.notified().await,
                     1 => releases.notified().await,
@@ -51,7 +52,7 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
     let through = done.iter().filter(|through| **through).count();
     assert!(
         (10..990).contains(&through),
-        "{through} of 1000 got through, although a tenth is never dropped and most are"
+        "{through} of 1000 got through; a tenth must get through, and some must be dropped"
     );
     tidy::gone_within(&server, timing::millis(500)).await;
     tidy::end(&server, "boleto:cancelled-", timing::lease(), 0).await;

@@ -199,7 +199,8 @@ impl Quorum {
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
         let created = u64::try_from(created.as_micros()).unwrap_or(u64::MAX);
-        // Late replies and pauses of this thread only widen the bounds. Otherwise a slow process would get to the front of the queue.
+        // A late reply makes the nodes' clocks look slow, which would move this process's calls to the front of the queue. So the estimate
+        // only changes if it is outside the bounds. Our clock is read twice, so that a pause of this thread only widens the bounds.
         let (before, (least, most)) = (clock::wall_micros(), self.server_micros());
         let least = signed_difference(least, clock::wall_micros());
         let most = signed_difference(most, before);

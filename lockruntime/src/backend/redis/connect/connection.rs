@@ -401,7 +401,7 @@ impl Connection {
         self.liveness.replaced.load(Ordering::Acquire)
     }
 
-    /// Like [`within_urgent`](Self::within_urgent), for a call that may be slow or isn't repeated.
+    /// Waits for a call that isn't urgent: it may be slow, or nobody repeats it. See [`within_urgent`](Self::within_urgent).
     pub(in crate::backend::redis) fn within<T>(
         &self,
         limit: Duration,
@@ -460,7 +460,8 @@ impl Connection {
             .store(offset(server, received), Ordering::Relaxed);
     }
 
-    /// An upper bound of the server's clock now, in milliseconds, but for rounding. [`server_now`](Self::server_now) is the lower bound.
+    /// An upper bound of the server's clock now, in milliseconds. Rounding can make it up to 3 ms too small.
+    /// [`server_now`](Self::server_now) is the lower bound.
     #[cfg(feature = "quorum")]
     pub(in crate::backend::redis) fn server_now_at_most(&self) -> u64 {
         now_with(&self.greatest_offset)
