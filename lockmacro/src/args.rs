@@ -23,6 +23,10 @@ pub(crate) struct Args {
     pub(crate) once: Option<Length>,
     /// What else makes two requests the same. A template like the key.
     pub(crate) fingerprint: Option<LitStr>,
+    /// The call returns an error after an interrupted attempt.
+    pub(crate) refuses_if_interrupted: bool,
+    /// The name under which results are stored, if it isn't the function's.
+    pub(crate) result_name: Option<LitStr>,
     /// An expression of type `u32`.
     pub(crate) max_waiters: Option<Expr>,
     /// How many calls can hold the lock at the same time, an expression of type `u32`.
@@ -129,6 +133,8 @@ impl Args {
             "min_hold" => self.min_hold = Some(value::length(value, Use::MinHold)?),
             "once" => self.once = Some(value::length(value, Use::Once)?),
             "fingerprint" => self.fingerprint = Some(value::fingerprint(&value)?),
+            "on_interrupted" => self.refuses_if_interrupted = value::on_interrupted(&value)?,
+            "result_name" => self.result_name = Some(value::result_name(&value)?),
             "max_waiters" => self.max_waiters = Some(value::count(known, value)?),
             "permits" => self.permits = Some(value::permits(value)?),
             "access" => self.access = Some(value::access(&value)?),
@@ -215,10 +221,14 @@ impl Args {
     /// Reports what a function with `once` can't have.
     fn check_once(&self, errors: &mut Vec<Error>) {
         let Some(once) = self.span("once") else {
-            errors.extend(self.span("fingerprint").map(|span| {
-                let message = "`fingerprint` distinguishes repeated requests from others, so it needs `once`: `once = \"24h\"`";
-                Error::new(span, message)
-            }));
+            for (name, what) in [
+                ("fingerprint", "distinguishes repeated requests from others"),
+                ("on_interrupted", "is about earlier attempts"),
+                ("result_name", "names stored results"),
+            ] {
+                let message = format!("`{name}` {what}, so it needs `once`: `once = \"24h\"`");
+                errors.extend(self.span(name).map(|span| Error::new(span, message)));
+            }
             return;
         };
         let others = "several calls would run at the same time, and each would have a result; remove one of the two";
@@ -320,7 +330,7 @@ mod tests {
             ("resource = \"a\"", "called `key`"),
             (
                 "colour = 3",
-                "the lock takes `key`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
+                "the lock takes `key`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
                  `reentrant`, `release`, `manager`, `or_else`, `when`, `guard` and `crate`",
             ),
             ("fingerprint = \"<a>\"", "needs `once`"),
@@ -341,6 +351,22 @@ mod tests {
                 "`on_lost` and `once` exclude each other",
             ),
             ("once = \"24h\", key = [\"a\", \"b\"]", "needs a single key"),
+            ("on_interrupted = \"refuse\"", "needs `once`"),
+            ("result_name = \"pay\"", "needs `once`"),
+            (
+                "once = \"1h\", on_interrupted = \"refus\"",
+                "did you mean \"refuse\"?",
+            ),
+            (
+                "once = \"1h\", on_interrupted = true",
+                "`on_interrupted = \"refuse\"`",
+            ),
+            ("once = \"1h\", result_name = \"a b\"", "without its module"),
+            (
+                "once = \"1h\", result_name = \"a::B::c\"",
+                "without its module",
+            ),
+            ("once = \"1h\", result_name = \"\"", "without its module"),
             ("once = \"1d\"", "has no known unit"),
             ("once = \"9000h\"", "`once = \"8760h\"`"),
             ("idempotent = \"1h\"", "here it is called `once`"),

@@ -204,14 +204,10 @@ fn quote(
                 move |__lockruntime_error| __lockruntime_private::OrElse::<#output>::refuse(#or_else, __lockruntime_error)
             },
         };
-        let or_else = if once {
-            quote_spanned!(mixed=> __lockruntime_private::replayed(__lockruntime_format, #or_else))
-        } else {
-            or_else
-        };
-        let run_or = named("run_or", at_expression);
+        let run_or = named(if once { "run_once" } else { "run_or" }, at_expression);
+        let format = once.then(|| quote_spanned!(mixed=> __lockruntime_format,));
         let run = quote_spanned! {at_expression=>
-            __lockruntime_private::#run_or::<#output, _, _>(#or_else, __lockruntime_call, #boxed).await
+            __lockruntime_private::#run_or::<#output, _, _>(#or_else, __lockruntime_call, #format #boxed).await
         };
         if never {
             quote_spanned!(at_expression=> match #run {})
@@ -234,18 +230,16 @@ fn quote(
                 quote_spanned!(at_output=> <#output as __lockruntime_private::FromSkipped>::from_skipped)
             }
         };
-        let (run, format) = if once {
-            (
-                named("run_once", mixed),
-                Some(quote_spanned!(mixed=> __lockruntime_format,)),
-            )
+        let run = named(if once { "run_once" } else { "run" }, mixed);
+        let arguments = if once {
+            quote_spanned!(mixed=> __lockruntime_private::refusal(#refused), __lockruntime_call, __lockruntime_format, __lockruntime_body)
         } else {
-            (named("run", mixed), None)
+            quote_spanned!(mixed=> __lockruntime_call, __lockruntime_body, #refused)
         };
         quote_spanned! {mixed=>
             let __lockruntime_body = #boxed;
             #[allow(clippy::implicit_return)]
-            __lockruntime_private::#run(__lockruntime_call, #format __lockruntime_body, #refused).await
+            __lockruntime_private::#run(#arguments).await
         }
     };
     let format = once.then(|| {
@@ -350,7 +344,17 @@ fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> Tok
             &quote_spanned!(mixed=> __lockruntime_private::OnLost::Continue),
         ));
     }
+    if args.refuses_if_interrupted {
+        let refuse = quote_spanned!(mixed=> __lockruntime_private::OnInterrupted::Refuse);
+        statements.extend(constant("on_interrupted", &refuse));
+    }
     if args.once.is_some() {
+        // the name of a closure's type has the function's path, with the type of a method
+        let closure = quote_spanned!(mixed=> __lockruntime_private::type_name_of_val(&|| {}));
+        statements.extend(match &args.result_name {
+            Some(name) => constant("result_name", &name.to_token_stream()),
+            None => constant("function", &closure),
+        });
         statements.extend(quote_spanned! {mixed=>
             let __lockruntime_result = __lockruntime_private::Call::result(&__lockruntime_call);
         });

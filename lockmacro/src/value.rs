@@ -246,6 +246,28 @@ pub(crate) fn on_lost(value: &Expr) -> Result<bool, Error> {
     }
 }
 
+/// Whether the call is refused.
+pub(crate) fn on_interrupted(value: &Expr) -> Result<bool, Error> {
+    let text = string(value).map(LitStr::value);
+    let message = match text.as_deref() {
+        Some("refuse") => return Ok(true),
+        Some("run") => return Ok(false),
+        text => match text.and_then(|text| Some((text, nearest(text, words::ON_INTERRUPTED)?))) {
+            Some((text, near)) => format!("unknown `on_interrupted` \"{text}\"; did you mean \"{near}\"?"),
+            None => "write `on_interrupted = \"refuse\"`, which returns an error, or `on_interrupted = \"run\"`".to_owned(),
+        },
+    };
+    Err(Error::new_spanned(value, message))
+}
+
+pub(crate) fn result_name(value: &Expr) -> Result<LitStr, Error> {
+    let is_name = |part: &str| syn::parse_str::<Ident>(part).is_ok_and(|name| name == part);
+    let fits = |name: &&LitStr| name.value().splitn(2, "::").all(is_name);
+    let message = "`result_name` is the name under which the function stores its results, without its module: `result_name = \"pay\"`, or \
+                   for a method `result_name = \"Payment::pay\"`";
+    (string(value).filter(fits).cloned()).ok_or_else(|| Error::new_spanned(value, message))
+}
+
 pub(crate) fn release(value: &Expr) -> Result<bool, Error> {
     let text = string(value).map(LitStr::value);
     if text.as_deref() == Some("background") {

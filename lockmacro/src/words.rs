@@ -21,6 +21,8 @@ const KNOWN: &[&str] = &[
     "min_hold",
     "once",
     "fingerprint",
+    "on_interrupted",
+    "result_name",
     "max_waiters",
     "permits",
     "access",
@@ -36,6 +38,7 @@ const KNOWN: &[&str] = &[
 ];
 pub(crate) const ACCESS: &[&str] = &["read", "write"];
 pub(crate) const ON_LOST: &[&str] = &["cancel", "continue"];
+pub(crate) const ON_INTERRUPTED: &[&str] = &["run", "refuse"];
 pub(crate) const MODES: &[&str] = &["queue", "reject", "skip"];
 
 /// Our names, and what other libraries call the same thing.
@@ -176,6 +179,8 @@ pub(crate) fn example(name: &str) -> &'static str {
         "min_hold" => "min_hold = \"1s\"",
         "once" => "once = \"24h\"",
         "fingerprint" => "fingerprint = \"<amount>:<payee>\"",
+        "on_interrupted" => "on_interrupted = \"refuse\"",
+        "result_name" => "result_name = \"pay\"",
         "max_waiters" => "max_waiters = 100",
         "permits" => "permits = 3",
         "access" => "access = \"read\"",

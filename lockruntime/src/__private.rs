@@ -1,5 +1,6 @@
 //! For code that `#[distributed_lock]` generates. This module isn't stable: don't use it directly.
 
+pub use std::any::type_name_of_val;
 pub use std::boxed::Box;
 pub use std::convert::Infallible;
 pub use std::option::Option::{None, Some};
@@ -17,9 +18,9 @@ use crate::error::LockError;
 use crate::guard::HeldLock;
 pub use crate::manager::Call;
 use crate::manager::run::{AwaitedCall, BackgroundCall, Run, RunInBackground};
-use crate::once::Format;
-pub use crate::once::{OnceOutput, replayed, stored};
-pub use crate::options::{Mode, OnLost, Sharing};
+use crate::once::{Format, replayed};
+pub use crate::once::{OnceOutput, stored};
+pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use crate::refusal::{FromLockError, FromRefusal, FromSkipped};
 
 /// The value of a placeholder in a key: anything with [`Display`].
@@ -59,24 +60,41 @@ fn or_refusal<R>(refused: impl FnOnce(LockError) -> R) -> impl FnOnce(Result<R, 
     |outcome| outcome.unwrap_or_else(refused)
 }
 
-/// Like [`run`], for a function with `once`.
-pub fn run_once<R, F: Future<Output = R>>(
+/// Like [`run_or`], for a function with `once`. `body` is the future of [`stored`].
+pub fn run_once<R, F: Future<Output = Result<R, LockError>>, O: FnOnce(LockError) -> R>(
+    or_else: O,
     call: Call,
     format: Format<R>,
     body: Pin<Box<F>>,
-    refused: fn(LockError) -> R,
 ) -> impl Future<Output = R> {
-    run_or(replayed(format, refused), call, body)
+    Run::new(AwaitedCall::of(call, or_replay(format, or_else)), body)
 }
 
 /// Like [`run_once`] with `release = "background"`.
-pub fn run_once_in_background<R, F: Future<Output = R>>(
+pub fn run_once_in_background<
+    R,
+    F: Future<Output = Result<R, LockError>>,
+    O: FnOnce(LockError) -> R,
+>(
+    or_else: O,
     call: Call,
     format: Format<R>,
     body: Pin<Box<F>>,
-    refused: fn(LockError) -> R,
 ) -> impl Future<Output = R> {
-    run_or_in_background(replayed(format, refused), call, body)
+    RunInBackground::new(BackgroundCall::of(call, or_replay(format, or_else)), body)
+}
+
+/// Like [`or_refusal`], but returns the stored value if there is one.
+fn or_replay<R>(
+    format: Format<R>,
+    refused: impl FnOnce(LockError) -> R,
+) -> impl FnOnce(Result<Result<R, LockError>, LockError>) -> R {
+    move |outcome| outcome.flatten().unwrap_or_else(replayed(format, refused))
+}
+
+/// Makes a function pointer. With a generic function as an argument, the compiler would report a missing trait twice.
+pub fn refusal<R>(refused: fn(LockError) -> R) -> fn(LockError) -> R {
+    refused
 }
 
 /// Like [`run`], with the closure of the argument `or_else`. The bound `FnOnce` lets the compiler infer the closure's types.

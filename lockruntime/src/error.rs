@@ -42,6 +42,8 @@ pub enum LockError {
         remaining: Option<Duration>,
         /// How many callers wait, if `max_waiters` was reached.
         waiting: Option<u64>,
+        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        inner: bool,
     },
     /// The call didn't get the lock within its `wait`.
     #[error("lock {key:?} was not free within the wait of {} ms", .waited.as_millis())]
@@ -55,6 +57,8 @@ pub enum LockError {
         waited: Duration,
         /// How many callers were in the queue ahead of this call, if known.
         rank: Option<u64>,
+        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        inner: bool,
     },
     /// The lock was lost while it was held. The function was stopped. The exception is [`blocking_run`](crate::LockRequest::blocking_run):
     /// it can't stop its function, and returns this error after the function has ended.
@@ -130,6 +134,8 @@ pub enum LockError {
         mode: Mode,
         /// What is wrong, and what to do.
         reason: String,
+        /// The mistake is in the program and not in a value, so no other input would help.
+        misused: bool,
     },
     /// You don't need to handle this variant. The library uses it internally when a call with `once` finds a stored value. Your call then
     /// returns the stored value. The call also emits [`Event::Replayed`](crate::Event::Replayed), and its span has the outcome `replayed`.
@@ -204,6 +210,8 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
+        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        inner: bool,
     },
     /// The storage couldn't be reached, or returned an error. The storage may have granted the lock despite the error. In that case, the
     /// manager releases the lock in the background. A failed release is tried again until the lease ends.
@@ -216,6 +224,8 @@ pub enum LockError {
         mode: Mode,
         /// The error.
         source: BackendError,
+        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        inner: bool,
     },
     /// The storage refused the user or the password, or the user lacks a right.
     #[error("lock {key:?} was not permitted: {source}")]
@@ -238,6 +248,8 @@ pub enum LockError {
         mode: Mode,
         /// How many masters replied, and why the others failed.
         source: BackendError,
+        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        inner: bool,
     },
     /// Too few replicas confirmed the lock in time (`confirm_replicas`). The manager releases the lock in the background.
     #[error("lock {key:?} was not confirmed by enough replicas: {source}")]
@@ -249,6 +261,8 @@ pub enum LockError {
         mode: Mode,
         /// How many replicas confirmed the lock.
         source: BackendError,
+        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        inner: bool,
     },
     /// This manager's storage doesn't support an option of the call.
     #[error("lock {key:?}: this backend has no {what}")]
@@ -260,6 +274,34 @@ pub enum LockError {
         mode: Mode,
         /// What isn't supported.
         what: &'static str,
+    },
+    /// A call with `once` and `on_interrupted = "refuse"`: an earlier attempt began and didn't end, so the function didn't run. Find out what
+    /// that attempt did. To let the function run, delete the mark with `lockctl forget KEY` or
+    /// [`forget_result`](crate::LockManager::forget_result).
+    #[error(
+        "lock {key:?}: an earlier attempt was interrupted and may have done its work, so the function didn't run. Check what was done. To \
+         let the function run, delete the mark: lockctl forget KEY"
+    )]
+    #[non_exhaustive]
+    Interrupted {
+        /// The key of the call.
+        key: LockKey,
+        /// The mode of the call.
+        mode: Mode,
+    },
+    /// The call is on a worker thread of rayon, where a function holds the key already. While that function waits for other jobs, its thread
+    /// runs unrelated ones, so the call may be nested in the function, or not. No request was sent.
+    #[error(
+        "lock {key:?} is held by a function on this worker thread of rayon. While a function waits, rayon runs other jobs on its thread, and \
+         such a job can't be told from a nested call. Don't wait for rayon while you hold the lock, or take the lock outside of the pool. If \
+         this call is nested and no other job uses the key, say so with `reentrant(true)` or `reentrant = true`"
+    )]
+    #[non_exhaustive]
+    SharedThread {
+        /// The key that is held.
+        key: LockKey,
+        /// The mode of the call.
+        mode: Mode,
     },
 }
 
@@ -336,6 +378,8 @@ impl LockError {
             | Self::AlreadyDone { key, mode, .. }
             | Self::OtherRequest { key, mode, .. }
             | Self::NoResult { key, mode, .. }
+            | Self::Interrupted { key, mode, .. }
+            | Self::SharedThread { key, mode, .. }
             | Self::Unsupported { key, mode, .. } => (Some(key), *mode),
             Self::InvalidKey { mode, .. } | Self::NotConfigured { mode, .. } => (None, *mode),
         }
@@ -351,6 +395,33 @@ impl LockError {
     #[must_use]
     pub fn is_lost(&self) -> bool {
         matches!(self, Self::Lost { .. })
+    }
+
+    /// Whether this call didn't get its lock for a passing reason, and was made by a locked function that had begun. The outer function may
+    /// have done a part of its work then, so don't tell your client that nothing was done.
+    #[must_use]
+    pub fn is_inner(&self) -> bool {
+        matches!(
+            self,
+            Self::Busy { inner: true, .. }
+                | Self::WaitTimedOut { inner: true, .. }
+                | Self::ShuttingDown { inner: true, .. }
+                | Self::Backend { inner: true, .. }
+                | Self::NoQuorum { inner: true, .. }
+                | Self::NotReplicated { inner: true, .. }
+        )
+    }
+
+    pub(crate) fn set_inner(&mut self) {
+        if let Self::Busy { inner, .. }
+        | Self::WaitTimedOut { inner, .. }
+        | Self::ShuttingDown { inner, .. }
+        | Self::Backend { inner, .. }
+        | Self::NoQuorum { inner, .. }
+        | Self::NotReplicated { inner, .. } = self
+        {
+            *inner = true;
+        }
     }
 
     /// Whether the same call may succeed later, without a change of code or configuration.
@@ -378,19 +449,35 @@ impl LockError {
             template: template.into(),
             mode,
             reason: reason.to_string(),
+            misused: false,
         }
     }
 
     pub(crate) fn from_backend(key: LockKey, mode: Mode, source: BackendError) -> Self {
-        let source = source.about(&key);
+        let (source, inner) = (source.about(&key), false);
         if source.kind() == BackendErrorKind::Permission {
             Self::Permission { key, mode, source }
         } else if source.kind() == BackendErrorKind::NoQuorum {
-            Self::NoQuorum { key, mode, source }
+            Self::NoQuorum {
+                key,
+                mode,
+                source,
+                inner,
+            }
         } else if source.kind() == BackendErrorKind::NotReplicated {
-            Self::NotReplicated { key, mode, source }
+            Self::NotReplicated {
+                key,
+                mode,
+                source,
+                inner,
+            }
         } else {
-            Self::Backend { key, mode, source }
+            Self::Backend {
+                key,
+                mode,
+                source,
+                inner,
+            }
         }
     }
 }

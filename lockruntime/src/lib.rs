@@ -116,6 +116,7 @@ mod redact;
 mod refusal;
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 mod report;
+mod run_to_end;
 mod stored;
 mod telemetry;
 #[cfg(feature = "testing")]
@@ -145,7 +146,7 @@ pub use lockmacro::distributed_lock;
 pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockRequest, OnceRequest};
 pub use nesting::current;
 pub use once::{OnceOutput, Storable};
-pub use options::{Mode, OnLost, Sharing};
+pub use options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use redact::Redact;
 pub use refusal::{FromLockError, FromRefusal, FromSkipped, Unrun};
 pub use telemetry::{Event, Subject};

@@ -18,11 +18,16 @@
 //!    polled again after one of those functions has ended, or after the lock has ended, whatever `on_lost` says.
 //! 3. **Turns never deadlock.** Two nested calls could have one key each and wait for the other's key. So every wait is registered at the
 //!    outermost call, and a wait that would close a circle is refused.
+//! 4. **A stolen job isn't nested.** While a function waits for rayon, rayon runs other jobs on its thread, and they see its call chain. So
+//!    on rayon's workers a call is only nested if it has the function's own waker, or if it asks for re-entry explicitly.
 //!
 //! A nested call can be dropped at any point, because it has nothing in the storage: [`WaitingCall`] removes its wait, and
 //! [`NestedPermit`] ends its turn.
 
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::task::{Poll, Waker};
 
 use futures_util::future::{Either, select};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
@@ -34,6 +39,7 @@ use crate::error::{LockError, LossReason};
 use crate::guard::{HeldLock, KeyHold};
 use crate::mutex::lock;
 use crate::options::{Mode, Sharing};
+use crate::run_to_end;
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
 
@@ -59,6 +65,8 @@ pub(crate) struct ChainEntry {
     turns: OnceLock<Arc<Turns>>,
     /// The permit under which this function runs, if it is a nested one.
     permit: Option<u64>,
+    /// The address of the waker with which the function was last polled (invariant 4). Only set in a function's last entry.
+    waker: AtomicUsize,
 }
 
 /// One key of a function that starts.
@@ -85,6 +93,7 @@ impl ChainEntry {
                 outer,
                 turns: OnceLock::new(),
                 permit: new.permit,
+                waker: AtomicUsize::new(0),
             }))
         };
         keys.into_iter().fold(innermost(), begin)
@@ -100,6 +109,11 @@ impl ChainEntry {
         self.lock.fencing_token()
     }
 
+    /// The function is about to be polled with this waker.
+    pub(crate) fn polled_with(&self, waker: &Waker) {
+        self.waker.store(waker.data().addr(), Ordering::Relaxed);
+    }
+
     /// Runs one poll of the function, or drops it.
     pub(crate) fn run<T>(self: &Arc<Self>, run: impl FnOnce() -> T) -> T {
         CHAIN.sync_scope((task::try_id(), Arc::clone(self)), run)
@@ -112,6 +126,14 @@ impl ChainEntry {
         taken: &[NestedPermit],
     ) -> Result<(NestedPermit, KeyHold), LockError> {
         spec.nests_in(self.sharing)?;
+        // invariant 4
+        if spec.reentrant.is_none() && rayon_core::current_thread_index().is_some() {
+            let waker = poll_fn(|context| Poll::Ready(context.waker().data().addr())).await;
+            if !self.has_waker(waker) {
+                let (key, mode) = (spec.key.clone(), spec.mode);
+                return Err(LockError::SharedThread { key, mode });
+            }
+        }
         // invariant 1
         let turn = match self.try_turn(spec.sharing) {
             Some(turn) => turn,
@@ -122,6 +144,19 @@ impl ChainEntry {
             return Err(key.ended(reason));
         }
         Ok((self.turns().hold(self.turn(), turn, key.clone()), key))
+    }
+
+    /// Whether this entry's function is being polled with this waker. Only called inside of that poll.
+    fn has_waker(self: &Arc<Self>, waker: usize) -> bool {
+        let mut last = 0;
+        for entry in entries() {
+            let own = entry.waker.load(Ordering::Relaxed);
+            last = if own == 0 { last } else { own };
+            if Arc::ptr_eq(&entry, self) {
+                return last == waker;
+            }
+        }
+        false
     }
 
     fn turn(&self) -> &Arc<RwLock<()>> {
@@ -157,6 +192,7 @@ impl ChainEntry {
                 mode,
                 remaining,
                 waiting,
+                inner: false,
             });
         }
         let _waiting = self
@@ -184,6 +220,43 @@ impl ChainEntry {
 fn innermost() -> Option<Arc<ChainEntry>> {
     let (owner, entry) = CHAIN.try_with(Clone::clone).ok()?;
     (owner == task::try_id()).then_some(entry)
+}
+
+/// The entries of this call chain, from the innermost one.
+fn entries() -> impl Iterator<Item = Arc<ChainEntry>> {
+    std::iter::successors(innermost(), |entry| entry.outer.clone())
+}
+
+/// Whether a call that is made now is part of work that has begun.
+pub(crate) fn is_inner() -> bool {
+    innermost().is_some() || run_to_end::has_begun()
+}
+
+/// A call of this call chain ends with this error. Notes in the error whether outer functions have begun, and tells those with `once` if the
+/// call was interrupted.
+pub(crate) fn failed(mut error: LockError) -> LockError {
+    let is_middleware = |entry: Arc<ChainEntry>| {
+        (entry.key.acquisition.spec.once.as_ref()).is_some_and(|once| once.options.is_middleware)
+    };
+    if run_to_end::has_begun() || !entries().all(is_middleware) {
+        error.set_inner();
+    }
+    if let LockError::Lost { .. }
+    | LockError::HoldCapReached { .. }
+    | LockError::ShuttingDown { .. } = error
+    {
+        interrupted();
+    }
+    error
+}
+
+/// Work of this call chain was interrupted. Its functions with `once` leave a mark, even if they return an error.
+pub(crate) fn interrupted() {
+    for entry in entries() {
+        if let Some(once) = &entry.key.acquisition.spec.once {
+            once.interrupt_inside();
+        }
+    }
 }
 
 /// The lock of the running function. If calls are nested, this returns the innermost call's lock. `None` outside of a locked function, and
@@ -314,11 +387,7 @@ impl Turns {
         taken: &[NestedPermit],
     ) -> Option<WaitingCall> {
         let mut under: Vec<_> = taken.iter().map(|permit| permit.id).collect();
-        let mut entry = innermost();
-        while let Some(current) = entry {
-            under.extend(current.permit);
-            entry = current.outer.clone();
-        }
+        under.extend(entries().filter_map(|entry| entry.permit));
         let awaited = Arc::as_ptr(mutex).addr();
         let mut all = lock(&self.0);
         // invariant 3

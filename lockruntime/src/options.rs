@@ -27,6 +27,18 @@ impl fmt::Display for Mode {
     }
 }
 
+/// What a call with `once` does if an earlier attempt was interrupted: its function began, and didn't end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum OnInterrupted {
+    /// Run the function. It can ask [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted), and check what the earlier attempt did.
+    #[default]
+    Run,
+    /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for effects that can't be checked, and must happen at
+    /// most once.
+    Refuse,
+}
+
 /// Who may hold a lock at the same time, from the arguments `permits` and `access`. On one key, all calls with `permits` must use the same
 /// number, and you can't mix `permits` with `access = "read"`. A call with neither argument can use the key too. That call waits until all
 /// holders have released the key, and then holds the key alone.
@@ -107,8 +119,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) on_lost: OnLost,
     /// The lease is renewed.
     pub(crate) watchdog: bool,
-    /// A nested call may run under a lock that its call chain holds.
-    pub(crate) reentrant: bool,
+    /// A nested call may run under a lock that its call chain holds. `None` if the caller has said nothing.
+    pub(crate) reentrant: Option<bool>,
     /// The call doesn't wait for its release.
     pub(crate) in_background: bool,
 }
@@ -125,7 +137,7 @@ impl Default for AcquireOptions {
             max_waiters: None,
             on_lost: OnLost::Cancel,
             watchdog: true,
-            reentrant: true,
+            reentrant: None,
             in_background: false,
         }
     }
@@ -244,10 +256,14 @@ impl Timing {
             .max(self.round_trip * 2)
     }
 
-    /// How long a caller waits for a release, and at least for the first reply to its call: the setting, or four round trips if they take
-    /// longer.
+    /// How long a caller waits for a release: the setting, or four round trips if they take longer.
     pub(crate) fn reply_timeout(&self) -> Duration {
         self.release_timeout.max(self.round_trip * 4)
+    }
+
+    /// How long a caller waits at least for the first reply to its call. A short `release_timeout` doesn't shorten it.
+    pub(crate) fn first_reply_timeout(&self) -> Duration {
+        self.reply_timeout().max(Duration::from_secs(1))
     }
 
     /// The safety margin for clocks that run at different speeds: 1 % and 2 ms. A local deadline is this much earlier than the server's.

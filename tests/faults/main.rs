@@ -17,6 +17,7 @@ mod paused;
 mod quorum;
 mod quorum_queues;
 mod record;
+mod results;
 mod schedule;
 mod shutdown;
 mod unpolled_waiter;

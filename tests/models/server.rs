@@ -273,6 +273,17 @@ impl Server {
     }
 
     pub(crate) fn release(&mut self, c: &Config, me: Ticket) -> Released {
+        let released = self.hand_off(c, me);
+        if released == Released::Absent && !self.queue.is_empty() {
+            if !self.drop_dead(c) && !self.queue.is_empty() {
+                self.give(c, None);
+            }
+            self.forget_presences();
+        }
+        released
+    }
+
+    fn hand_off(&mut self, c: &Config, me: Ticket) -> Released {
         match self.owner {
             None if c.rules.release_compares_owner => return Released::Absent,
             Some(owner) if owner.ticket != me && c.rules.release_compares_owner => {
@@ -310,7 +321,7 @@ impl Server {
         self.remove(me);
         self.forget_presences();
         if c.rules.withdrawal_hands_off {
-            self.release(c, me)
+            self.hand_off(c, me)
         } else {
             Released::Absent
         }

@@ -69,7 +69,7 @@ pub(crate) enum Input {
     WithdrawReply(Result<Withdrawn, BackendError>),
     /// The storage can be reached again, and may have lost data.
     Reconnected,
-    /// The manager shuts down, so waiting calls end.
+    /// The manager shuts down, so waiting calls end, except those of running functions.
     ShuttingDown,
     /// During a shutdown: running functions have used up their time.
     FunctionsStop,

@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::effects::Request;
 use super::renewals::retry_pause;
 use crate::clock::Moment;
+use crate::error::BackendError;
 
 /// The result for a caller that waits for its release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +77,8 @@ pub(super) struct Leaving {
     due: Moment,
     /// At this time the lease has ended, so there is nothing left to release.
     expires: Moment,
+    /// With `once`: until then the request is needed even after the lease, to store the result or to remove the mark.
+    pub(super) needed_until: Moment,
     /// The lock stays locked until then, because it was held for less than `min_hold`. The server gets this time once, and then ends the
     /// lock by itself. A release at that moment hands the lock to the next ticket without delay.
     keep_until: Option<Moment>,
@@ -102,6 +105,7 @@ impl Leaving {
             flight: None,
             due: now,
             expires,
+            needed_until: Moment::ZERO,
             keep_until: None,
             kept: false,
             awaited_until: None,
@@ -126,13 +130,17 @@ impl Leaving {
         let next = match self.flight {
             Some((_, until)) => until,
             None if blocked => Moment::END,
-            None => self.due.min(self.expires),
+            None => self.due.min(self.gives_up()),
         };
         next.min(self.awaited_until.unwrap_or(Moment::END))
     }
 
+    fn gives_up(&self) -> Moment {
+        self.expires.max(self.needed_until)
+    }
+
     pub(super) fn has_expired(&self, now: Moment) -> bool {
-        now >= self.expires && self.flight.is_none()
+        now >= self.gives_up() && self.flight.is_none()
     }
 
     /// Whether the caller's wait has just ended.
@@ -167,7 +175,10 @@ impl Leaving {
         }
     }
 
-    pub(super) fn failed(&mut self, now: Moment, lease: Duration) {
+    pub(super) fn failed(&mut self, now: Moment, lease: Duration, error: &BackendError) {
+        if !error.kind().is_transient() {
+            self.needed_until = Moment::ZERO;
+        }
         self.flight = None;
         self.due = now + retry_pause(self.tries, lease);
         self.tries = self.tries.saturating_add(1);
@@ -177,6 +188,7 @@ impl Leaving {
     pub(super) fn mark_kept(&mut self) {
         self.flight = None;
         self.kept = true;
+        self.needed_until = Moment::ZERO;
         self.tries = 0;
         // the release at the end may find that the server has already ended the lock
         self.reported = true;
@@ -192,6 +204,7 @@ impl Leaving {
         self.tries = 0;
         self.due = until;
         self.expires = expires;
+        self.needed_until = Moment::ZERO;
     }
 
     pub(super) fn keeps(&self) -> bool {

@@ -16,7 +16,7 @@
 //!
 //! - A call that has nothing in the storage skips `Leaving`, for example after a refusal in reject mode.
 //! - `Granted` goes back to `Acquiring` after a reconnect, or if too little of the lease is left to start the function.
-//! - A shutdown refuses all calls before `Held`. At the end of the shutdown, or of `max_hold`, a guard goes to `Lost`. For a function, see
+//! - A shutdown refuses all calls before `Held`; those of running functions only at its end. At the end of the shutdown, or of `max_hold`, a guard goes to `Lost`. For a function, see
 //!   invariant 8.
 //! - If the watchdog's thread panics, `Held` goes to `Lost`, and calls that wait or leave go to `Done`.
 //!
@@ -51,6 +51,9 @@
 //!    until the function's locals are dropped. A destructor may block for longer than the lease.
 //! 9. **No call overtakes a release.** While a release or withdrawal runs in the background, new calls of this manager for the key wait
 //!    for its first reply or timeout: `Gate` in `watchdog/table.rs`.
+//! 10. **Marked before begun.** A function with `once` only begins after an acquire request has set its [mark](crate::backend#marks). So
+//!     for such a call a handoff only causes another acquire request. That request also finds the marks of earlier attempts, and a result.
+//!     Only the call's own release or withdrawal removes the mark, and only if the function returned or never began.
 //!
 //! # Dropping
 //!
@@ -84,7 +87,7 @@ use crate::error::{BackendError, LockError, LossReason};
 use crate::identity::Origin;
 use crate::mutex::lock;
 use crate::options::{Mode, Timing};
-use crate::stored::StoredResult;
+use crate::stored::{AttemptEnd, StoredResult};
 use crate::telemetry::{Event, Observer, Subject};
 use crate::token::{FencingToken, OwnerToken};
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
@@ -291,7 +294,21 @@ impl Acquisition {
     /// and somebody may have deleted it on purpose since then.
     pub(crate) fn result_to_store(&self, now: Moment) -> Option<StoredResult> {
         let result = self.spec.once.as_ref()?.result(now)?;
-        (!lock(&self.state).is_kept()).then_some(result)
+        let state = lock(&self.state);
+        (state.was_held() && !state.is_kept()).then_some(result)
+    }
+
+    /// For how long an acquire request sets the mark, if it sets one (invariant 10).
+    pub(crate) fn mark(&self) -> Option<Duration> {
+        let once = self.spec.once.as_ref().filter(|_| self.spec.marks)?;
+        Some(once.options.keep)
+    }
+
+    /// What a release or withdrawal tells the storage about the mark. As with the result, the second release says nothing.
+    pub(crate) fn attempt_end(&self) -> Option<AttemptEnd> {
+        self.mark()?;
+        let state = lock(&self.state);
+        state.attempt_end(&self.spec).filter(|_| !state.is_kept())
     }
 
     /// The result of the release. `None` while the caller still has to wait for it.

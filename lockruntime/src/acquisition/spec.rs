@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::Holder;
-use crate::clock::Moment;
 use crate::error::{BackendError, LockError, LossReason};
 use crate::key::LockKey;
 use crate::options::{Mode, OnLost, Sharing};
-use crate::stored::{Mismatch, OnceCall};
+use crate::stored::{AttemptEnd, Mismatch, OnceCall};
 
 #[derive(Clone, Debug)]
 pub(crate) struct CallSpec {
@@ -25,8 +24,10 @@ pub(crate) struct CallSpec {
     pub(crate) watchdog: bool,
     /// Whether a function runs under the lock, which can be stopped. A guard can't stop the code around it.
     pub(crate) stoppable: bool,
-    /// A nested call may run under the lock that its call chain holds.
-    pub(crate) reentrant: bool,
+    /// A nested call may run under the lock that its call chain holds. `None` if the caller has said nothing.
+    pub(crate) reentrant: Option<bool>,
+    /// A function that is running makes this call. A shutdown gives that function its time, so it doesn't refuse the call at once.
+    pub(crate) inner: bool,
     pub(crate) on_lost: OnLost,
     pub(crate) wait: Option<Duration>,
     /// In queue mode: the longest queue that this call joins.
@@ -35,6 +36,8 @@ pub(crate) struct CallSpec {
     pub(crate) min_hold: Duration,
     /// With `once`: the result, as soon as the function has succeeded.
     pub(crate) once: Option<Arc<OnceCall>>,
+    /// With `once`: the storage has a mark for this attempt, from its lock until its end.
+    pub(crate) marks: bool,
 }
 
 impl CallSpec {
@@ -74,13 +77,18 @@ impl CallSpec {
             mode,
             waited,
             rank,
+            inner: false,
         }
     }
 
     /// The error of a call whose manager shuts down.
     pub(crate) fn shutting_down(&self) -> LockError {
         let (key, mode) = (self.key.clone(), self.mode);
-        LockError::ShuttingDown { key, mode }
+        LockError::ShuttingDown {
+            key,
+            mode,
+            inner: false,
+        }
     }
 
     /// The error of a call whose lock ended for this reason.
@@ -114,9 +122,9 @@ impl CallSpec {
         }
     }
 
-    /// Until when a result of this call has to be kept, if there is one.
-    pub(crate) fn result_kept_until(&self) -> Option<Moment> {
-        self.once.as_ref()?.kept_until()
+    /// Whether this call has `once`, and its function has succeeded.
+    pub(crate) fn has_succeeded(&self) -> bool {
+        (self.once.as_ref()).is_some_and(|once| once.end() == AttemptEnd::Succeeded)
     }
 
     /// The error of a call with `once` for which the storage has this result.
@@ -124,9 +132,9 @@ impl CallSpec {
         let (key, mode) = (self.key.clone(), self.mode);
         match self.once.as_ref().map(|once| once.value_of(result)) {
             Some(Ok(value)) => LockError::AlreadyDone { key, mode, value },
-            Some(Err(Mismatch::Function(name))) => {
+            Some(Err(Mismatch::Function(function))) => {
                 let reason = format!(
-                    "it is the result of the function `{name}`, and each function with `once` needs a key of its own"
+                    "it is the result of {function}, and each function with `once` needs a key of its own (after a rename, give the old name in `result_name`)"
                 );
                 LockError::NoResult { key, mode, reason }
             }
@@ -137,7 +145,12 @@ impl CallSpec {
     /// The error of a call with `once` that has no lock of its own.
     pub(crate) fn not_once(&self, reason: &str) -> LockError {
         let reason = format!("`once` needs a key with a lock of its own, and {reason}");
-        LockError::invalid_key(self.key.shown(), self.mode, reason)
+        LockError::InvalidKey {
+            template: self.key.shown().into(),
+            mode: self.mode,
+            reason,
+            misused: true,
+        }
     }
 
     /// Whether this call may run under a lock that its call chain holds with the sharing `outer`.
@@ -145,7 +158,7 @@ impl CallSpec {
         if self.once.is_some() {
             return Err(self.not_once("an outer function holds it"));
         }
-        if !self.reentrant {
+        if self.reentrant == Some(false) {
             Err(self.self_deadlock(outer))
         } else if outer.is_alone() || self.sharing.shares_with(outer) {
             Ok(())

@@ -19,6 +19,7 @@ use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
 use crate::lease::Lease;
 use crate::options::{Mode, Timing};
+use crate::stored::AttemptEnd;
 use crate::token::FencingToken;
 
 /// The shortest pause between two requests of one ticket.
@@ -84,6 +85,8 @@ pub(super) struct State {
     in_doubt: InDoubt,
     /// The server may have stored this ticket.
     stored: bool,
+    /// The ticket has a mark, or has had the lock without one. Even if it is refused later, it has to be withdrawn.
+    marked: bool,
     /// A message arrived during a request: the ticket may have the lock, so send another request after the reply.
     acquire_again: bool,
     /// The storage has replied to this call.
@@ -123,6 +126,7 @@ impl State {
             acquiring: None,
             in_doubt: InDoubt::default(),
             stored: false,
+            marked: false,
             acquire_again: false,
             replied: false,
             failures: None,
@@ -198,6 +202,21 @@ impl State {
 
     pub(super) fn was_queued(&self) -> bool {
         self.rank.is_some()
+    }
+
+    pub(super) fn was_held(&self) -> bool {
+        self.held_since > Moment::ZERO
+    }
+
+    /// With `once`: how this ticket's attempt has ended. A ticket whose caller wasn't polled in time has made none, even if the next ticket
+    /// of its call has.
+    pub(super) fn attempt_end(&self, spec: &CallSpec) -> Option<AttemptEnd> {
+        let once = spec.once.as_ref()?;
+        Some(if self.was_held() {
+            once.end()
+        } else {
+            AttemptEnd::Failed
+        })
     }
 
     pub(super) fn is_kept(&self) -> bool {
@@ -323,6 +342,9 @@ impl<'a> Step<'a> {
                 | Phase::Done(_) => {}
             },
             Input::ShuttingDown => self.shut_down(),
+            Input::FunctionsStop if self.state.waits() => {
+                self.refuse(self.acquisition.spec.shutting_down());
+            }
             Input::FunctionsStop => self.stop_function(LossReason::ShutDown),
             Input::StuckCheck { warn_after } => return self.check_stuck(warn_after),
             Input::WatchdogEnded => return self.watchdog_ended(),
@@ -463,7 +485,11 @@ impl<'a> Step<'a> {
         {
             return;
         }
-        let AcquireReply { outcome, last } = reply;
+        let AcquireReply {
+            outcome,
+            last,
+            interrupted,
+        } = reply;
         if outcome.is_err() {
             let until = sent + self.acquisition.acquire_timeout(self.timing);
             self.state.in_doubt.add(last, until);
@@ -473,14 +499,17 @@ impl<'a> Step<'a> {
         let waits = self.state.waits();
         match outcome {
             Err(error) if waits => self.acquire_failed(error, sent, known),
-            Ok(Acquired::Held { token, lease }) => self.acquired(token, sent, lease),
+            Ok(Acquired::Held { token, lease }) => {
+                self.marked(interrupted);
+                self.acquired(token, sent, lease);
+            }
             Ok(Acquired::Queued { number, rank, left }) if waits => {
                 self.queued(number, rank, left, sent)
             }
             Ok(Acquired::Queued { number, .. }) => self.queued_again(number),
             Err(_) => {}
             Ok(Acquired::Busy { left, waiting }) => {
-                self.state.stored = !self.state.in_doubt.is_empty();
+                self.not_stored();
                 if waits {
                     self.state.replied = true;
                     let error = self.busy(left, waiting);
@@ -492,7 +521,7 @@ impl<'a> Step<'a> {
                 self.already_done(result);
             }
             Ok(Acquired::SharingDiffers { present }) => {
-                self.state.stored = !self.state.in_doubt.is_empty();
+                self.not_stored();
                 if waits {
                     self.refuse(self.acquisition.spec.sharing_differs(present));
                 }
@@ -500,9 +529,25 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// The storage has refused the ticket. Only earlier requests can have left something.
+    fn not_stored(&mut self) {
+        self.state.stored = self.state.marked || !self.state.in_doubt.is_empty();
+    }
+
+    /// The request that found the ticket holding has set its mark (invariant 10).
+    fn marked(&mut self, interrupted: bool) {
+        let spec = &self.acquisition.spec;
+        if let Some(once) = spec.once.as_ref().filter(|_| spec.marks) {
+            self.state.marked = true;
+            if self.state.waits() {
+                once.granted(interrupted);
+            }
+        }
+    }
+
     /// The function needn't run. The storage removed the ticket from the queue when it stored the result.
     fn already_done(&mut self, result: Arc<[u8]>) {
-        self.state.stored = !self.state.in_doubt.is_empty();
+        self.not_stored();
         if let Phase::Acquiring { .. } | Phase::Queued { .. } = self.state.phase {
             self.refuse(self.acquisition.spec.already_done(result));
         }
@@ -574,6 +619,9 @@ impl<'a> Step<'a> {
         self.state.replied = true;
         self.state.failures = None;
         self.joined = Some((sent, rank, left));
+        if let Some(once) = &self.acquisition.spec.once {
+            once.queued(number);
+        }
         self.state.phase = Phase::Queued { number };
         let before = self.state.rank.replace(rank);
         if before != Some(rank) {
@@ -600,7 +648,7 @@ impl<'a> Step<'a> {
         };
         self.state.requeued |= number > token;
         if let Phase::Leaving(leaving) = &mut self.state.phase
-            && self.acquisition.spec.result_kept_until().is_none()
+            && !self.acquisition.spec.has_succeeded()
         {
             leaving.cleanup = Cleanup::Withdraw;
         }
@@ -608,6 +656,11 @@ impl<'a> Step<'a> {
 
     fn handoff(&mut self, handoff: Handoff, from: Moment, length: Duration) {
         match self.state.phase {
+            // invariant 10
+            Phase::Acquiring { .. } | Phase::Queued { .. } if self.acquisition.spec.marks => {
+                self.state.marked |= handoff.token.get() > 0;
+                self.state.acquire_again = true;
+            }
             // invariant 3
             Phase::Queued { number } if number == handoff.number && handoff.token.get() > 0 => {
                 let token = handoff.token;
@@ -688,7 +741,7 @@ impl<'a> Step<'a> {
         let least = if self.state.replied {
             Duration::ZERO
         } else {
-            self.timing.reply_timeout()
+            self.timing.first_reply_timeout()
         };
         self.acquisition.since + wait.max(least)
     }
@@ -724,6 +777,7 @@ impl<'a> Step<'a> {
             mode,
             remaining: left,
             waiting,
+            inner: false,
         }
     }
 
@@ -859,7 +913,7 @@ impl<'a> Step<'a> {
                 ..
             } => (Cleanup::Release, true),
             // a result is stored even if the lease is over, unless somebody else has the lock by now
-            Phase::Lost { .. } if spec.result_kept_until().is_some() => (Cleanup::Release, false),
+            Phase::Lost { .. } if spec.has_succeeded() => (Cleanup::Release, false),
             Phase::Lost { .. } => (Cleanup::Withdraw, false),
             Phase::Leaving(leaving) => {
                 if awaited {
@@ -875,6 +929,8 @@ impl<'a> Step<'a> {
         let lost = matches!(self.state.phase, Phase::Lost { .. });
         let held = now.since(self.state.held_since);
         let keep_until = self.state.works_since + spec.min_hold;
+        // a call that has refused to begin has done no work
+        let may_keep = may_keep && spec.once.as_ref().is_none_or(|once| once.has_begun());
         self.clean_up(cleanup);
         if let Phase::Leaving(leaving) = &mut self.state.phase {
             leaving.awaited_until = awaited_until;
@@ -891,8 +947,8 @@ impl<'a> Step<'a> {
     }
 
     fn clean_up(&mut self, cleanup: Cleanup) {
-        let kept_until = self.acquisition.spec.result_kept_until();
-        let cleanup = if self.state.requeued && kept_until.is_none() {
+        let spec = &self.acquisition.spec;
+        let cleanup = if self.state.requeued && !spec.has_succeeded() {
             Cleanup::Withdraw
         } else {
             cleanup
@@ -903,10 +959,19 @@ impl<'a> Step<'a> {
         let lease = self.acquisition.spec.lease;
         let expires =
             self.now + lease.max(self.timing.presence()) + self.timing.request_timeout(lease);
-        let expires = expires
-            .max(self.state.renewed_until)
-            .max(kept_until.unwrap_or_default());
-        self.state.phase = Phase::Leaving(Leaving::new(cleanup, self.now, expires));
+        let mut leaving = Leaving::new(cleanup, self.now, expires.max(self.state.renewed_until));
+        // a result has to be stored, and a mark without a cause has to be removed, even after the lease
+        let outlasts_lease = |end| match end {
+            AttemptEnd::Succeeded => true,
+            AttemptEnd::Failed => self.state.marked,
+            AttemptEnd::Interrupted => false,
+        };
+        if let Some(once) = &spec.once
+            && self.state.attempt_end(spec).is_some_and(outlasts_lease)
+        {
+            leaving.needed_until = once.kept_until(self.now);
+        }
+        self.state.phase = Phase::Leaving(leaving);
     }
 
     fn block_key(&mut self, blocks_key: bool) {
@@ -940,7 +1005,8 @@ impl<'a> Step<'a> {
                 }
             }
             Ok(released) => {
-                let was_ours = released != Released::NotHeld || leaving.repeated;
+                // the server may have ended a lock that it kept for `min_hold`, a moment before this release
+                let was_ours = released != Released::NotHeld || leaving.repeated || leaving.keeps();
                 if was_ours && !leaving.unused {
                     let (held, dropped) = (leaving.held, leaving.dropped);
                     self.effects.event = Some(PendingEvent::Released { held, dropped });
@@ -954,7 +1020,7 @@ impl<'a> Step<'a> {
                 });
             }
             Err(error) => {
-                leaving.failed(self.now, lease);
+                leaving.failed(self.now, lease, &error);
                 let last = !error.kind().is_transient();
                 if last {
                     leaving.outcome = leaving.outcome.or(Some(ReleaseOutcome::Unconfirmed));
@@ -987,8 +1053,8 @@ impl<'a> Step<'a> {
                     ReleaseOutcome::NotHeld
                 });
             }
-            Err(_) => {
-                leaving.failed(self.now, lease);
+            Err(error) => {
+                leaving.failed(self.now, lease, &error);
                 self.block_key(false);
             }
         }
@@ -1018,10 +1084,16 @@ impl<'a> Step<'a> {
         self.state.shutting_down = true;
         match &self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } | Phase::Granted { .. } => {
-                self.refuse(self.acquisition.spec.shutting_down());
+                if !self.acquisition.spec.inner {
+                    self.refuse(self.acquisition.spec.shutting_down());
+                }
             }
             // the server ends this lock by itself; a withdrawal for requests in doubt would end it before `min_hold`
-            Phase::Leaving(leaving) if leaving.keeps() => self.finish(ReleaseOutcome::Released),
+            Phase::Leaving(leaving) if leaving.keeps() => {
+                let (held, dropped) = (leaving.held, leaving.dropped);
+                self.effects.event = Some(PendingEvent::Released { held, dropped });
+                self.finish(ReleaseOutcome::Released);
+            }
             Phase::Held { .. } | Phase::Lost { .. } | Phase::Leaving(_) | Phase::Done(_) => {}
         }
     }

@@ -18,6 +18,8 @@ pub struct Capabilities {
     pub shares: bool,
     /// Stores results: calls can have `once`.
     pub once: bool,
+    /// Stores the [marks](super#marks) of interrupted attempts: calls can have `on_interrupted = "refuse"`.
+    pub marks: bool,
     /// The longest possible lease. 24 h by default, which is also the maximum.
     pub longest_lease: Duration,
 }
@@ -32,6 +34,7 @@ impl Capabilities {
             handoff_messages: false,
             shares: false,
             once: false,
+            marks: false,
             longest_lease: LONGEST_LEASE,
         }
     }

@@ -20,7 +20,8 @@
 //! * **withdraw** removes the ticket from the queue. If the ticket got the lock meanwhile, the storage releases that lock.
 //!
 //! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the
-//! result expires, no ticket with [`AcquireRequest::once`] waits for this lock or gets it.
+//! result expires, no ticket with [`AcquireRequest::once`] waits for this lock or gets it. The calls that
+//! were waiting get the result even if it expires before they ask for it again, see [`AcquireRequest::waited_as`].
 //!
 //! For each queue, the storage records which processes count as alive. After each heartbeat and each acquire request in queue mode, the
 //! sending process counts as alive for [`AcquireRequest::presence_timeout`], by the storage's clock. During that time, all of the process's
@@ -50,6 +51,21 @@
 //! which the storage may still execute the request. Set the field to 0 if the request wasn't sent, or can't be executed any more.
 //!
 //! The conformance suite in `tests/conformance` runs over every backend.
+//!
+//! # Marks
+//!
+//! If [`Capabilities::marks`] is set, the storage records the attempts with `once` that haven't ended. Each has a *mark*:
+//!
+//! * An acquire request with [`AcquireRequest::mark`] that finds or makes its ticket the holder sets the ticket's mark, in the same step.
+//!   [`AcquireReply::interrupted`] says whether another ticket has a mark. A handoff sets none: the manager sends an acquire request after it.
+//! * A release with [`AttemptEnd::Failed`], and a withdrawal with [`WithdrawRequest::unmark`], remove the ticket's own mark. They do so
+//!   even if the ticket has lost the lock.
+//! * A release with [`AttemptEnd::Succeeded`] removes all marks, if the ticket holds the lock. It also does if the lock is free and the
+//!   ticket still has its mark.
+//! * A release with [`AttemptEnd::Interrupted`] leaves the mark. If the ticket holds the lock and others wait, the mark lasts at least as
+//!   long as they count as alive.
+//! * The holder's mark belongs to a running attempt until that release. [`Backend::mark`] doesn't report it, and [`Backend::result`] doesn't
+//!   delete it.
 
 mod caller_connection;
 mod capability;
@@ -84,7 +100,7 @@ pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
 pub use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Health;
-pub use crate::stored::StoredResult;
+pub use crate::stored::{AttemptEnd, StoredResult};
 
 /// The future that a backend's methods return. It is boxed and owns its data.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
@@ -167,13 +183,19 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Returns the time until this lock's stored result expires, or `None` if no result is stored. If `forget` is `true`, also deletes the
-    /// result.
+    /// result, and the [marks](self#marks) of interrupted attempts.
     fn result(
         &self,
         record: &str,
         forget: bool,
     ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let _ = (record, forget);
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Returns the time until the last [mark](self#marks) of an interrupted attempt expires, or `None` if there is none. Only reads.
+    fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        let _ = record;
         Box::pin(std::future::ready(Ok(None)))
     }
 

@@ -19,13 +19,19 @@ pub struct AcquireReply {
     /// A late acquire request can bring back a ticket that the manager has already withdrawn. So if the manager withdraws the ticket before
     /// the time in `last`, the manager may have to withdraw the ticket again.
     pub last: u64,
+    /// The ticket holds the lock, and another ticket has a [mark](super#marks). [`new`](Self::new) sets this to `false`.
+    pub interrupted: bool,
 }
 
 impl AcquireReply {
     /// For backends.
     #[must_use]
     pub fn new(outcome: Result<Acquired, BackendError>, last: u64) -> Self {
-        Self { outcome, last }
+        Self {
+            outcome,
+            last,
+            interrupted: false,
+        }
     }
 }
 

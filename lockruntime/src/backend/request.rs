@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{BackendError, Holder};
 use crate::options::{Mode, Sharing};
-use crate::stored::StoredResult;
+use crate::stored::{AttemptEnd, StoredResult};
 use crate::token::{FencingToken, OwnerToken, ProcessId};
 
 /// Acquires the lock, or joins its queue.
@@ -25,6 +25,11 @@ pub struct AcquireRequest {
     pub max_waiters: Option<u32>,
     /// The call has `once`: if a result is stored for this lock, the reply is that result, and the storage doesn't store this ticket.
     pub once: bool,
+    /// With `once`: the arrival number under which the call first waited. If a result was stored while that number waited, the reply is
+    /// that result, even if it has expired since. The storage keeps it for this purpose as long as the waiters count as alive.
+    pub waited_as: Option<u64>,
+    /// If the ticket holds the lock after this request: set its [mark](super#marks), for this time.
+    pub mark: Option<Duration>,
     /// How long the lock lasts without a renewal.
     pub lease: Duration,
     /// In queue mode: how long this process's tickets in this queue stay alive without a heartbeat, counted from now.
@@ -100,6 +105,8 @@ pub struct ReleaseRequest {
     /// the channel of each manager whose tickets you removed. The message can name any of that manager's removed tickets. The manager then
     /// gets the result, and passes it to its other waiting calls.
     pub result: Option<StoredResult>,
+    /// How the attempt has ended, if the ticket may have a [mark](super#marks).
+    pub attempt: Option<AttemptEnd>,
     /// How long the reply may take.
     pub timeout: Duration,
 }
@@ -114,6 +121,8 @@ pub struct WithdrawRequest {
     pub ticket: OwnerToken,
     /// The same value as in the ticket's acquire request.
     pub sharing: Sharing,
+    /// Remove the ticket's [mark](super#marks), if it has one.
+    pub unmark: bool,
     /// How long the reply may take.
     pub timeout: Duration,
     /// The same value as in the ticket's acquire request. The ticket's name is built from this value.

@@ -1,4 +1,4 @@
-//! `release`: takes a lock from the given owner, and from nobody else. `forget`: deletes a stored result.
+//! `release`: takes a lock from the given owner, and from nobody else. `forget`: deletes a stored result or a mark.
 
 use super::render::clean;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
@@ -55,20 +55,27 @@ pub(super) async fn release(
 
 /// `lockctl forget`.
 pub(super) async fn forget(locks: &LockManager, key: &str, screen: &mut Screen<'_>) -> Outcome {
-    let forgotten = locks.listed_result(key, true).await?.is_some();
+    let mark = locks.listed_mark(key).await?;
+    let result = locks.listed_result(key, true).await?;
+    let forgotten = result.or(mark).is_some();
     if screen.json {
         let value = serde_json::json!({ "key": key, "forgotten": forgotten });
         writeln!(screen.out, "{value}")?;
     } else if forgotten {
         writeln!(
             screen.out,
-            "forgot the result of {}: the next call runs the function",
+            "forgot the {} of {}: the next call runs the function",
+            if result.is_some() {
+                "result"
+            } else {
+                "interrupted attempt"
+            },
             clean(key)
         )?;
     } else {
         writeln!(
             screen.complaints,
-            "lockctl: {} has no stored result",
+            "lockctl: {} has no stored result, and no mark of an interrupted attempt",
             clean(key)
         )?;
     }

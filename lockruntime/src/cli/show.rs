@@ -34,10 +34,13 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
         SUCCESS
     };
     let result = locks.listed_result(key, false).await?;
+    let mark = locks.listed_mark(key).await?;
     if screen.json {
         let mut value = report::snapshot(key, &snapshot);
-        if let (Some(left), Some(fields)) = (result, value.as_object_mut()) {
-            fields.insert("resultKeptMs".to_owned(), report::millis(left).into());
+        for (name, left) in [("resultKeptMs", result), ("interruptedMarkMs", mark)] {
+            if let (Some(left), Some(fields)) = (left, value.as_object_mut()) {
+                fields.insert(name.to_owned(), report::millis(left).into());
+            }
         }
         writeln!(screen.out, "{value}")?;
         return Ok(code);
@@ -57,6 +60,13 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
         writeln!(
             screen.out,
             "\nIts function has succeeded. Calls with `once` get the stored result for another {}.\nTo let it run again: lockctl forget {}",
+            time(left),
+            word(key)
+        )?;
+    } else if let Some(left) = mark {
+        writeln!(
+            screen.out,
+            "\nAn attempt of its function was interrupted, and may have done its work. For another {}, calls with `once` are told so, or refused.\nAfter you have checked what was done: lockctl forget {}",
             time(left),
             word(key)
         )?;

@@ -124,6 +124,23 @@ impl HeldLock {
         self.first.acquisition.ticket
     }
 
+    /// Whether an earlier attempt of this function with `once` was interrupted: it began, and didn't end. It may have done its work, or a
+    /// part of it, so check that before you repeat the work. See [`guide::once`](crate::guide::once#after-an-interrupted-attempt).
+    ///
+    /// Always `false` without `once`, and on a storage without [`marks`](crate::backend::Capabilities::marks).
+    #[must_use]
+    pub fn was_interrupted(&self) -> bool {
+        let mut calls = self
+            .keys()
+            .filter_map(|key| key.acquisition.spec.once.as_ref());
+        calls.any(|once| once.found_mark())
+    }
+
+    /// The watchdog, unless the lock and its manager are gone.
+    pub(crate) fn watchdog(&self) -> Option<Watchdog> {
+        self.watchdog.upgrade()
+    }
+
     /// The time left until the lease ends or `max_hold` is over, whichever comes first. Renewals extend the lease. Zero once the lock is
     /// lost or released. With several keys, this returns the shortest of their remaining times.
     #[must_use]

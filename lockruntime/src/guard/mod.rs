@@ -78,7 +78,7 @@ impl LockGuard {
     pub(crate) fn needs_release(&self) -> bool {
         let now = clock::now();
         let mut all = self.lock.keys().map(|key| &key.acquisition);
-        all.any(|one| one.is_held(now) || one.spec.result_kept_until().is_some())
+        all.any(|one| one.is_held(now) || one.spec.has_succeeded())
     }
 
     /// The lock's data, to pass to other functions. The returned `HeldLock` doesn't keep the key locked.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::LockManager;
 use crate::key::Filling;
-use crate::options::{AcquireOptions, Mode, OnLost, Sharing};
-use crate::stored::OnceCall;
+use crate::options::{AcquireOptions, Mode, OnInterrupted, OnLost, Sharing};
+use crate::stored::{Function, OnceCall, OnceOptions};
 
 /// One call of an annotated function: the attribute's arguments, and the keys with their values. Boxed to keep the caller's future small.
 #[derive(Debug)]
@@ -81,10 +81,35 @@ impl Call {
     /// The `once` argument.
     #[must_use]
     pub fn once(mut self, keep: Duration) -> Self {
-        let path = self.0.name_of;
-        let function = path.rsplit_once("::").map_or(path, |(_, name)| name);
-        self.0.once = Some(Arc::new(OnceCall::new(keep, function)));
+        self.0.once = Some(Arc::new(OnceCall::new(OnceOptions::new(keep))));
         self
+    }
+
+    /// Changes the options of `once`. Must come between [`once`](Self::once) and [`result`](Self::result).
+    fn with_once(mut self, change: impl FnOnce(&mut OnceOptions)) -> Self {
+        let once = self.0.once.as_mut().and_then(Arc::get_mut);
+        change(&mut once.expect("the call has `once`").options);
+        self
+    }
+
+    /// With `once`, and without `result_name`: `closure` is the name of the type of a closure in the function.
+    #[must_use]
+    pub fn function(self, closure: &'static str) -> Self {
+        let path = self.0.name_of;
+        let name = path.rsplit_once("::").map_or(path, |(_, name)| name);
+        self.with_once(|once| once.function = Function::called(name, closure))
+    }
+
+    /// The `result_name` argument.
+    #[must_use]
+    pub fn result_name(self, name: &'static str) -> Self {
+        self.with_once(|once| once.function = Function::named(name))
+    }
+
+    /// The `on_interrupted` argument.
+    #[must_use]
+    pub fn on_interrupted(self, on_interrupted: OnInterrupted) -> Self {
+        self.with_once(|once| once.on_interrupted = on_interrupted)
     }
 
     /// Receives the function's value.
@@ -199,7 +224,7 @@ impl Call {
     /// The `reentrant` argument.
     #[must_use]
     pub fn reentrant(mut self, reentrant: bool) -> Self {
-        self.0.options.reentrant = reentrant;
+        self.0.options.reentrant = Some(reentrant);
         self
     }
 }

@@ -50,8 +50,18 @@ impl LockManager {
         self.result(self.key_by_hand(key)?, false).await
     }
 
-    /// Deletes the stored result of a function with `once`, so that the next call runs its function again. Returns whether a result was
-    /// stored. A function that is running now will still store its result. Dropping the future doesn't undo the deletion.
+    /// For a function with `once`, returns the time until the mark of an interrupted attempt expires. `None` means that there is no mark. An
+    /// attempt of a process that has died counts as running until its lease ends. This method only reads.
+    ///
+    /// # Errors
+    ///
+    /// As [`snapshot`](Self::snapshot).
+    pub async fn interrupted(&self, key: &str) -> Result<Option<Duration>, LockError> {
+        self.mark(self.key_by_hand(key)?).await
+    }
+
+    /// Deletes the stored result of a function with `once`, and the mark of an interrupted attempt. The next call then runs its function like
+    /// a first call. Returns whether there was a result or a mark. A function that is running now will still store its result. Dropping the future doesn't undo the deletion.
     ///
     /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"` and the `id` 42, pass
     /// `"boleto:42"`. If the `id` itself contains a `:`, this method can't find the result. Use `lockctl forget` instead, and write that
@@ -61,7 +71,9 @@ impl LockManager {
     ///
     /// As [`snapshot`](Self::snapshot).
     pub async fn forget_result(&self, key: &str) -> Result<bool, LockError> {
-        Ok(self.result(self.key_by_hand(key)?, true).await?.is_some())
+        let key = self.key_by_hand(key)?;
+        let mark = self.mark(key.clone()).await?;
+        Ok(self.result(key, true).await?.or(mark).is_some())
     }
 
     /// The result of a key as lists and logs show it. Never tries a second reading of the text, which could delete another key's result.
@@ -71,10 +83,29 @@ impl LockManager {
         key: &str,
         forget: bool,
     ) -> Result<Option<Duration>, LockError> {
+        self.result(self.key_as_listed(key)?, forget).await
+    }
+
+    /// The same for the mark of an interrupted attempt.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn listed_mark(&self, key: &str) -> Result<Option<Duration>, LockError> {
+        self.mark(self.key_as_listed(key)?).await
+    }
+
+    #[cfg(feature = "cli")]
+    fn key_as_listed(&self, key: &str) -> Result<LockKey, LockError> {
         let (key, listed) = self.named(key)?;
         // a longer text isn't from a list, because lists show it shortened
         let listed = listed.filter(|listed| listed.as_str().len() <= self.key_limit());
-        self.result(listed.unwrap_or(key), forget).await
+        Ok(listed.unwrap_or(key))
+    }
+
+    async fn mark(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
+        let record = self.inner.naming.record(&key);
+        self.watchdog()
+            .call(move |backend| backend.mark(&record))
+            .await
+            .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
     async fn result(&self, key: LockKey, forget: bool) -> Result<Option<Duration>, LockError> {
@@ -160,6 +191,7 @@ impl LockManager {
                 sharing: Sharing::Read,
                 keep: None,
                 result: None,
+                attempt: None,
                 timeout: EVICTION,
             };
             let released = self

@@ -122,9 +122,10 @@ impl<'a> LockRequest<'a> {
     }
 
     /// Whether [`run`](Self::run) may be nested in a function that already holds the lock. By default the nested function runs under the
-    /// same lock. With `false` the call returns [`LockError::SelfDeadlock`].
+    /// same lock. With `false` the call returns [`LockError::SelfDeadlock`]. On a worker thread of rayon, a nested blocking call needs
+    /// `true`, see [`blocking_run`](Self::blocking_run).
     pub fn reentrant(mut self, reentrant: bool) -> Self {
-        self.options.reentrant = reentrant;
+        self.options.reentrant = Some(reentrant);
         self
     }
 
@@ -265,6 +266,14 @@ impl<'a> LockRequest<'a> {
     /// [`fencing`](crate::guide::fencing). In a long function, also check [`HeldLock::is_held`](crate::HeldLock::is_held) between the
     /// steps.
     ///
+    /// A call that `function` makes for the same key runs under the same lock. The library knows such a call by its thread, so **don't let
+    /// a pool that steals work run other jobs on that thread** while you hold the lock:
+    ///
+    /// * On a worker of rayon, this happens whenever `function` waits for rayon, for example in `join`, `install` or a parallel iterator.
+    ///   So there a second call for the key returns [`LockError::SharedThread`], unless it has [`reentrant(true)`](Self::reentrant).
+    /// * The library can't recognize other pools. There, a stolen job would run under your lock. Give such calls `reentrant(false)`.
+    /// * A guard doesn't help: a stolen job that waits for the key blocks the thread that has to drop the guard. Give such calls a `wait`.
+    ///
     /// ```
     /// use lockruntime::{FencingToken, LockError, LockManager};
     ///
@@ -322,7 +331,8 @@ impl<'a> LockRequest<'a> {
         let spec = match self.specs(mode)? {
             CallSpecs::One(spec) => spec,
             CallSpecs::Several(several) => {
-                return Box::pin(several::acquire(self.manager, several)).await;
+                let acquired = Box::pin(several::acquire(self.manager, several)).await;
+                return acquired.map_err(nesting::failed);
             }
         };
         if mode == Mode::Queue
@@ -330,7 +340,7 @@ impl<'a> LockRequest<'a> {
         {
             return Err(spec.self_deadlock(outer.sharing));
         }
-        self.manager.acquire(spec).await
+        self.manager.acquire(spec).await.map_err(nesting::failed)
     }
 
     pub(super) fn specs(&self, mode: Mode) -> Result<CallSpecs, LockError> {

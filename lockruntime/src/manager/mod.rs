@@ -39,8 +39,10 @@ use crate::error::{BackendError, ConfigError, LockError};
 use crate::guard::{KeyHold, LockGuard};
 use crate::health::Health;
 use crate::key::LockKey;
+use crate::nesting;
 use crate::options::{AcquireOptions, Defaults, LONGEST_LEASE, Mode, SHORTEST_LEASE, Sharing};
 use crate::redact::Redact;
+use crate::run_to_end::{self, RunsToEnd};
 use crate::telemetry::CallSpan;
 use crate::watchdog::Watchdog;
 
@@ -167,6 +169,43 @@ impl LockManager {
         current::scope(self.clone(), future)
     }
 
+    /// Runs `future` like [`scope`](Self::scope), and doesn't let a function with `once` inside it be dropped half-way. For HTTP handlers,
+    /// the layer `web::RunToEnd` does the same.
+    ///
+    /// If you drop the returned future before such a function has begun, `future` is dropped, and its calls leave their queues. If you drop
+    /// it later, the whole of `future` runs on in a new task, or in a new thread outside of tokio. Its output is dropped. It keeps this
+    /// manager and its tracing span, and loses other task-local values. [`shutdown`](Self::shutdown) waits for it, and stops it together
+    /// with the other functions.
+    ///
+    /// Put timeouts around this call. A timeout inside of `future` still drops the function.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use lockruntime::{LockError, LockManager, distributed_lock};
+    ///
+    /// #[distributed_lock(key = "boleto:<id>", once = "24h")]
+    /// async fn pay(id: u64) -> Result<u64, LockError> {
+    ///     tokio::time::sleep(Duration::from_millis(50)).await; // the bank
+    ///     Ok(id)
+    /// }
+    ///
+    /// # #[tokio::main] async fn main() -> Result<(), LockError> {
+    /// let locks = LockManager::memory();
+    /// let impatient = tokio::time::timeout(Duration::from_millis(10), locks.run_to_end(pay(42))).await;
+    /// # drop(impatient);
+    /// // the payment goes on, and this call gets its result
+    /// assert_eq!(locks.run_to_end(pay(42)).await?, 42);
+    /// # Ok(()) }
+    /// ```
+    pub fn run_to_end<F: Future + Send + 'static>(
+        &self,
+        future: F,
+    ) -> impl Future<Output = F::Output> + Send + use<F> {
+        let future = crate::telemetry::in_current_span(self.scope(future));
+        RunsToEnd::new(future, run_to_end::spawn)
+    }
+
     /// Creates a request for the lock of this key. Use this method instead of the attribute, for example if you need a guard. Nothing is
     /// locked until you await [`acquire`](LockRequest::acquire), [`run`](LockRequest::run) or one of their variants.
     pub fn lock<'a>(&'a self, key: &'a str) -> LockRequest<'a> {
@@ -227,7 +266,8 @@ impl LockManager {
 
     /// Ends this manager's work within `budget`:
     ///
-    /// * New calls are refused, and waiting calls end at once. All these calls return [`LockError::ShuttingDown`].
+    /// * New calls are refused, and waiting calls end at once. All these calls return [`LockError::ShuttingDown`]. A running function
+    ///   can still take the other locks that it needs, and so can the rest of a future in [`run_to_end`](Self::run_to_end).
     /// * Functions that hold a lock can run until one second of the budget is left. If the budget is less than 5 s, the functions get 80 %
     ///   of the budget. Then the functions are stopped, and their calls return [`LockError::Lost`].
     /// * The locks of all these functions are released. A [`LockGuard`] can't be stopped: its [`lost`](LockGuard::lost) completes, and its
@@ -379,12 +419,14 @@ impl LockManager {
             watchdog: options.watchdog,
             stoppable: false,
             reentrant: options.reentrant,
+            inner: nesting::is_inner(),
             on_lost: options.on_lost,
             wait: options.wait.or(defaults.wait).filter(waits),
             max_waiters: options.max_waiters.or(defaults.max_waiters),
             max_hold: options.max_hold,
             min_hold,
             once: None,
+            marks: false,
         })
     }
 

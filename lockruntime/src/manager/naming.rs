@@ -1,6 +1,7 @@
 //! Names of keys and channels on the server, and what a record contains about this process.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
@@ -77,10 +78,19 @@ impl Naming {
 
 /// The number of the current tokio task; 0 outside a task.
 fn task_number() -> u64 {
-    let mut number = Number(0);
-    if let Some(id) = tokio::task::try_id() {
-        write!(number, "{id}").expect("a number takes whatever is written");
+    thread_local! {
+        /// The task of this thread's last call. Formatting is slow, and a task often makes several calls in a row.
+        static LAST: Cell<Option<(tokio::task::Id, u64)>> = const { Cell::new(None) };
     }
+    let Some(id) = tokio::task::try_id() else {
+        return 0;
+    };
+    if let Some((_, number)) = LAST.get().filter(|(last, _)| *last == id) {
+        return number;
+    }
+    let mut number = Number(0);
+    write!(number, "{id}").expect("a number takes whatever is written");
+    LAST.set(Some((id, number.0)));
     number.0
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::{CallSpecs, LockManager, LockRequest, run};
 use crate::error::LockError;
 use crate::once::{OnceOutput, Storable, replay, stored};
-use crate::options::{Mode, OnLost};
-use crate::stored::OnceCall;
+use crate::options::{Mode, OnInterrupted, OnLost};
+use crate::stored::{OnceCall, OnceOptions};
 
 /// The longest time for which a result is kept.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -34,7 +34,7 @@ const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 #[must_use = "call run or try_run"]
 pub struct OnceRequest<'a> {
     request: LockRequest<'a>,
-    keep: Duration,
+    options: OnceOptions,
     fingerprint: Option<&'a str>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> LockRequest<'a> {
     pub fn once(self, keep: Duration) -> OnceRequest<'a> {
         OnceRequest {
             request: self,
-            keep,
+            options: OnceOptions::new(keep),
             fingerprint: None,
         }
     }
@@ -75,15 +75,37 @@ impl<'a> OnceRequest<'a> {
         self
     }
 
+    /// What the call does if an earlier attempt was interrupted. By default the function runs, and can ask
+    /// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) on the lock from [`current`](crate::current).
+    pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> Self {
+        self.options.on_interrupted = on_interrupted;
+        self
+    }
+
+    /// The limit for the value, in bytes of JSON.
+    #[expect(dead_code, reason = "no middleware has a limit of its own yet")]
+    pub(crate) fn largest_value(mut self, bytes: usize) -> Self {
+        self.options.largest_value = bytes;
+        self
+    }
+
+    /// The function only calls a handler, and runs to its end by itself.
+    #[expect(dead_code, reason = "no middleware says so yet")]
+    pub(crate) fn in_middleware(mut self) -> Self {
+        self.options.is_middleware = true;
+        self
+    }
+
     /// Waits for the lock and runs `function`. Then the call stores the value and releases the lock, in one step. If a value is already
     /// stored, the call returns that value and drops `function` without running it. The same happens if another call stores a value while
     /// this call waits.
     ///
-    /// Dropping the future drops `function` and releases the lock. Nothing is stored then, unless `function` had already ended.
+    /// Dropping the future drops `function` and releases the lock. If `function` had begun and not ended, the attempt leaves a
+    /// mark. Inside of [`LockManager::run_to_end`], a function that has begun isn't dropped.
     ///
     /// # Errors
     ///
-    /// As [`LockRequest::run`]. Also [`LockError::OtherRequest`], and [`LockError::NoResult`] if the stored value can't be read. An error
+    /// As [`LockRequest::run`]. Also [`LockError::OtherRequest`], [`LockError::Interrupted`], and [`LockError::NoResult`] if the stored value can't be read. An error
     /// of `function` is the inner `Err`. That error isn't stored, so the next call runs its function.
     pub async fn run<T: Storable, E, F>(self, function: F) -> Result<Result<Done<T>, E>, LockError>
     where
@@ -115,7 +137,7 @@ impl<'a> OnceRequest<'a> {
     where
         F: Future<Output = Result<T, E>>,
     {
-        let call = Arc::new(OnceCall::new(self.keep, ""));
+        let call = Arc::new(OnceCall::new(self.options));
         if let Some(text) = self.fingerprint {
             call.set_fingerprint(text);
         }
@@ -124,7 +146,10 @@ impl<'a> OnceRequest<'a> {
         let (manager, in_background) = (self.request.manager, self.request.options.in_background);
         let specs = manager.with_once(self.request.specs(mode)?, call)?;
         let done = |replayed| move |value| Done { value, replayed };
-        match run::run_under(manager.clone(), specs, function, in_background).await {
+        match run::run_under(manager.clone(), specs, function, in_background)
+            .await
+            .flatten()
+        {
             Ok(output) => Ok(output.map(done(false))),
             Err(error) => replay(format, error).map(|output| output.map(done(true))),
         }
@@ -152,7 +177,14 @@ impl LockManager {
                 what: "`once`",
             });
         }
-        let lease = call.keep();
+        if call.options.on_interrupted == OnInterrupted::Refuse && !self.inner.capabilities.marks {
+            return Err(LockError::Unsupported {
+                key: spec.key,
+                mode: spec.mode,
+                what: "marks of interrupted attempts, which `on_interrupted = \"refuse\"` needs",
+            });
+        }
+        let lease = call.options.keep;
         if !(Duration::from_millis(1)..=LONGEST).contains(&lease) {
             return Err(LockError::InvalidLease {
                 key: spec.key,
@@ -164,6 +196,7 @@ impl LockManager {
         }
         spec.on_lost = OnLost::Cancel;
         spec.once = Some(call);
+        spec.marks = self.inner.capabilities.marks;
         Ok(CallSpecs::One(spec))
     }
 }

@@ -110,6 +110,7 @@ impl LockedCall {
                 return Polled::Stopped(key.clone(), reason);
             }
         }
+        chain.polled_with(context.waker());
         if let Poll::Ready(()) = span.run(|| chain.run(|| function(context))) {
             return Polled::Ended;
         }
@@ -169,7 +170,7 @@ impl LockedCall {
             }
         };
         self.stage = Stage::Over;
-        Poll::Ready(Err(error))
+        Poll::Ready(Err(nesting::failed(error)))
     }
 
     /// Drops the function inside its own call chain (invariant 2).

@@ -206,6 +206,22 @@ pub enum Event<'a> {
         /// The error, or `None` if requests succeed again.
         failure: Option<&'a BackendError>,
     },
+    /// A function with `once` began and didn't end, so its attempt leaves a mark. A process that dies emits nothing.
+    #[non_exhaustive]
+    Interrupted {
+        /// Which lock.
+        lock: Subject<'a>,
+        /// The caller dropped the call: its client left, or it timed out or was aborted. Otherwise the function panicked or was stopped.
+        dropped: bool,
+    },
+    /// A call with `once` got its lock, and found the mark of an interrupted attempt.
+    #[non_exhaustive]
+    MarkFound {
+        /// Which lock.
+        lock: Subject<'a>,
+        /// The function doesn't run, because of `on_interrupted = "refuse"`.
+        refused: bool,
+    },
 }
 
 impl<'a> Event<'a> {

@@ -100,6 +100,14 @@ pub(super) fn event(event: &Event<'_>) {
             is_up(address, failure.is_none());
         }
         Event::Found { .. } => {}
+        Event::Interrupted { lock, dropped } => {
+            let cause = if dropped { "dropped" } else { "stopped" };
+            count!("lockruntime_interrupted_total", lock, "cause" => cause);
+        }
+        Event::MarkFound { lock, refused } => {
+            let action = if refused { "refused" } else { "ran" };
+            count!("lockruntime_marks_found_total", lock, "action" => action);
+        }
     }
 }
 

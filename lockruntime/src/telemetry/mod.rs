@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 pub use event::{Event, Subject};
 pub(crate) use observer::{Hook, Observer};
-pub(crate) use span::CallSpan;
+pub(crate) use span::{CallSpan, in_current_span};
 pub(crate) use trace::{not_run, started};
 
 /// The template of a lock that was acquired without the attribute.

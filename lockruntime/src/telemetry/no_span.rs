@@ -25,3 +25,7 @@ impl CallSpan {
 
     pub(crate) fn left(&mut self, _: &'static str) {}
 }
+
+pub(crate) fn in_current_span<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    future
+}

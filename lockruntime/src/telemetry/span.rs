@@ -103,3 +103,8 @@ impl Drop for CallSpan {
         }
     }
 }
+
+/// A future that stays in the current span, even if it moves to another task.
+pub(crate) fn in_current_span<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    tracing::Instrument::in_current_span(future)
+}

@@ -35,6 +35,29 @@ pub(super) fn event(event: &Event<'_>) {
             log!(trace, lock, token = token.get(), ?waited, "lock acquired");
         }
         Event::Replayed { lock } => log!(debug, lock, "stored result returned"),
+        Event::Interrupted {
+            lock,
+            dropped: true,
+        } => log!(
+            warn,
+            lock,
+            "function with `once` was dropped half-way, so a retry may repeat its work; to let it end, add the layer `web::RunToEnd` \
+             inside of your timeouts, or call it in `LockManager::run_to_end`"
+        ),
+        Event::Interrupted { lock, .. } => log!(info, lock, "function with `once` was interrupted"),
+        Event::MarkFound {
+            lock,
+            refused: true,
+        } => log!(
+            warn,
+            lock,
+            "call refused after an interrupted attempt; check what that did, then use `lockctl forget`"
+        ),
+        Event::MarkFound { lock, .. } => log!(
+            info,
+            lock,
+            "function runs again after an interrupted attempt"
+        ),
         Event::Busy { lock, remaining } => log!(debug, lock, ?remaining, "lock busy"),
         Event::Waiting { lock, rank, .. } => log!(debug, lock, rank, "waiting for lock"),
         Event::WaitTimedOut { lock, waited, rank } => {

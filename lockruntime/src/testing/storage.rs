@@ -188,6 +188,11 @@ impl Backend for Storage {
         self.call(INSPECTION, move |memory| memory.result(&record, forget))
     }
 
+    fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        let record = record.to_owned();
+        self.call(INSPECTION, move |memory| memory.mark(&record))
+    }
+
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
         let record = record.to_owned();
         self.call(INSPECTION, move |memory| memory.snapshot(&record))

@@ -129,6 +129,10 @@ impl Watchdog {
                 return Err(refused(&acquisition, acquisition.spec.shutting_down()));
             }
         }
+        if acquisition.spec.inner && !shared.table.is_open() {
+            // the shutdown began before this call was in the table
+            self.step(&acquisition, Input::ShuttingDown);
+        }
         Ok(WaitingCaller {
             watchdog: self,
             acquisition,

@@ -33,6 +33,7 @@ mod simulation;
 mod table;
 mod thread;
 mod window;
+mod work;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -49,6 +50,7 @@ use crate::token::ProcessId;
 use shared::Shared;
 use table::Changed;
 use thread::{Message, Thread};
+pub(crate) use work::Work;
 
 /// The settings of a watchdog.
 pub(crate) struct Settings {

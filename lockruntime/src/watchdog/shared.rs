@@ -5,14 +5,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use super::Settings;
 use super::table::{Changed, Table};
 use super::window::Windows;
 use crate::acquisition::{Acquisition, CallSpec, Effects, Input};
 use crate::backend::{
-    AcquireRequest, Backend, CallerConnection, CallerConnections, Handoff, ReleaseRequest,
-    WithdrawRequest,
+    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, Handoff,
+    ReleaseRequest, WithdrawRequest,
 };
 use crate::clock::{self, Moment};
 use crate::options::Timing;
@@ -24,6 +25,8 @@ const BLOCKED_CLAIM: Duration = Duration::from_millis(50);
 pub(super) struct Shared {
     pub(super) settings: Settings,
     pub(super) table: Table,
+    /// Becomes true when a shutdown stops the running functions.
+    pub(super) stopped: watch::Sender<bool>,
     connections: Option<CallerConnections>,
     /// The round trip in nanoseconds, if it is long. Otherwise 0.
     round_trip: AtomicU64,
@@ -51,6 +54,7 @@ impl Shared {
             tickets: in_memory.then(AtomicU64::default),
             settings,
             table: Table::default(),
+            stopped: watch::Sender::new(false),
             round_trip: AtomicU64::new(0),
             round_trip_raised: AtomicU64::new(0),
             known: AtomicBool::new(false),
@@ -158,6 +162,7 @@ impl Shared {
         known.or_else(|| {
             let spec = CallSpec {
                 once: None,
+                marks: false,
                 ..holder.spec.clone()
             };
             let observer = Arc::clone(&self.settings.observer);
@@ -180,6 +185,8 @@ impl Shared {
             mode: spec.request_mode(),
             sharing: spec.sharing,
             once: spec.once.is_some(),
+            waited_as: spec.once.as_ref().and_then(|once| once.waited_as()),
+            mark: acquisition.mark(),
             max_waiters: acquisition.max_waiters(),
             lease: spec.lease,
             presence_timeout: self.presence(timing),
@@ -202,6 +209,7 @@ impl Shared {
             sharing: spec.sharing,
             keep,
             result: acquisition.result_to_store(clock::now()),
+            attempt: acquisition.attempt_end(),
             timeout: timing.request_timeout(spec.lease),
         }
     }
@@ -216,6 +224,7 @@ impl Shared {
             record: Arc::clone(&spec.record),
             ticket: acquisition.ticket,
             sharing: spec.sharing,
+            unmark: acquisition.attempt_end() == Some(AttemptEnd::Failed),
             timeout: timing.request_timeout(spec.lease),
             holder: spec.holder.clone(),
         }

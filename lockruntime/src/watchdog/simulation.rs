@@ -21,14 +21,14 @@ use super::table::{Admission, Table};
 use crate::acquisition::{AcquirePoll, Acquisition, CallSpec, Effects, Input, Request};
 use crate::backend::memory::Store;
 use crate::backend::{
-    AcquireReply, AcquireRequest, BackendError, BackendErrorKind, Handoff, HeartbeatReply,
-    HeartbeatRequest, Holder, Notification, Notifier, ReleaseRequest, Released, RenewRequest,
-    WithdrawRequest, Withdrawn,
+    AcquireReply, AcquireRequest, AttemptEnd, BackendError, BackendErrorKind, Handoff,
+    HeartbeatReply, HeartbeatRequest, Holder, Notification, Notifier, ReleaseRequest, Released,
+    RenewRequest, WithdrawRequest, Withdrawn,
 };
 use crate::clock::Moment;
 use crate::key::LockKey;
 use crate::options::{Mode, OnLost, Sharing, Timing};
-use crate::stored::OnceCall;
+use crate::stored::{OnceCall, OnceOptions};
 use crate::token::{OwnerToken, ProcessId};
 
 const PROCESSES: usize = 3;
@@ -321,6 +321,8 @@ impl World {
                     mode: acquisition.spec.request_mode(),
                     sharing,
                     once: acquisition.spec.once.is_some(),
+                    waited_as: (acquisition.spec.once.as_ref()).and_then(|once| once.waited_as()),
+                    mark: acquisition.mark(),
                     max_waiters: acquisition.spec.max_waiters,
                     lease: ms(LEASE),
                     presence_timeout: timing().presence(),
@@ -328,9 +330,8 @@ impl World {
                     channel,
                     holder: Holder::default(),
                 };
-                let acquired = self.store.acquire(&acquire, now);
                 Some(Input::AcquireReply {
-                    reply: AcquireReply::new(Ok(acquired), 0),
+                    reply: self.store.acquire(&acquire, now),
                     step: sent,
                     sent,
                     known: true,
@@ -357,6 +358,7 @@ impl World {
                     sharing,
                     keep,
                     result: acquisition.result_to_store(now),
+                    attempt: acquisition.attempt_end(),
                     timeout: limit,
                 };
                 let released = self.store.release(&release, now);
@@ -368,6 +370,7 @@ impl World {
                     record,
                     ticket,
                     sharing,
+                    unmark: acquisition.attempt_end() == Some(AttemptEnd::Failed),
                     timeout: limit,
                     holder: Holder::default(),
                 };
@@ -567,7 +570,7 @@ impl World {
             && acquisition.is_held(self.now)
             && self.rng.random_range(0..3) > 0
         {
-            once.succeed(Some(Vec::new()), self.now + once.keep());
+            once.succeed(Some(Vec::new()));
         }
         let awaited = direct || self.rng.random_range(0..2) == 0;
         let input = Input::Left { awaited, direct };
@@ -597,13 +600,15 @@ impl World {
             lease: ms(LEASE),
             watchdog: self.rng.random_range(0..5) > 0,
             stoppable: self.rng.random_range(0..2) == 0,
-            reentrant: true,
+            reentrant: None,
+            inner: false,
+            marks: once,
             on_lost: OnLost::Cancel,
             wait,
             max_waiters: (self.rng.random_range(0..5) == 0).then_some(2),
             max_hold: self.sometimes(LEASE),
             min_hold: self.sometimes(LEASE).unwrap_or_default(),
-            once: once.then(|| Arc::new(OnceCall::new(ms(LEASE / 2), ""))),
+            once: once.then(|| Arc::new(OnceCall::new(OnceOptions::new(ms(LEASE / 2))))),
         };
         let (now, process) = (self.now, self.callers[caller].process);
         let id = self.processes[process].id;

@@ -40,6 +40,8 @@ pub(super) struct Table {
 struct TableInner {
     state: TableState,
     acquisitions: ByToken<Arc<Acquisition>>,
+    /// How many [`Work`](super::Work)s there are.
+    works: usize,
     /// Timers. Replaced ones are ignored when they are due.
     timers: BinaryHeap<Reverse<(Moment, OwnerToken)>>,
     /// When there are this many timers, those of ended calls are removed: theirs can be due in hours.
@@ -54,11 +56,14 @@ struct TableInner {
     blocked: HashSet<Id>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TableState {
     #[default]
     Open,
+    /// Only running functions can make calls.
     ShuttingDown,
+    /// The shutdown has stopped the functions, or they have all ended.
+    Stopped,
     /// The watchdog's thread has ended.
     Ended,
 }
@@ -199,7 +204,9 @@ impl Table {
     ) -> (Admission, Changed) {
         let mut changed = Changed::default();
         let mut inner = lock(&self.inner);
-        if inner.state != TableState::Open {
+        if inner.state != TableState::Open
+            && (inner.state != TableState::ShuttingDown || !acquisition.spec.inner)
+        {
             return (Admission::Refused(inner.state), changed);
         }
         let ticket = acquisition.ticket;
@@ -276,7 +283,7 @@ impl Table {
                 // a runtime that has ended would stay there forever
                 inner.blocked.clear();
                 // a shutdown waits for this
-                changed.wakes_thread |= inner.state == TableState::ShuttingDown;
+                changed.wakes_thread |= inner.state != TableState::Open;
             }
         } else if let Some(due) = effects.timer {
             changed.wakes_thread |= inner.set_timer(due, acquisition.ticket);
@@ -419,9 +426,31 @@ impl Table {
         lock(&self.inner).acquisitions.is_empty()
     }
 
-    /// Refuses further calls.
+    /// Whether a shutdown has nothing to wait for.
+    pub(super) fn is_idle(&self) -> bool {
+        let inner = lock(&self.inner);
+        inner.acquisitions.is_empty() && (inner.works == 0 || inner.state >= TableState::Stopped)
+    }
+
+    pub(super) fn begin_work(&self) {
+        lock(&self.inner).works += 1;
+    }
+
+    /// Returns whether the watchdog's thread has to be woken, because a shutdown waits for this.
+    pub(super) fn end_work(&self) -> bool {
+        let mut inner = lock(&self.inner);
+        inner.works -= 1;
+        inner.state != TableState::Open
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        lock(&self.inner).state == TableState::Open
+    }
+
+    /// Refuses further calls. The state never goes back.
     pub(super) fn close(&self, state: TableState) {
-        lock(&self.inner).state = state;
+        let mut inner = lock(&self.inner);
+        inner.state = inner.state.max(state);
     }
 }
 

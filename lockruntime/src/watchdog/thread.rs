@@ -3,10 +3,10 @@
 //! The thread turns each timer, reply and message into a step of an [`Acquisition`]. Requests run concurrently, each with its own timeout,
 //! so a slow key doesn't delay the others.
 //!
-//! A shutdown has three stages. It ends early when no acquisition is left.
+//! A shutdown has three stages. It ends early when no acquisition and no [`Work`](super::Work) is left.
 //!
-//! 1. At once, the table refuses new calls, and waiting calls leave their queues.
-//! 2. Shortly before the budget is over, running functions are stopped, and release their locks.
+//! 1. At once, the table refuses new calls, and waiting calls leave their queues. Calls that running functions make are exempt.
+//! 2. Shortly before the budget is over, running functions are stopped, and release their locks. All calls are refused.
 //! 3. When the budget is over, `shutdown` returns. The thread still sends the releases that are left.
 
 use std::future::poll_fn;
@@ -533,10 +533,10 @@ impl Thread {
 
     fn advance_shutdown(&mut self) {
         let now = clock::now();
-        let nothing_left = self.shared.table.is_empty() && self.backend_end == BackendEnd::Finished;
         let Some(shutdown) = &mut self.shutdown else {
             return;
         };
+        let nothing_left = self.shared.table.is_idle() && self.backend_end == BackendEnd::Finished;
         let over = |until: &Moment| nothing_left || now >= *until;
         for (_, done) in shutdown.waiting.extract_if(.., |(until, _)| over(until)) {
             // fails if the caller is gone
@@ -544,14 +544,18 @@ impl Thread {
         }
         if now >= shutdown.functions_until {
             shutdown.functions_until = Moment::END;
+            self.shared.table.close(TableState::Stopped);
             self.step_all(|| Input::FunctionsStop);
+            self.shared.stopped.send_replace(true);
+            self.finish_backend();
         }
     }
 
     /// Lets the backend finish its background work when there are no more requests.
     fn finish_backend(&mut self) {
         let ends = !self.open || self.shutdown.is_some();
-        if ends && self.shared.table.is_empty() && self.backend_end == BackendEnd::NotYet {
+        if ends && self.shared.table.is_idle() && self.backend_end == BackendEnd::NotYet {
+            self.shared.table.close(TableState::Stopped);
             self.backend_end = BackendEnd::Finishing;
             let finish = self.backend.finish();
             self.requests.push(Box::pin(async move {

@@ -12,18 +12,26 @@
 //! | `impl` of the framework's trait | `impl IntoResponse` | `impl Responder` |
 //! | anything else | with `or_else` | with `or_else` |
 //!
-//! [`IdempotencyKeys`] replays the first response if a request is repeated. [`WithManager`] gives handlers their manager. Without
-//! `WithManager`, handlers use the process's default manager.
+//! | Layer | What it does |
+//! |---|---|
+//! | [`RunToEnd`] | gives handlers their manager, and lets a function with `once` end even if its client leaves |
+//! | [`WithManager`] | only gives handlers their manager. Without one of the two, handlers use the process's default manager |
+//! | [`IdempotencyKeys`] | replays the first response if a request with the header `Idempotency-Key` is repeated |
 //!
-//! | Error | Status | The handler |
+//! | Error | Status | The locked function |
 //! |---|---|---|
 //! | [`Busy`](LockError::Busy) | 409, with `Retry-After` if the rest of the holder's lease is known | didn't run |
 //! | [`WaitTimedOut`](LockError::WaitTimedOut), [`ShuttingDown`](LockError::ShuttingDown), [`Backend`](LockError::Backend), [`NoQuorum`](LockError::NoQuorum), [`NotReplicated`](LockError::NotReplicated) | 503 | didn't run |
 //! | [`Lost`](LockError::Lost) | 503 | was stopped half-way: check what it did before you repeat the request |
 //! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was stopped half-way: check what it did before you repeat the request |
 //! | [`InvalidKey`](LockError::InvalidKey), [`OtherRequest`](LockError::OtherRequest) | 422 | didn't run |
+//! | [`Interrupted`](LockError::Interrupted) | 409 | was interrupted in an earlier request, and didn't run again |
 //! | [`NoResult`](LockError::NoResult) | 500 | ran for an earlier request, and didn't run again |
 //! | everything else: permission, configuration | 500 | didn't run |
+//!
+//! A locked function may call another one, and return its error. The status is then that of the inner error, but the outer function has
+//! begun, and may have done a part of its work. For the errors of the first two rows, the response says so with the `type`
+//! `urn:problem-type:lock-half-way`, see [`LockError::is_inner`]. No response says what your handler did outside of its locks.
 //!
 //! The response body follows RFC 9457 (`application/problem+json`), with a different `type` for each error. The body contains nothing about
 //! the storage. It contains the key only if you use [`Redact::in_problems`](crate::Redact::in_problems). Your middleware finds the error
@@ -34,6 +42,8 @@
 //! A handler that is dropped leaves the queue, or releases its lock, at once. axum drops the handler when the client closes the connection.
 //! **actix-web keeps the handler running**, because the client may still read the response. The handler then waits for a lock, or holds it,
 //! even if the client has gone. To have actix-web drop the handler, use `HttpServer::new(…).h1_allow_half_closed(false)`.
+//!
+//! A function with `once` must not be dropped after it has begun. Add [`RunToEnd`] for that.
 
 #[cfg(feature = "actix")]
 mod actix;
@@ -42,6 +52,7 @@ mod axum;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod idempotency;
+mod run_to_end;
 mod scope;
 
 #[cfg(feature = "dashboard")]
@@ -51,6 +62,7 @@ pub use idempotency::IdempotencyKeys;
 pub use idempotency::IdempotencyMiddleware;
 #[cfg(feature = "axum")]
 pub use idempotency::IdempotencyService;
+pub use run_to_end::{RunToEnd, RunToEndService};
 pub use scope::{ScopedService, WithManager};
 
 use crate::error::LockError;
@@ -71,18 +83,32 @@ struct Refusal {
 
 impl Refusal {
     fn of(error: &LockError) -> Self {
+        let own = Self::of_own_call(error);
+        if !error.is_inner() {
+            return own;
+        }
+        Self {
+            name: "lock-half-way",
+            title: "Stopped half-way",
+            detail: "This request has begun, and then didn't get a lock that it needs. Check what was done before you try again.",
+            ..own
+        }
+    }
+
+    /// The texts only speak of the step that needed the lock, because a handler may have done other work before it.
+    fn of_own_call(error: &LockError) -> Self {
         match error {
             LockError::Busy { .. } => Self {
                 status: 409,
                 name: "lock-busy",
                 title: "Busy",
-                detail: "Another request is doing this at the moment. Nothing was done; try again later.",
+                detail: "Another request is doing this at the moment, so this step didn't start. Try again later.",
             },
             LockError::WaitTimedOut { .. } => Self {
                 status: 503,
                 name: "lock-wait-timed-out",
                 title: "Wait timed out",
-                detail: "Other requests took too long. Nothing was done; try again later.",
+                detail: "Other requests took too long, so this step didn't start. Try again later.",
             },
             LockError::Lost { .. } => Self {
                 status: 503,
@@ -100,7 +126,7 @@ impl Refusal {
                 status: 503,
                 name: "lock-shutting-down",
                 title: "Shutting down",
-                detail: "The service is shutting down. Nothing was done; try again.",
+                detail: "The service is shutting down, so this step didn't start. Try again.",
             },
             LockError::Backend { .. }
             | LockError::NoQuorum { .. }
@@ -108,27 +134,35 @@ impl Refusal {
                 status: 503,
                 name: "lock-unavailable",
                 title: "Lock unavailable",
-                detail: "The lock for this request is not available. Nothing was done; try again later.",
+                detail: "The lock for this request is not available, so this step didn't start. Try again later.",
             },
-            LockError::InvalidKey { .. } => Self {
+            LockError::Interrupted { .. } => Self {
+                status: 409,
+                name: "lock-interrupted",
+                title: "Interrupted earlier",
+                detail: "An earlier attempt was stopped half-way, so this step didn't start again. Somebody has to check what was done.",
+            },
+            LockError::InvalidKey { misused: false, .. } => Self {
                 status: 422,
                 name: "lock-invalid-key",
                 title: "Invalid key",
-                detail: "A value in this request is empty or can't be used. Nothing was done.",
+                detail: "A value in this request is empty or can't be used, so this step didn't start.",
             },
             LockError::OtherRequest { .. } => Self {
                 status: 422,
                 name: "lock-other-request",
                 title: "Another request",
-                detail: "An earlier request had the same key and other content. Nothing was done.",
+                detail: "An earlier request had the same key and other content, so this step didn't start.",
             },
             LockError::AlreadyDone { .. } | LockError::NoResult { .. } => Self {
                 status: 500,
                 name: "lock-no-result",
                 title: "Already done",
-                detail: "This was done before, but its response is not available. Nothing was done again.",
+                detail: "This was done before, but its response is not available. It wasn't done again.",
             },
             LockError::InvalidLease { .. }
+            | LockError::InvalidKey { misused: true, .. }
+            | LockError::SharedThread { .. }
             | LockError::NotConfigured { .. }
             | LockError::Permission { .. }
             | LockError::SelfDeadlock { .. }
@@ -138,7 +172,7 @@ impl Refusal {
                 status: 500,
                 name: "lock-misconfigured",
                 title: "Internal server error",
-                detail: "The service is not set up for this. Nothing was done.",
+                detail: "The service is not set up for this, so this step didn't start.",
             },
         }
     }
@@ -163,7 +197,12 @@ impl Refusal {
 
 /// After how many seconds the client may try again, if that is known.
 fn retry_after(error: &LockError) -> Option<u64> {
-    let LockError::Busy { remaining, .. } = error else {
+    let LockError::Busy {
+        remaining,
+        inner: false,
+        ..
+    } = error
+    else {
         return None;
     };
     // rounded up, and at least one: after 0 seconds, the client would be refused again
@@ -196,6 +235,7 @@ mod tests {
                     mode,
                     remaining: Some(second),
                     waiting: None,
+                    inner: false,
                 },
                 409,
             ),
@@ -213,6 +253,7 @@ mod tests {
                     mode,
                     waited: second,
                     rank: Some(7),
+                    inner: false,
                 },
                 503,
             ),
@@ -224,12 +265,30 @@ mod tests {
                 },
                 503,
             ),
-            (LockError::ShuttingDown { key: key(), mode }, 503),
+            (
+                LockError::ShuttingDown {
+                    key: key(),
+                    mode,
+                    inner: false,
+                },
+                503,
+            ),
+            (
+                LockError::ShuttingDown {
+                    key: key(),
+                    mode,
+                    inner: true,
+                },
+                503,
+            ),
+            (LockError::Interrupted { key: key(), mode }, 409),
+            (LockError::SharedThread { key: key(), mode }, 500),
             (
                 LockError::Backend {
                     key: key(),
                     mode,
                     source: source(BackendErrorKind::Unreachable),
+                    inner: false,
                 },
                 503,
             ),
@@ -238,6 +297,7 @@ mod tests {
                     template: template(),
                     mode,
                     reason: "confidential".to_owned(),
+                    misused: false,
                 },
                 422,
             ),
@@ -283,6 +343,7 @@ mod tests {
             mode: Mode::Reject,
             remaining,
             waiting: None,
+            inner: false,
         }
     }
 
@@ -321,6 +382,7 @@ mod tests {
             let error = LockError::ShuttingDown {
                 key: key.redact(redact, "boleto:<id>"),
                 mode: Mode::Queue,
+                inner: false,
             };
             let problem = Refusal::of(&error).problem(Some(&error));
             serde_json::from_str::<serde_json::Value>(&problem).unwrap()["lock"].take()

@@ -3,6 +3,7 @@
 pub(crate) mod exits;
 pub(crate) mod holding;
 pub(crate) mod loss;
+pub(crate) mod marks;
 pub(crate) mod nesting;
 pub(crate) mod once;
 pub(crate) mod processes;
@@ -175,7 +176,10 @@ macro_rules! conformance {
             sharing::a_writer_that_leaves, sharing::permits_differ, sharing::leases_of_their_own,
             sharing::bounds_of_shared_locks, sharing::nested_access, sharing::shared_limits,
             once::later_calls_get_the_value, once::waiting_calls_get_the_value, once::stored_after_an_outage, once::results_expire,
-            once::values_that_do_not_fit, once::no_lock_of_its_own, once::with_the_attribute,
+            once::values_that_do_not_fit, once::no_lock_of_its_own, once::with_the_attribute, once::waiting_calls_get_a_value_that_has_expired,
+            marks::every_interruption_leaves_a_mark, marks::a_lost_lock_leaves_a_mark, marks::refuse_runs_nothing_until_the_mark_is_gone,
+            marks::a_call_that_never_began_leaves_no_mark, marks::an_error_that_arrives_late_still_removes_its_mark,
+            marks::a_mark_ends_with_the_time_of_once, marks::a_mark_can_be_forgotten_during_min_hold,
         }
     };
     (@$runtime:tt $storage:ty, alone) => {

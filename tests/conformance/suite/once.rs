@@ -48,9 +48,15 @@ pub(crate) async fn later_calls_get_the_value<S: Storage>(scene: Scene<S>) {
     let lock = || manager.lock(&scene.key).once(DAY);
     let failed = lock().run(async { Err::<usize, _>("no") }).await;
     assert_eq!(failed.unwrap(), Err("no"));
-    let endless = lock().run(std::future::pending::<Result<usize, String>>());
-    let cancelled = tokio::time::timeout(timing::millis(50), endless).await;
-    assert!(cancelled.is_err());
+    let begun = Notify::new();
+    let endless = lock().run(async {
+        begun.notify_one();
+        std::future::pending::<Result<usize, String>>().await
+    });
+    tokio::select! {
+        ended = endless => panic!("{ended:?}"),
+        () = begun.notified() => {}
+    }
     assert_eq!(other.stored_result(&scene.key).await.unwrap(), None);
     assert_eq!(scene.once(&other, &runs).await.unwrap(), Ok(done(1, false)));
     for manager in [&manager, &other, &manager] {
@@ -65,7 +71,8 @@ pub(crate) async fn later_calls_get_the_value<S: Storage>(scene: Scene<S>) {
         Ok(done(2, false))
     );
     scene.forget(&other).await;
-    scene.end(0).await;
+    // the cancelled call
+    scene.end(1).await;
 }
 
 /// Waiting calls with `once` get the value together, and the lock goes to the first call without it.
@@ -290,5 +297,29 @@ pub(crate) async fn with_the_attribute<S: Storage>(scene: Scene<S>) {
     }
     assert_eq!(runs.load(Ordering::SeqCst), 4);
     scene.forget(&manager).await;
+    scene.end(0).await;
+}
+
+/// The function takes longer than its result is kept. The calls that have waited for it get its value, and a later call runs again.
+pub(crate) async fn waiting_calls_get_a_value_that_has_expired<S: Storage>(scene: Scene<S>) {
+    let managers = [(); 3].map(|()| scene.storage.manager());
+    let (keep, runs) = (timing::millis(20), AtomicUsize::new(0));
+    let call = async |manager: &LockManager| {
+        let function = async {
+            scene.until_waiting(manager, 3).await;
+            timing::pass(keep * 2).await;
+            pay(&runs).await
+        };
+        let paid = manager.lock(&scene.key).once(keep).run(function).await;
+        paid.unwrap().unwrap().value
+    };
+    let calls = futures_util::future::join_all(managers.iter().cycle().take(4).map(call));
+    assert_eq!(timing::soon("all have the value", calls).await, [1; 4]);
+    timing::pass(keep).await;
+    assert_eq!(
+        scene.once(&managers[1], &runs).await.unwrap(),
+        Ok(done(2, false))
+    );
+    scene.forget(&managers[0]).await;
     scene.end(0).await;
 }

@@ -4,6 +4,8 @@
 //! leaves nothing half done. There are no timers: the next request for a key removes the holders whose leases are over. If callers wait,
 //! that request is one of their heartbeats.
 
+mod attempts;
+
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -12,16 +14,17 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use super::{
-    AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, CallerConnection,
-    CallerConnections, Capabilities, FindConnection, Handoff, HeartbeatReply, HeartbeatRequest,
-    Held, Holder, Inventory, Listed, Listing, LockState, Notifier, Pending, RECORD_VERSION,
-    ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot, StoredResult,
+    AcquireReply, AcquireRequest, Acquired, AttemptEnd, Backend, BackendError, BoxFuture,
+    CallerConnection, CallerConnections, Capabilities, FindConnection, Handoff, HeartbeatReply,
+    HeartbeatRequest, Held, Holder, Inventory, Listed, Listing, LockState, Notifier, Pending,
+    RECORD_VERSION, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
     WaitingTicket, WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 use crate::options::{Mode, Sharing};
 use crate::token::{ByToken, FencingToken, OwnerToken, ProcessId};
+use attempts::{AllAttempts, Waiters};
 
 /// How many dead tickets one call removes at most, as on a server.
 const DROPS: usize = 64;
@@ -36,7 +39,7 @@ pub struct MemoryBackend {
 #[derive(Default)]
 pub(crate) struct Store {
     locks: HashMap<Arc<str>, Lock>,
-    results: Results,
+    attempts: AllAttempts,
     granter: Granter,
 }
 
@@ -46,29 +49,6 @@ struct Granter {
     channels: HashMap<Arc<str>, Notifier>,
     /// The last number, of places and tokens alike.
     last: u64,
-}
-
-/// The stored results of calls with `once`, each with its end.
-#[derive(Default)]
-struct Results {
-    by_record: HashMap<Arc<str>, (Arc<[u8]>, Moment)>,
-    /// At this number of results, the expired ones are removed.
-    most: usize,
-}
-
-impl Results {
-    fn get(&self, record: &str, now: Moment) -> Option<&(Arc<[u8]>, Moment)> {
-        self.by_record.get(record).filter(|(_, until)| *until > now)
-    }
-
-    fn insert(&mut self, record: &Arc<str>, result: &StoredResult, now: Moment) {
-        if self.by_record.len() >= self.most {
-            self.by_record.retain(|_, (_, until)| *until > now);
-            self.most = 2 * self.by_record.len() + DROPS;
-        }
-        let result = (Arc::clone(&result.text), now + result.keep);
-        self.by_record.insert(Arc::clone(record), result);
-    }
 }
 
 #[derive(Default)]
@@ -155,16 +135,29 @@ impl Store {
 }
 
 impl Store {
-    pub(crate) fn acquire(&mut self, request: &AcquireRequest, now: Moment) -> Acquired {
+    pub(crate) fn acquire(&mut self, request: &AcquireRequest, now: Moment) -> AcquireReply {
         if request.once
-            && let Some((result, _)) = self.results.get(&request.record, now)
+            && let Some(result) = self.attempts.result_for(request, now)
         {
-            let result = Arc::clone(result);
-            return Acquired::Done { result };
+            return AcquireReply::new(Ok(Acquired::Done { result }), 0);
         }
-        self.change(&request.record, |granter, lock| {
+        let acquired = self.change(&request.record, |granter, lock| {
             granter.acquire(lock, request, now)
-        })
+        });
+        let mut reply = AcquireReply::new(Ok(acquired), 0);
+        if let (Some(lasts), Ok(Acquired::Held { .. })) = (request.mark, &reply.outcome) {
+            let attempts = self.attempts.of(&request.record, now);
+            reply.interrupted = attempts.mark(request.ticket, now + lasts);
+        }
+        reply
+    }
+
+    /// The ticket that holds a lock alone, or one of several.
+    fn holder(&self, record: &str, now: Moment) -> Option<OwnerToken> {
+        let mut owners = self.locks.get(record)?.owners.iter();
+        owners
+            .find(|owner| owner.until > now)
+            .map(|owner| owner.ticket)
     }
 
     /// Changes one lock. The store only keeps it if somebody holds it or waits for it afterwards.
@@ -221,31 +214,41 @@ impl Store {
             ticket,
             sharing,
             keep,
-            result,
             ..
         } = request;
-        if let Some(result) = result {
-            self.store_result(record, *ticket, result, now);
+        if request.result.is_some() || request.attempt.is_some() {
+            self.end_attempt(request, now);
         }
         self.release_ticket(record, *ticket, *sharing, *keep, now)
     }
 
-    /// Stores the result of `ticket`, unless somebody else has the lock by now. Waiting tickets with `once` leave the queue.
-    fn store_result(
-        &mut self,
-        record: &Arc<str>,
-        ticket: OwnerToken,
-        result: &StoredResult,
-        now: Moment,
-    ) {
+    /// Settles the ticket's mark, and stores its result unless somebody else has the lock by now. Waiting tickets with `once` then leave
+    /// the queue.
+    fn end_attempt(&mut self, request: &ReleaseRequest, now: Moment) {
+        let (ticket, holder) = (request.ticket, self.holder(&request.record, now));
+        let (holds, others) = (
+            holder == Some(ticket),
+            holder.is_some_and(|of| of != ticket),
+        );
         let mut nobody = Lock::default();
-        let lock = self.locks.get_mut(record).unwrap_or(&mut nobody);
-        lock.expire(now);
-        let others = !lock.owners.is_empty() && lock.owner(ticket).is_none();
-        if others || self.results.get(record, now).is_some() {
-            return;
+        let lock = self.locks.get_mut(&request.record).unwrap_or(&mut nobody);
+        let waiters = lock.queue.last_key_value().map(|(last, _)| Waiters {
+            last: *last,
+            until: lock.presence.values().copied().max().unwrap_or(now),
+        });
+        let attempts = self.attempts.of(&request.record, now);
+        match request.attempt {
+            Some(AttemptEnd::Failed) => attempts.unmark(ticket),
+            Some(AttemptEnd::Interrupted) if holds => attempts.interrupt(ticket, waiters),
+            Some(AttemptEnd::Succeeded) if holds || !others && attempts.has_mark(ticket) => {
+                attempts.clear_marks();
+            }
+            Some(AttemptEnd::Interrupted | AttemptEnd::Succeeded) | None => {}
         }
-        self.results.insert(record, result, now);
+        let Some(result) = request.result.as_ref().filter(|_| !others) else {
+            return;
+        };
+        attempts.store(result, waiters, now);
         let mut informed = HashSet::new();
         let once = |(number, waiting): (&u64, &Ticket)| waiting.once.then_some(*number);
         for number in lock.queue.iter().filter_map(once).collect::<Vec<_>>() {
@@ -265,6 +268,9 @@ impl Store {
     pub(crate) fn withdraw(&mut self, request: &WithdrawRequest, now: Moment) -> Released {
         if let Some(lock) = self.locks.get_mut(&request.record) {
             lock.remove(request.ticket);
+        }
+        if request.unmark {
+            (self.attempts.of(&request.record, now)).unmark(request.ticket);
         }
         self.release_ticket(&request.record, request.ticket, request.sharing, None, now)
     }
@@ -552,6 +558,7 @@ impl Backend for MemoryBackend {
             handoff_messages: true,
             shares: true,
             once: true,
+            marks: true,
             ..Capabilities::new()
         }
     }
@@ -577,8 +584,8 @@ impl Backend for MemoryBackend {
     }
 
     fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
-        let acquired = lock(&self.store).acquire(&request, clock::now());
-        Box::pin(ready(AcquireReply::new(Ok(acquired), 0)))
+        let reply = lock(&self.store).acquire(&request, clock::now());
+        Box::pin(ready(reply))
     }
 
     fn heartbeat(
@@ -646,11 +653,17 @@ impl Backend for MemoryBackend {
         forget: bool,
     ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let (mut store, now) = (lock(&self.store), clock::now());
-        let left = store.results.get(record, now);
-        let left = left.map(|(_, until)| until.since(now));
+        let left = store.attempts.result_left(record, now);
         if forget {
-            store.results.by_record.remove(record);
+            let holder = store.holder(record, now);
+            store.attempts.forget(record, holder);
         }
+        Box::pin(ready(Ok(left)))
+    }
+
+    fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        let (store, now) = (lock(&self.store), clock::now());
+        let left = (store.attempts).mark_left(record, store.holder(record, now), now);
         Box::pin(ready(Ok(left)))
     }
 
@@ -708,8 +721,7 @@ impl CallerConnection for Mutex<Store> {
     }
 
     fn acquire(self: Arc<Self>, request: AcquireRequest, _last: u64) -> Pending<AcquireReply> {
-        let acquired = lock(&self).acquire(&request, clock::now());
-        Pending::Now(AcquireReply::new(Ok(acquired), 0))
+        Pending::Now(lock(&self).acquire(&request, clock::now()))
     }
 
     fn release(

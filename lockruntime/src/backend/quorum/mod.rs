@@ -313,6 +313,8 @@ impl Quorum {
             mode: Mode::Reject,
             sharing: Sharing::Alone,
             once: false,
+            waited_as: None,
+            mark: None,
             max_waiters: None,
             // a short lease: if the lock is released meanwhile, these few nodes keep it for at most this time
             lease: renew.lease.min(renew.timeout * 4),
@@ -348,6 +350,7 @@ impl Backend for QuorumBackend {
             handoff_messages: true,
             shares: false,
             once: false,
+            marks: false,
             longest_lease: LONGEST_LEASE,
         }
     }

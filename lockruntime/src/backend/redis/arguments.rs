@@ -89,10 +89,6 @@ pub(super) fn release(request: &ReleaseRequest, command: &mut Cmd) {
     if let Some(keep) = request.keep {
         number(millis_up(keep), command);
     }
-    if let Some(result) = &request.result {
-        command.write_arg(&result.text);
-        number(millis_up(result.keep), command);
-    }
 }
 
 pub(super) fn withdraw(request: &WithdrawRequest, command: &mut Cmd) {

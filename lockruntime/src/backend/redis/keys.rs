@@ -10,8 +10,9 @@ pub(super) const HOLDERS: usize = 3;
 /// The suffixes of the keys: queue, waiting tickets, last number, presence, holders, records of the holders.
 const SUFFIXES: [&str; SHARED - 1] = ["", ":w", ":n", ":p", ":h", ":r"];
 
-/// The suffix of the key with a stored result.
-const RESULT: &str = ":d";
+/// The number of additional keys of a call with `once`, and their suffixes: the result, the marks, the result for late waiters.
+pub(super) const ONCE: usize = 3;
+const ONCE_SUFFIXES: [&str; ONCE] = [":d", ":m", ":l"];
 
 /// The keys in the order of the scripts. The record's key has no braces, so a cluster hashes all of it. The other keys contain it in
 /// braces, so they are in the same slot.
@@ -36,17 +37,17 @@ pub(super) fn write(record: &str, count: usize, command: &mut Cmd) {
     write_with(record, count, false, command);
 }
 
-/// The same. With `result`, the key of the stored result follows the first five.
-pub(super) fn write_with(record: &str, count: usize, result: bool, command: &mut Cmd) {
+/// The same. With `once`, the keys of such a call follow the first five.
+pub(super) fn write_with(record: &str, count: usize, once: bool, command: &mut Cmd) {
     command.write_arg(record.as_bytes());
     let (alone, holders) = SUFFIXES.split_at(ALONE - 1);
-    let result = result.then_some(&RESULT);
+    let once: &[&str] = if once { &ONCE_SUFFIXES } else { &[] };
     let mut key = String::with_capacity(record.len() + 20);
     for part in ["lib_mutex_queue:{", record, "}"] {
         key.push_str(part);
     }
     let queue = key.len();
-    for suffix in (alone.iter().chain(result)).chain(holders.iter().take(count - ALONE)) {
+    for suffix in (alone.iter().chain(once)).chain(holders.iter().take(count - ALONE)) {
         key.push_str(suffix);
         command.write_arg(key.as_bytes());
         key.truncate(queue);
@@ -57,11 +58,6 @@ pub(super) fn write_with(record: &str, count: usize, result: bool, command: &mut
 pub(super) fn of_holders(record: &str) -> [String; HOLDERS] {
     let [record, .., holders, records] = shared(record);
     [record, holders, records]
-}
-
-/// The key of the stored result.
-pub(super) fn of_result(record: &str) -> String {
-    format!("lib_mutex_queue:{{{record}}}{RESULT}")
 }
 
 /// The record's key, from any key that only exists while somebody holds the lock or waits for it.

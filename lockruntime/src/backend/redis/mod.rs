@@ -10,6 +10,7 @@ mod info;
 mod keys;
 #[cfg(feature = "quorum")]
 mod node;
+mod once;
 mod operating;
 mod recent;
 mod record;
@@ -171,9 +172,9 @@ impl RedisShared {
         }
         // both calls use one route, so the time to connect counts once
         loop {
-            let (record, keys) = (route.record, count + usize::from(scripts.result));
+            let (record, keys) = (route.record, count + usize::from(scripts.once) * keys::ONCE);
             let write = |connection: &Connection, command: &mut Cmd| {
-                keys::write_with(record, count, scripts.result, command);
+                keys::write_with(record, count, scripts.once, command);
                 arguments(connection, command);
             };
             let (connection, value) = self.call(route, script, keys, write).await?;
@@ -200,6 +201,9 @@ impl RedisShared {
             let until = connection.server_now() + millis_up(request.valid);
             last.store(until, Ordering::Relaxed);
             arguments::acquire(request, connection, until, command);
+            if request.once {
+                once::acquire_arguments(request, command);
+            }
         };
         let scripts = if request.once {
             &self.scripts.acquire_once
@@ -225,7 +229,9 @@ impl RedisShared {
             };
             connection.set_server_time(now, clock::now());
             if let Some(acquired) = acquired {
-                return self.confirm(&connection, request, acquired, last).await;
+                let mut reply = self.confirm(&connection, request, acquired, last).await;
+                reply.interrupted = once::found_mark(&value);
+                return reply;
             }
         }
         AcquireReply::new(Err(clock_jumps(self.topology.name())), 0)
@@ -301,14 +307,15 @@ impl RedisShared {
     }
 
     async fn release(&self, request: &ReleaseRequest) -> Result<Released, BackendError> {
-        let scripts = match request.result {
-            Some(_) => &self.scripts.release_once,
-            None => &self.scripts.release,
+        let (connection, value) = if request.result.is_some() || request.attempt.is_some() {
+            self.end_attempt(request).await?
+        } else {
+            let mut route = self.route(&request.record, request.timeout);
+            let write = |_: &Connection, command: &mut Cmd| arguments::release(request, command);
+            let called =
+                self.call_either(&mut route, &self.scripts.release, request.sharing, write);
+            called.await.map_err(|no| no.error)?
         };
-        let mut route = self.route(&request.record, request.timeout);
-        let write = |_: &Connection, command: &mut Cmd| arguments::release(request, command);
-        let called = self.call_either(&mut route, scripts, request.sharing, write);
-        let (connection, value) = called.await.map_err(|no| no.error)?;
         let released = reply::released(&value).ok_or_else(|| connection.unreadable_reply())?;
         Ok(self.confirmed(released))
     }
@@ -316,24 +323,17 @@ impl RedisShared {
     async fn withdraw(&self, request: &WithdrawRequest) -> Result<Withdrawn, BackendError> {
         let mut route = self.route(&request.record, request.timeout);
         let write = |_: &Connection, command: &mut Cmd| arguments::withdraw(request, command);
-        let called = self.call_either(&mut route, &self.scripts.withdraw, request.sharing, write);
+        let scripts = if request.unmark {
+            &self.scripts.withdraw_once
+        } else {
+            &self.scripts.withdraw
+        };
+        let called = self.call_either(&mut route, scripts, request.sharing, write);
         let (connection, value) = called.await.map_err(|no| no.error)?;
         let (now, released) =
             reply::withdrawn(&value).ok_or_else(|| connection.unreadable_reply())?;
         connection.set_server_time(now, clock::now());
         Ok(Withdrawn::new(self.confirmed(released), now))
-    }
-
-    /// How long a stored result is still kept.
-    async fn result(&self, record: &str, forget: bool) -> Result<Option<Duration>, BackendError> {
-        let mut route = self.query_route(record);
-        let write = |_: &Connection, command: &mut Cmd| {
-            command.arg(keys::of_result(record));
-            command.arg(if forget { "forget" } else { "" });
-        };
-        let called = self.call(&mut route, &self.scripts.result, 1, write).await;
-        let (_, value) = called.map_err(|no| no.error)?;
-        Ok(reply::number(&value).map(Duration::from_millis))
     }
 
     async fn snapshot(&self, record: &str) -> Result<Snapshot, BackendError> {
@@ -389,6 +389,7 @@ impl Backend for RedisBackend {
             handoff_messages: true,
             shares: true,
             once: true,
+            marks: true,
             ..Capabilities::new()
         }
     }
@@ -444,7 +445,7 @@ impl Backend for RedisBackend {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
             let released = shared.release(&request).await;
-            if request.keep.is_none() && released.is_ok() {
+            if released.is_ok() {
                 shared.recent.add(RecentRelease::Lock(request));
             }
             released
@@ -483,7 +484,12 @@ impl Backend for RedisBackend {
         forget: bool,
     ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let (shared, record) = (Arc::clone(&self.shared), record.to_owned());
-        Box::pin(async move { shared.result(&record, forget).await })
+        Box::pin(async move { Ok(shared.left(&record, forget).await?.result) })
+    }
+
+    fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        let (shared, record) = (Arc::clone(&self.shared), record.to_owned());
+        Box::pin(async move { Ok(shared.left(&record, false).await?.mark) })
     }
 
     fn caller_connections(&self) -> Option<CallerConnections> {

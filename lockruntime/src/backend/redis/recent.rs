@@ -2,7 +2,8 @@
 //!
 //! Redis replicates asynchronously. A master that is replaced may have confirmed a release without passing it on. Its successor then keeps the
 //! lock for the rest of the lease, although nobody holds it. So the latest releases and withdrawals are repeated on each new connection. That
-//! is safe: both only concern the ticket that they name, and a ticket is never used again. A release stores the result of `once` again, too.
+//! is safe: both only concern the ticket that they name, and a ticket is never used again. A release stores the result of `once` again,
+//! and keeps the lock for the rest of its `min_hold`.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -76,13 +77,18 @@ impl Recent {
         let last = recent.back().map_or(Moment::ZERO, |(at, _)| *at);
         recent.retain(|(at, _)| last.since(*at) <= WINDOW);
         let since = |(at, mut request)| {
-            if let RecentRelease::Lock(release) = &mut request
-                && let Some(result) = &mut release.result
-            {
-                let passed = now.since(at);
-                result.keep = result.keep.saturating_sub(passed);
-                if passed > RESULT_WINDOW || result.keep < Duration::from_millis(1) {
-                    release.result = None;
+            let RecentRelease::Lock(release) = &mut request else {
+                return request;
+            };
+            let passed = now.since(at);
+            let rest =
+                |time: Duration| time.checked_sub(passed).filter(|rest| rest.as_millis() > 0);
+            release.keep = release.keep.and_then(rest);
+            if let Some(result) = &mut release.result {
+                match rest(result.keep).filter(|_| passed <= RESULT_WINDOW) {
+                    Some(keep) => result.keep = keep,
+                    // without its result, the attempt keeps its mark
+                    None => (release.result, release.attempt) = (None, None),
                 }
             }
             request
@@ -133,6 +139,7 @@ mod tests {
             sharing: Sharing::Alone,
             keep: None,
             result,
+            attempt: None,
             timeout: Duration::ZERO,
         })
     }

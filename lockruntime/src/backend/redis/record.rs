@@ -127,6 +127,8 @@ mod tests {
             mode: Mode::Queue,
             sharing,
             once: false,
+            waited_as: None,
+            mark: None,
             max_waiters: None,
             lease: Duration::from_secs(30),
             presence_timeout: Duration::from_secs(2),

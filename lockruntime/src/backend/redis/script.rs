@@ -80,8 +80,8 @@ pub(super) struct Pair {
     /// For exclusive locks. It replies `SHARED` if the other script is needed.
     pub(super) alone: Script,
     pub(super) shared: Script,
-    /// Whether the scripts also need the key of the stored result.
-    pub(super) result: bool,
+    /// Whether the scripts also need the keys of a call with `once`.
+    pub(super) once: bool,
 }
 
 impl Pair {
@@ -89,12 +89,12 @@ impl Pair {
         Self {
             alone,
             shared,
-            result: false,
+            once: false,
         }
     }
 
-    fn with_result(mut self) -> Self {
-        self.result = true;
+    fn with_once(mut self) -> Self {
+        self.once = true;
         self
     }
 }
@@ -111,12 +111,32 @@ pub(super) struct Scripts {
     /// For calls with `once`.
     pub(super) acquire_once: Pair,
     pub(super) release_once: Pair,
+    pub(super) withdraw_once: Pair,
     pub(super) result: Script,
+}
+
+macro_rules! text {
+    ($($part:literal),*) => {
+        concat!($(include_str!(concat!("scripts/", $part, ".lua"))),*)
+    };
 }
 
 macro_rules! script {
     ($($part:literal),*) => {
-        Script::new(concat!($(include_str!(concat!("scripts/", $part, ".lua"))),*))
+        Script::new(text!($($part),*))
+    };
+}
+
+/// An acquire script for calls with `once`. It becomes a function, because the mark depends on what it returns.
+macro_rules! marking {
+    ($($part:literal),*) => {
+        Script::new(concat!(
+            text!("once/marks", "once/acquire"),
+            "local function acquire()\n",
+            text!($($part),*),
+            "end\n",
+            text!("once/mark")
+        ))
     };
 }
 
@@ -168,8 +188,7 @@ impl Scripts {
             snapshot: script!("prelude", "snapshot"),
             list: script!("prelude", "list"),
             acquire_once: Pair::new(
-                script!(
-                    "once/acquire",
+                marking!(
                     "acquire_fast",
                     "request",
                     "prelude",
@@ -179,8 +198,7 @@ impl Scripts {
                     "handoff",
                     "acquire_unheld"
                 ),
-                script!(
-                    "once/acquire",
+                marking!(
                     "request",
                     "prelude",
                     "queue",
@@ -190,10 +208,11 @@ impl Scripts {
                     "shared/acquire"
                 ),
             )
-            .with_result(),
+            .with_once(),
             release_once: Pair::new(
-                script!("prelude", "handoff", "once/store", "release"),
+                script!("once/marks", "prelude", "handoff", "once/store", "release"),
                 script!(
+                    "once/marks",
                     "prelude",
                     "queue",
                     "handoff",
@@ -202,8 +221,27 @@ impl Scripts {
                     "shared/release"
                 ),
             )
-            .with_result(),
-            result: script!("once/result"),
+            .with_once(),
+            withdraw_once: Pair::new(
+                script!(
+                    "once/marks",
+                    "once/unmark",
+                    "prelude",
+                    "handoff",
+                    "withdraw"
+                ),
+                script!(
+                    "once/marks",
+                    "once/unmark",
+                    "prelude",
+                    "queue",
+                    "handoff",
+                    "shared/prelude",
+                    "shared/withdraw"
+                ),
+            )
+            .with_once(),
+            result: script!("once/marks", "prelude", "once/result"),
         }
     }
 

@@ -4,7 +4,7 @@
 --          {'HANDOFF'}                              a ticket of another process has the lock
 --          {'HANDOFF_HERE', ticket, number, token}  this ticket of the same process has the lock, for its full lease
 --          {'KEPT'}                                 the lock stays locked, see argument 2
---          {'ABSENT'} or {'OTHER'}                  the ticket didn't hold the lock; nothing was changed
+--          {'ABSENT'} or {'OTHER'}                  the ticket didn't hold the lock; if nobody did, the next ticket has it now
 --          {'SHARED'}                               see the prelude
 if ARGV[2] then
   local no = not_held(ARGV[1])
@@ -12,4 +12,12 @@ if ARGV[2] then
   redis.call('PEXPIRE', L, ARGV[2])
   return { 'KEPT' }
 end
-return hand_off(ARGV[1], held)
+local reply = hand_off(ARGV[1], held)
+-- a lock that was kept for min_hold may have expired a moment before this release, and the next ticket must not wait for a heartbeat
+if reply[1] == 'ABSENT' and redis.call('EXISTS', L) == 0 and redis.call('EXISTS', Q) == 1 then
+  clock()
+  local name, arrival, entry, ends = head()
+  if name and grant(name, arrival, entry, ends)[1] == 'SHARED' then return { 'SHARED' } end
+  forget_presences()
+end
+return reply

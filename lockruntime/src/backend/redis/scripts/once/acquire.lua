@@ -1,7 +1,17 @@
--- Returns the stored result of a call with `once`, if there is one. Comes before acquire.lua.
--- KEYS: the result's key follows the first five   Returns: {'DONE', now, result}
-local result = redis.call('GET', KEYS[6])
+-- The beginning of acquire.lua for a call with `once`: returns the stored result, if there is one. The rest of acquire.lua follows as the
+-- function `acquire`, and then mark.lua.
+-- KEYS: the three keys of marks.lua follow the first five
+-- ARGV: as in acquire.lua, then for how many ms the mark lasts or '', and the call's first arrival number or ''
+-- Returns: {'DONE', now, result}, or what mark.lua returns
+local waited_as, lasts = table.remove(ARGV), table.remove(ARGV)
+local result = redis.call('GET', D)
+if not result and waited_as ~= '' then
+  local late = redis.call('GET', LATE)
+  if late and tonumber(waited_as) <= (tonumber(string.sub(late, 1, 16)) or 0) then result = string.sub(late, 17) end
+end
 if result then
   local time = redis.call('TIME')
   return { 'DONE', time[1] * 1000 + math.floor(time[2] / 1000), result }
 end
+-- if the key has a foreign type, this fails before the ticket has the lock
+redis.call('ZCARD', M)

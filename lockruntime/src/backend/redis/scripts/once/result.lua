@@ -1,5 +1,17 @@
--- How long a stored result is still kept.
--- KEYS: 1 the result   ARGV: 1 'forget' to delete it   Returns: ms, negative if there is no result
-local left = redis.call('PTTL', KEYS[1])
-if ARGV[1] == 'forget' then redis.call('DEL', KEYS[1]) end
-return left
+-- How long the result and the last mark of an interrupted attempt are still kept. The holder's own mark doesn't count.
+-- KEYS: as in marks.lua   ARGV: 1 'forget' to delete them   Returns: {ms of the result, ms of the mark}, negative if there is none
+clock()
+local holder = redis.pcall('GETRANGE', L, '10', '41')
+local forget, left, marked = ARGV[1] == 'forget', redis.call('PTTL', D), -1
+local marks = redis.call('ZRANGE', M, '0', '-1', 'WITHSCORES')
+for i = 1, #marks, 2 do
+  if marks[i] ~= holder then
+    if marks[i + 1] + 0 > now then marked = marks[i + 1] - now end
+    if forget then redis.call('ZREM', M, marks[i]) end
+  end
+end
+if forget then
+  redis.call('DEL', D, LATE)
+  expire_marks()
+end
+return { left, marked }

@@ -1,18 +1,39 @@
--- Stores the result of a call with `once`, unless somebody else has the lock by now. Comes before release.lua.
--- KEYS: the result's key follows the first five
--- ARGV: as in release.lua, then the result, and for how many ms it is kept
+-- Ends an attempt with `once`: settles its mark, and stores its result unless somebody else has the lock by now. Comes before release.lua.
+-- KEYS: as in marks.lua
+-- ARGV: as in release.lua, then 'succeeded', 'failed', 'interrupted' or '', the result or '', for how many ms it is kept, and the arrival
+--       number up to which the queue has been searched
+-- Returns: {'MORE', number} if the queue is longer than one call searches; the lock isn't released yet. Else as release.lua
 -- Waiting tickets with `once` don't need the lock any more, so they leave the queue. One ticket of each channel gets a message with the token 0.
 -- It sends another request, and gets the result for its whole process. If the message is lost, a heartbeat shows that the tickets have left.
-local kept, result = table.remove(ARGV), table.remove(ARGV)
-local function store()
-  local held = redis.call('GET', L)
-  if held and (not is_ours(held) or owner_of(held) ~= ARGV[1]) then return end
-  -- first, and without a change: a server without free memory refuses a script only if its first write needs memory
-  if held then redis.call('PEXPIRE', L, math.max(redis.call('PTTL', L), 1)) end
+local STEP = 500 -- how many waiting tickets one call looks at
+local searched, kept, result, ending = table.remove(ARGV), table.remove(ARGV), table.remove(ARGV), table.remove(ARGV)
+local record = redis.call('GET', L)
+local holds = record and is_ours(record) and owner_of(record) == ARGV[1]
+-- first, and without a change: a server without free memory refuses a script only if its first write needs memory
+if holds then redis.call('PEXPIRE', L, math.max(redis.call('PTTL', L), 1)) end
+-- a queue lasts for longer than its waiters count as alive; negative if nobody waits
+local waiters_left = redis.call('PTTL', Q)
+
+local own_mark = redis.call('ZSCORE', M, ARGV[1])
+if ending == 'failed' then
+  redis.call('ZREM', M, ARGV[1])
+elseif ending == 'succeeded' and (holds or own_mark and not record) then
+  redis.call('DEL', M)
+elseif ending == 'interrupted' and holds and (own_mark or waiters_left > 0) then
+  clock()
+  redis.call('ZREM', M, ARGV[1])
+  redis.call('ZADD', M, 'GT', math.max(tonumber(own_mark or 0), waiters_left > 0 and now + waiters_left or 0), ARGV[1] .. '!')
+end
+expire_marks()
+
+if result ~= '' and (holds or not record) then
   -- a newer owner may have stored its result already
-  if not redis.call('SET', KEYS[6], result, 'NX', 'PX', kept) then return end
+  if redis.call('SET', D, result, 'NX', 'PX', kept) and waiters_left > tonumber(kept) then
+    local last = redis.call('ZRANGE', Q, '-1', '-1', 'WITHSCORES')[2]
+    redis.call('SET', LATE, string.format('%016.0f', last) .. result, 'PX', waiters_left)
+  end
   local informed = {}
-  local names = redis.call('ZRANGE', Q, 0, -1, 'WITHSCORES')
+  local names = redis.call('ZRANGE', Q, '(' .. searched, '+inf', 'BYSCORE', 'LIMIT', 0, STEP, 'WITHSCORES')
   for i = 1, #names, 2 do
     local entry = redis.call('HGET', W, names[i])
     if entry and string.find(entry, '"once":true', 1, true) then
@@ -25,6 +46,6 @@ local function store()
     end
   end
   forget_presences()
+  if #names == 2 * STEP then return { 'MORE', string.format('%.0f', names[#names]) } end
 end
-store()
 local held = false -- release.lua checks it

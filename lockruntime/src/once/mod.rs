@@ -1,14 +1,17 @@
 //! Functions that run once: their values are stored, and later calls return them.
 
+mod attempt;
+mod json;
+
 use std::future::Future;
 use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::clock;
 use crate::error::LockError;
 use crate::stored::OnceCall;
+pub(crate) use attempt::Attempt;
 
 /// The return type of a function with `once`: `Result<T, E>`, or `()` with `mode = "skip"`. The value `T` is stored as JSON.
 #[diagnostic::on_unimplemented(
@@ -73,30 +76,31 @@ pub trait Storable: Sized {
 #[diagnostic::do_not_recommend]
 impl<T: Serialize + DeserializeOwned> Storable for T {
     fn write(&self) -> serde_json::Result<Vec<u8>> {
-        serde_json::to_vec(self)
+        json::write(self)
     }
 
     fn read(json: &[u8]) -> serde_json::Result<Self> {
-        serde_json::from_slice(json)
+        json::read(json)
     }
 }
 
-/// Runs the function. If it succeeds, its lock is released together with its value.
+/// Runs the function, unless its call refuses to. If it succeeds, its lock is released together with its value.
 pub async fn stored<R, F: Future<Output = R>>(
     call: Arc<OnceCall>,
     format: Format<R>,
     function: F,
-) -> R {
-    let until = clock::now() + call.keep();
+) -> Result<R, LockError> {
+    let attempt = Attempt::begin(call)?;
     let output = function.await;
-    if let Some(json) = (format.write)(&output) {
-        call.succeed(json.ok(), until);
+    match (format.write)(&output) {
+        Some(json) => attempt.succeed(json.ok()),
+        None => attempt.fail(),
     }
-    output
+    Ok(output)
 }
 
 /// Converts the error of a call that didn't run: to the stored value, or else with `refused`.
-pub fn replayed<R, O: FnOnce(LockError) -> R>(
+pub(crate) fn replayed<R, O: FnOnce(LockError) -> R>(
     format: Format<R>,
     refused: O,
 ) -> impl FnOnce(LockError) -> R {
@@ -115,7 +119,7 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
             "the stored value is not of the type {}",
             std::any::type_name::<R>()
         ),
-        None => "the value was too large to be stored, or can't be written as JSON".to_owned(),
+        None => "the value was too large to be stored, or JSON can't represent it".to_owned(),
     };
     Err(LockError::NoResult { key, mode, reason })
 }

@@ -1,0 +1,158 @@
+//! What calls with `once` leave in memory: results, and the [marks](crate::backend#marks) of attempts that haven't ended.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::backend::{AcquireRequest, StoredResult};
+use crate::clock::Moment;
+use crate::token::OwnerToken;
+
+/// How many marks a lock has at most, as on a server.
+const MOST_MARKS: usize = 64;
+/// Fewer locks than this aren't worth a search for expired ones.
+const LEAST_LOCKS: usize = 64;
+
+#[derive(Default)]
+pub(super) struct AllAttempts {
+    by_record: HashMap<Arc<str>, Attempts>,
+    /// At this number of locks, those that have nothing left are removed.
+    most: usize,
+}
+
+/// The result and the marks of one lock.
+#[derive(Default)]
+pub(super) struct Attempts {
+    result: Option<Kept>,
+    marks: Vec<Mark>,
+}
+
+struct Kept {
+    text: Arc<[u8]>,
+    until: Moment,
+    /// The calls that waited when the result was stored. They get it even after its end.
+    waiters: Option<Waiters>,
+}
+
+/// The tickets in a queue: their last arrival number, and until when any of them counts as alive.
+#[derive(Clone, Copy)]
+pub(super) struct Waiters {
+    pub(super) last: u64,
+    pub(super) until: Moment,
+}
+
+struct Mark {
+    /// `None` if the attempt is known to be over.
+    ticket: Option<OwnerToken>,
+    until: Moment,
+}
+
+impl Mark {
+    fn is_running(&self, holder: Option<OwnerToken>) -> bool {
+        self.ticket.is_some() && self.ticket == holder
+    }
+}
+
+impl AllAttempts {
+    /// The attempts of one lock, without what has expired.
+    pub(super) fn of(&mut self, record: &Arc<str>, now: Moment) -> &mut Attempts {
+        if self.by_record.len() >= self.most {
+            self.by_record.retain(|_, attempts| attempts.expire(now));
+            self.most = 2 * self.by_record.len() + LEAST_LOCKS;
+        }
+        let attempts = self.by_record.entry(Arc::clone(record)).or_default();
+        attempts.expire(now);
+        attempts
+    }
+
+    pub(super) fn result_for(&self, request: &AcquireRequest, now: Moment) -> Option<Arc<[u8]>> {
+        let kept = self.by_record.get(&request.record)?.result.as_ref()?;
+        let waited = (kept.waiters.zip(request.waited_as))
+            .is_some_and(|(waiters, number)| number <= waiters.last && waiters.until > now);
+        (kept.until > now || waited).then(|| Arc::clone(&kept.text))
+    }
+
+    pub(super) fn result_left(&self, record: &str, now: Moment) -> Option<Duration> {
+        let until = self.by_record.get(record)?.result.as_ref()?.until;
+        (until > now).then(|| until.since(now))
+    }
+
+    pub(super) fn mark_left(
+        &self,
+        record: &str,
+        holder: Option<OwnerToken>,
+        now: Moment,
+    ) -> Option<Duration> {
+        let marks = self.by_record.get(record)?.marks.iter();
+        let until = marks
+            .filter(|mark| !mark.is_running(holder))
+            .map(|mark| mark.until)
+            .max()?;
+        (until > now).then(|| until.since(now))
+    }
+
+    pub(super) fn forget(&mut self, record: &str, holder: Option<OwnerToken>) {
+        if let Some(attempts) = self.by_record.get_mut(record) {
+            attempts.result = None;
+            attempts.marks.retain(|mark| mark.is_running(holder));
+        }
+    }
+}
+
+impl Attempts {
+    /// Removes what has expired. Returns whether anything is left.
+    fn expire(&mut self, now: Moment) -> bool {
+        self.marks.retain(|mark| mark.until > now);
+        let is_needed = |kept: &Kept| {
+            kept.until > now || kept.waiters.is_some_and(|waiters| waiters.until > now)
+        };
+        self.result = self.result.take().filter(is_needed);
+        self.result.is_some() || !self.marks.is_empty()
+    }
+
+    /// Stores a result, unless there is one.
+    pub(super) fn store(&mut self, result: &StoredResult, waiters: Option<Waiters>, now: Moment) {
+        if self.result.as_ref().is_none_or(|kept| kept.until <= now) {
+            self.result = Some(Kept {
+                text: Arc::clone(&result.text),
+                until: now + result.keep,
+                waiters,
+            });
+        }
+    }
+
+    /// Sets the mark of the holder. Returns whether there are others.
+    pub(super) fn mark(&mut self, ticket: OwnerToken, until: Moment) -> bool {
+        self.unmark(ticket);
+        if self.marks.len() >= MOST_MARKS {
+            self.marks.sort_by_key(|mark| mark.until);
+            self.marks.remove(0);
+        }
+        let ticket = Some(ticket);
+        self.marks.push(Mark { ticket, until });
+        self.marks.len() > 1
+    }
+
+    pub(super) fn has_mark(&self, ticket: OwnerToken) -> bool {
+        self.marks.iter().any(|mark| mark.ticket == Some(ticket))
+    }
+
+    pub(super) fn unmark(&mut self, ticket: OwnerToken) {
+        self.marks.retain(|mark| mark.ticket != Some(ticket));
+    }
+
+    pub(super) fn clear_marks(&mut self) {
+        self.marks.clear();
+    }
+
+    /// The holder's attempt was interrupted.
+    pub(super) fn interrupt(&mut self, ticket: OwnerToken, waiters: Option<Waiters>) {
+        let own = self.marks.iter().find(|mark| mark.ticket == Some(ticket));
+        let until = (own.map(|mark| mark.until)).max(waiters.map(|waiters| waiters.until));
+        self.unmark(ticket);
+        self.marks.extend(until.map(|until| Mark {
+            ticket: None,
+            until,
+        }));
+    }
+}

@@ -1,0 +1,94 @@
+//! The requests of calls with `once`: they also set and settle marks, and store results. See the scripts in `scripts/once/`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{Cmd, RedisWrite, Value};
+
+use super::connect::Connection;
+use super::{RedisShared, arguments, keys, reply};
+use crate::backend::{AcquireRequest, AttemptEnd, BackendError, ReleaseRequest};
+use crate::clock::millis_up;
+
+/// How long a lock's result and its last mark of an interrupted attempt are still kept.
+pub(super) struct Left {
+    pub(super) result: Option<Duration>,
+    pub(super) mark: Option<Duration>,
+}
+
+/// The arguments that follow those of an acquire request.
+pub(super) fn acquire_arguments(request: &AcquireRequest, command: &mut Cmd) {
+    for number in [request.mark.map(millis_up), request.waited_as] {
+        match number {
+            Some(number) => arguments::number(number, command),
+            None => command.write_arg(b""),
+        }
+    }
+}
+
+/// Whether the reply to an acquire request says that the ticket holds the lock, and that another one has a mark.
+pub(super) fn found_mark(value: &Value) -> bool {
+    matches!(reply::sequence(value), Some([word, _, _, Value::Int(1)]) if reply::text(word) == Some("HELD"))
+}
+
+impl RedisShared {
+    /// Releases a lock, and ends its attempt. A long queue takes several calls, so that none keeps the server busy for long.
+    pub(super) async fn end_attempt(
+        &self,
+        request: &ReleaseRequest,
+    ) -> Result<(Arc<Connection>, Value), BackendError> {
+        let ending = match request.attempt {
+            Some(AttemptEnd::Succeeded) => "succeeded",
+            Some(AttemptEnd::Failed) => "failed",
+            Some(AttemptEnd::Interrupted) => "interrupted",
+            None => "",
+        };
+        let (text, keep) = (request.result.as_ref()).map_or((&[][..], 0), |result| {
+            (&*result.text, millis_up(result.keep))
+        });
+        let mut searched = 0;
+        loop {
+            let mut route = self.route(&request.record, request.timeout);
+            let write = |_: &Connection, command: &mut Cmd| {
+                arguments::release(request, command);
+                command.arg(ending).arg(text).arg(keep).arg(searched);
+            };
+            let called = self.call_either(
+                &mut route,
+                &self.scripts.release_once,
+                request.sharing,
+                write,
+            );
+            let (connection, value) = called.await.map_err(|no| no.error)?;
+            match reply::sequence(&value) {
+                Some([word, number]) if reply::text(word) == Some("MORE") => {
+                    let number = reply::number(number).filter(|number| *number > searched);
+                    searched = number.ok_or_else(|| connection.unreadable_reply())?;
+                }
+                _ => return Ok((connection, value)),
+            }
+        }
+    }
+
+    /// Reads what is kept of a lock's attempts, and with `forget` deletes it.
+    pub(super) async fn left(&self, record: &str, forget: bool) -> Result<Left, BackendError> {
+        let mut route = self.query_route(record);
+        let write = |_: &Connection, command: &mut Cmd| {
+            keys::write_with(record, keys::ALONE, true, command);
+            command.arg(if forget { "forget" } else { "" });
+        };
+        let called = self.call(
+            &mut route,
+            &self.scripts.result,
+            keys::ALONE + keys::ONCE,
+            write,
+        );
+        let (connection, value) = called.await.map_err(|no| no.error)?;
+        let Some([result, mark]) = reply::sequence(&value) else {
+            return Err(connection.unreadable_reply());
+        };
+        let [result, mark] =
+            [result, mark].map(|left| reply::number(left).map(Duration::from_millis));
+        Ok(Left { result, mark })
+    }
+}

@@ -1,0 +1,71 @@
+//! One run of a function with `once`, from its first poll to its end.
+
+use std::sync::Arc;
+
+use crate::acquisition::Acquisition;
+use crate::clock;
+use crate::error::LockError;
+use crate::nesting;
+use crate::options::OnInterrupted;
+use crate::run_to_end;
+use crate::stored::OnceCall;
+use crate::telemetry::Event;
+
+/// A function with `once` that has begun. Dropping this before [`succeed`](Self::succeed) or [`fail`](Self::fail) is an interruption.
+pub(crate) struct Attempt {
+    call: Arc<OnceCall>,
+    /// `None` after the function's end, and without a lock (`when = false`).
+    acquisition: Option<Arc<Acquisition>>,
+}
+
+impl Attempt {
+    /// Must be called under the lock of `call`, right before the function is first polled.
+    pub(crate) fn begin(call: Arc<OnceCall>) -> Result<Self, LockError> {
+        let is_own = |acquisition: &Acquisition| {
+            (acquisition.spec.once.as_ref()).is_some_and(|once| Arc::ptr_eq(once, &call))
+        };
+        let Some(held) = nesting::current().filter(|held| is_own(&held.first().acquisition)) else {
+            let acquisition = None;
+            return Ok(Self { call, acquisition });
+        };
+        let acquisition = Arc::clone(&held.first().acquisition);
+        if call.found_mark() {
+            let refused = call.options.on_interrupted == OnInterrupted::Refuse;
+            let lock = acquisition.subject();
+            acquisition.emit(&Event::MarkFound { lock, refused });
+            if refused {
+                let (key, mode) = (lock.key.clone(), lock.mode);
+                return Err(LockError::Interrupted { key, mode });
+            }
+        }
+        call.begin(clock::now());
+        if !call.options.is_middleware {
+            run_to_end::begin(|| held.watchdog());
+        }
+        let acquisition = Some(acquisition);
+        Ok(Self { call, acquisition })
+    }
+
+    /// The function has succeeded. `json` is its value, if that can be stored.
+    pub(crate) fn succeed(mut self, json: Option<Vec<u8>>) {
+        self.acquisition = None;
+        self.call.succeed(json);
+    }
+
+    /// The function has returned an error.
+    pub(crate) fn fail(mut self) {
+        self.acquisition = None;
+        self.call.fail();
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(acquisition) = self.acquisition.take_if(|own| !own.is_inherited()) {
+            nesting::interrupted();
+            let dropped = !std::thread::panicking() && acquisition.is_held(clock::now());
+            let lock = acquisition.subject();
+            acquisition.emit(&Event::Interrupted { lock, dropped });
+        }
+    }
+}

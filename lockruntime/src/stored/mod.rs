@@ -1,0 +1,321 @@
+//! One call with `once`: how far its function has come, and its result.
+//!
+//! A result is the function's name, a space, the call's fingerprint, a line break, and the function's value in JSON. If the value is
+//! missing, the function has succeeded, but its value couldn't be stored. [`function`] says what follows the value.
+
+mod function;
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+
+use crate::clock::Moment;
+use crate::options::OnInterrupted;
+pub(crate) use function::Function;
+
+/// The largest value that is stored, in bytes of JSON.
+pub(crate) const LARGEST_VALUE: usize = 256 * 1_024;
+/// How many digits of its hash a fingerprint has.
+const FINGERPRINT: usize = 32;
+
+/// What the caller has set for a call with `once`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OnceOptions {
+    /// How long a result or a mark is kept after the lock was acquired.
+    pub(crate) keep: Duration,
+    pub(crate) function: Function,
+    pub(crate) on_interrupted: OnInterrupted,
+    pub(crate) largest_value: usize,
+    /// The function is a middleware's call of a handler. That the middleware has begun says nothing about the handler's work.
+    pub(crate) is_middleware: bool,
+}
+
+impl OnceOptions {
+    pub(crate) fn new(keep: Duration) -> Self {
+        Self {
+            keep,
+            function: Function::default(),
+            on_interrupted: OnInterrupted::Run,
+            largest_value: LARGEST_VALUE,
+            is_middleware: false,
+        }
+    }
+}
+
+/// One call with `once`. Its release tells the storage how the attempt has ended.
+#[derive(Debug)]
+pub struct OnceCall {
+    pub(crate) options: OnceOptions,
+    fingerprint: OnceLock<String>,
+    /// The call's first arrival number. 0 if it hasn't been in the queue.
+    waited_as: AtomicU64,
+    /// The storage had the mark of an earlier attempt when this call got the lock.
+    found_mark: AtomicBool,
+    /// The function has begun, and hasn't returned an error.
+    open: AtomicBool,
+    /// A call inside the function was interrupted, so an error of the function may leave work half done.
+    interrupted_inside: AtomicBool,
+    begun: OnceLock<Moment>,
+    /// Set when the function has succeeded. `None` if another storage has the result.
+    result: OnceLock<Option<Arc<[u8]>>>,
+}
+
+/// A result on its way to the storage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredResult {
+    /// The result. A backend stores these bytes and returns them unchanged. Only the manager parses them.
+    pub text: Arc<[u8]>,
+    /// How long the storage must keep the result, from now on.
+    pub keep: Duration,
+}
+
+/// How an attempt with `once` has ended. See [marks](crate::backend#marks) for what the storage does then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AttemptEnd {
+    /// The function has succeeded.
+    Succeeded,
+    /// The function has returned an error, or never began.
+    Failed,
+    /// The function began, and didn't end.
+    Interrupted,
+}
+
+impl OnceCall {
+    pub(crate) fn new(options: OnceOptions) -> Self {
+        Self {
+            options,
+            fingerprint: OnceLock::new(),
+            waited_as: AtomicU64::new(0),
+            found_mark: AtomicBool::new(false),
+            open: AtomicBool::new(false),
+            interrupted_inside: AtomicBool::new(false),
+            begun: OnceLock::new(),
+            result: OnceLock::new(),
+        }
+    }
+
+    /// The text that must be the same for all calls of a key. Only its hash is stored.
+    pub(crate) fn set_fingerprint(&self, text: &str) {
+        let mut hash = const_hex::encode(Sha256::digest(text));
+        hash.truncate(FINGERPRINT);
+        // there is only one fingerprint for each call
+        drop(self.fingerprint.set(hash));
+    }
+
+    /// The call has joined the queue under this number.
+    pub(crate) fn queued(&self, number: u64) {
+        if self.waited_as().is_none() {
+            self.waited_as.store(number, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn waited_as(&self) -> Option<u64> {
+        Some(self.waited_as.load(Ordering::Relaxed)).filter(|number| *number > 0)
+    }
+
+    /// The storage has given this call the lock, and has said whether an earlier attempt was interrupted.
+    pub(crate) fn granted(&self, found_mark: bool) {
+        self.found_mark.store(found_mark, Ordering::SeqCst);
+    }
+
+    pub(crate) fn found_mark(&self) -> bool {
+        self.found_mark.load(Ordering::SeqCst)
+    }
+
+    /// The function begins. From now on, the attempt counts as interrupted until it has ended.
+    pub(crate) fn begin(&self, now: Moment) {
+        self.begun.get_or_init(|| now);
+        self.open.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        self.begun.get().is_some()
+    }
+
+    /// A call inside the function was interrupted.
+    pub(crate) fn interrupt_inside(&self) {
+        self.interrupted_inside.store(true, Ordering::SeqCst);
+    }
+
+    /// The function has returned an error.
+    pub(crate) fn fail(&self) {
+        let interrupted = self.interrupted_inside.load(Ordering::SeqCst);
+        self.open.store(interrupted, Ordering::SeqCst);
+    }
+
+    /// The function has succeeded. `json` is its value, if that can be written as JSON.
+    pub(crate) fn succeed(&self, json: Option<Vec<u8>>) {
+        self.result.get_or_init(|| Some(self.text(json)));
+    }
+
+    /// The function has succeeded, now or earlier, and another storage has its result. The release only clears the mark.
+    #[expect(dead_code, reason = "no other storage has results yet")]
+    pub(crate) fn succeed_elsewhere(&self) {
+        self.result.get_or_init(|| None);
+    }
+
+    /// The result for a function with this value.
+    pub(crate) fn text(&self, json: Option<Vec<u8>>) -> Arc<[u8]> {
+        let OnceOptions {
+            function,
+            largest_value,
+            ..
+        } = self.options;
+        let fingerprint = self.fingerprint.get().map_or("", String::as_str);
+        let mut text = format!("{} {fingerprint}\n", function.name).into_bytes();
+        if let Some(json) = json.filter(|json| json.len() <= largest_value) {
+            text.extend(json);
+            function.write(&mut text);
+        }
+        text.into()
+    }
+
+    /// How the attempt has ended, if the function is over.
+    pub(crate) fn end(&self) -> AttemptEnd {
+        if self.result.get().is_some() {
+            AttemptEnd::Succeeded
+        } else if self.open.load(Ordering::SeqCst) {
+            AttemptEnd::Interrupted
+        } else {
+            AttemptEnd::Failed
+        }
+    }
+
+    /// Until when the result or the mark of this attempt is kept.
+    pub(crate) fn kept_until(&self, now: Moment) -> Moment {
+        self.begun.get().copied().unwrap_or(now) + self.options.keep
+    }
+
+    /// The result for a release at `now`, if there is one.
+    pub(crate) fn result(&self, now: Moment) -> Option<StoredResult> {
+        let text = self.result.get()?.clone()?;
+        let keep = (self.kept_until(now).since(now)).max(Duration::from_millis(1));
+        Some(StoredResult { text, keep })
+    }
+
+    /// The value of an earlier call.
+    pub(crate) fn value_of(&self, text: Arc<[u8]>) -> Result<StoredValue, Mismatch> {
+        let at = text.iter().position(|byte| *byte == b'\n').unwrap_or(0);
+        let head = String::from_utf8_lossy(text.get(..at).unwrap_or_default());
+        let (name, fingerprint) = head.split_once(' ').unwrap_or_default();
+        let (json, stored_by) = Function::read(text.get(at + 1..).unwrap_or_default());
+        // a call that doesn't name them accepts every result
+        let differ =
+            |theirs: &str, ours: &str| !theirs.is_empty() && !ours.is_empty() && theirs != ours;
+        if differ(name, self.options.function.name) {
+            return Err(Mismatch::Function(format!("the function `{name}`")));
+        }
+        if let Some(other) = self.options.function.namesake(stored_by) {
+            return Err(Mismatch::Function(other));
+        }
+        if differ(
+            fingerprint,
+            self.fingerprint.get().map_or("", String::as_str),
+        ) {
+            return Err(Mismatch::Fingerprint);
+        }
+        let json = at + 1..at + 1 + json.len();
+        Ok(StoredValue { text, json })
+    }
+}
+
+/// Why a result isn't one of this call.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Mismatch {
+    /// It is the result of the function with this description.
+    Function(String),
+    Fingerprint,
+}
+
+/// The value of an earlier call, in JSON.
+#[derive(Clone)]
+pub struct StoredValue {
+    text: Arc<[u8]>,
+    json: Range<usize>,
+}
+
+impl StoredValue {
+    /// `None` if the earlier call succeeded, but its value couldn't be stored.
+    pub(crate) fn json(&self) -> Option<&[u8]> {
+        (self.text.get(self.json.clone())).filter(|json| !json.is_empty())
+    }
+}
+
+/// The output shows only the size of the value, because the value may contain personal data.
+impl fmt::Debug for StoredValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "StoredValue({} bytes)",
+            self.json().unwrap_or_default().len()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn call_of(function: &'static str) -> OnceCall {
+        OnceCall::new(OnceOptions {
+            function: Function::named(function),
+            ..OnceOptions::new(Duration::from_secs(60))
+        })
+    }
+
+    fn call(fingerprint: &str) -> OnceCall {
+        let call = call_of("Payment::pay");
+        if !fingerprint.is_empty() {
+            call.set_fingerprint(fingerprint);
+        }
+        call
+    }
+
+    fn stored(fingerprint: &str, json: &[u8]) -> Arc<[u8]> {
+        let call = call(fingerprint);
+        call.succeed(Some(json.to_vec()));
+        call.result(Moment::ZERO).unwrap().text
+    }
+
+    #[test]
+    fn a_value_is_read_by_calls_with_the_same_fingerprint() {
+        for (first, second, same) in [
+            ("", "", true),
+            ("100:ACME", "100:ACME", true),
+            ("100:ACME", "200:ACME", false),
+            ("100:ACME", "", true),
+            ("", "100:ACME", true),
+        ] {
+            let value = call(second).value_of(stored(first, b"[\"a\\n\"]"));
+            assert_eq!(value.is_ok(), same, "{first} {second}");
+            if let Ok(value) = value {
+                assert_eq!(value.json(), Some(&b"[\"a\\n\"]"[..]));
+            }
+        }
+    }
+
+    #[test]
+    fn functions_do_not_share_results() {
+        let value = |function| call_of(function).value_of(stored("", b"1")).map(|_| ());
+        let of = |function: &str| Err(Mismatch::Function(function.to_owned()));
+        assert_eq!(value("cancel"), of("the function `pay`"));
+        assert_eq!(value("Refund::pay"), of("the method `pay` of another type"));
+        assert_eq!(value("Payment::pay"), Ok(()));
+        assert_eq!(value("pay"), Ok(()));
+        assert_eq!(value(""), Ok(()), "without the attribute");
+    }
+
+    #[test]
+    fn a_value_that_is_too_large_is_stored_as_a_success() {
+        let text = stored("x", &vec![b'1'; LARGEST_VALUE + 1]);
+        assert_eq!(call("x").value_of(text).unwrap().json(), None);
+        let text = stored("x", &vec![b'1'; LARGEST_VALUE]);
+        assert!(call("x").value_of(text).unwrap().json().is_some());
+    }
+}

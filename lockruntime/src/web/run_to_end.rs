@@ -1,0 +1,152 @@
+//! Lets a handler run on when its client leaves, if a function with `once` has begun.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use crate::manager::{self, LockManager};
+use crate::run_to_end::RunsToEnd;
+use crate::telemetry::in_current_span;
+
+/// Keeps a function with `once` from being dropped half-way when its client leaves: a layer for axum, a middleware for actix-web. It also
+/// gives handlers their manager, as [`WithManager`](super::WithManager) does.
+///
+/// A client that gives up closes its connection, and the server drops the handler. If the handler has already charged the bank, nothing is
+/// stored, and the client's retry charges again. With this layer:
+///
+/// | When the client leaves | The handler |
+/// |---|---|
+/// | no function with `once` has begun | is dropped, and its calls leave their queues |
+/// | one has begun, at any depth of calls | runs to its end in a new task, so the retry gets the stored result |
+///
+/// `max_hold` and a lost lock still stop the function. [`LockManager::shutdown`] waits for the handler, and stops it when its time is nearly
+/// over. Your server's graceful shutdown doesn't wait for a handler without a client, so call both.
+///
+/// **Add timeout layers after this one**, so that they are outside of it. A timeout inside still drops the function. In its new task, the
+/// handler keeps its manager and its tracing span, but loses the task-local values of outer layers. The layer doesn't reach into tasks that
+/// a handler spawns: see [`LockManager::run_to_end`] for those.
+#[cfg_attr(feature = "axum", doc = "```")]
+#[cfg_attr(not(feature = "axum"), doc = "```ignore")]
+/// use axum::{Router, extract::Path, routing::post};
+/// use lockruntime::web::RunToEnd;
+/// use lockruntime::{LockError, LockManager, distributed_lock};
+///
+/// #[distributed_lock(key = "boleto:<id>", once = "24h")]
+/// async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
+///     Ok(format!("boleto {id} is paid"))
+/// }
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let locks = LockManager::from_url("memory://")?;
+/// let router: Router = Router::new().route("/boletos/{id}/pay", post(pay)).layer(RunToEnd::new(locks));
+/// # Ok(()) }
+/// ```
+#[cfg_attr(feature = "actix", doc = "```")]
+#[cfg_attr(not(feature = "actix"), doc = "```ignore")]
+/// use actix_web::App;
+/// use lockruntime::LockManager;
+/// use lockruntime::web::RunToEnd;
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let locks = LockManager::from_url("memory://")?;
+/// let app = App::new().wrap(RunToEnd::new(locks));
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct RunToEnd {
+    locks: LockManager,
+}
+
+impl RunToEnd {
+    /// Uses `locks` for every request.
+    #[must_use]
+    pub fn new(locks: LockManager) -> Self {
+        Self { locks }
+    }
+
+    fn around<S>(&self, inner: S) -> RunToEndService<S> {
+        let locks = self.locks.clone();
+        RunToEndService { inner, locks }
+    }
+}
+
+/// A service whose handlers run to their end, see [`RunToEnd`].
+#[derive(Clone, Debug)]
+pub struct RunToEndService<S> {
+    inner: S,
+    locks: LockManager,
+}
+
+#[cfg(feature = "axum")]
+mod axum {
+    use tower_layer::Layer;
+    use tower_service::Service;
+
+    use super::*;
+
+    impl<S> Layer<S> for RunToEnd {
+        type Service = RunToEndService<S>;
+
+        fn layer(&self, inner: S) -> Self::Service {
+            self.around(inner)
+        }
+    }
+
+    impl<S: Service<R, Future: Send + 'static>, R> Service<R> for RunToEndService<S> {
+        type Response = S::Response;
+        type Error = S::Error;
+        type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>> + Send>>;
+
+        fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+            self.inner.poll_ready(context)
+        }
+
+        fn call(&mut self, request: R) -> Self::Future {
+            let handler = manager::scoped(&self.locks, || self.inner.call(request));
+            Box::pin(RunsToEnd::new(
+                in_current_span(handler),
+                crate::run_to_end::spawn,
+            ))
+        }
+    }
+}
+
+#[cfg(feature = "actix")]
+mod actix {
+    use std::future::{Ready, ready};
+
+    use actix_web::dev::{Service, Transform};
+
+    use super::*;
+
+    impl<S: Service<R, Future: 'static>, R> Transform<S, R> for RunToEnd {
+        type Response = S::Response;
+        type Error = S::Error;
+        type Transform = RunToEndService<S>;
+        type InitError = ();
+        type Future = Ready<Result<Self::Transform, Self::InitError>>;
+
+        fn new_transform(&self, service: S) -> Self::Future {
+            ready(Ok(self.around(service)))
+        }
+    }
+
+    impl<S: Service<R, Future: 'static>, R> Service<R> for RunToEndService<S> {
+        type Response = S::Response;
+        type Error = S::Error;
+        type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>>>>;
+
+        fn poll_ready(&self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+            self.inner.poll_ready(context)
+        }
+
+        fn call(&self, request: R) -> Self::Future {
+            let handler = manager::scoped(&self.locks, || self.inner.call(request));
+            Box::pin(RunsToEnd::new(in_current_span(handler), |running| {
+                // without a runtime, the worker has ended
+                if tokio::runtime::Handle::try_current().is_ok() {
+                    drop(actix_web::rt::spawn(running.rest()));
+                }
+            }))
+        }
+    }
+}

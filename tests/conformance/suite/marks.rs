@@ -1,0 +1,271 @@
+//! The marks of interrupted attempts: what sets one, what keeps it, and what clears it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockruntime::{Done, LockError, LockManager, OnInterrupted};
+use tests::timing;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use super::{Scene, Storage};
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+fn told() -> bool {
+    lockruntime::current().unwrap().was_interrupted()
+}
+
+impl<S: Storage> Scene<S> {
+    /// Whether a function is told of an interrupted attempt. The function returns an error, which must change nothing.
+    async fn is_told(&self, manager: &LockManager) -> bool {
+        let asks = manager
+            .lock(&self.key)
+            .once(DAY)
+            .run(async { Err::<(), _>(told()) });
+        asks.await.unwrap().unwrap_err()
+    }
+
+    /// Starts an attempt that panics when it is notified, and waits until it has begun.
+    async fn attempt(
+        &self,
+        manager: &LockManager,
+        keep: Duration,
+    ) -> (JoinHandle<Result<(), LockError>>, Arc<Notify>) {
+        let (manager, key) = (manager.clone(), self.key.clone());
+        let (begun, panics) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let function = {
+            let (begun, panics) = (Arc::clone(&begun), Arc::clone(&panics));
+            async move {
+                begun.notify_one();
+                panics.notified().await;
+                std::panic::resume_unwind(Box::new("the function panics"))
+            }
+        };
+        let call = tokio::spawn(async move {
+            manager
+                .lock(&key)
+                .once(keep)
+                .run::<(), (), _>(function)
+                .await
+                .map(drop)
+        });
+        timing::soon("the attempt begins", begun.notified()).await;
+        (call, panics)
+    }
+
+    /// Checks that an attempt has left a mark, which errors keep, and which `forget_result` clears.
+    async fn assert_marked(&self, manager: &LockManager, cause: &str) {
+        assert!(self.is_told(manager).await, "{cause}");
+        assert!(
+            self.is_told(manager).await,
+            "{cause}: an error keeps the mark"
+        );
+        let left = manager.interrupted(&self.key).await.unwrap();
+        assert!(
+            left > Some(DAY / 2) && left <= Some(DAY),
+            "{cause}: {left:?}"
+        );
+        assert!(manager.forget_result(&self.key).await.unwrap(), "{cause}");
+        assert!(!self.is_told(manager).await, "{cause}: forgotten");
+    }
+}
+
+pub(crate) async fn every_interruption_leaves_a_mark<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    assert!(!scene.is_told(&other).await);
+    assert!(!scene.is_told(&other).await, "an error sets no mark");
+
+    let (call, _panics) = scene.attempt(&manager, DAY).await;
+    assert_eq!(
+        other.interrupted(&scene.key).await.unwrap(),
+        None,
+        "it still runs"
+    );
+    assert!(!other.forget_result(&scene.key).await.unwrap());
+    call.abort();
+    scene.assert_marked(&other, "a drop").await;
+
+    let (call, panics) = scene.attempt(&manager, DAY).await;
+    panics.notify_one();
+    assert!(call.await.unwrap_err().is_panic());
+    scene.assert_marked(&other, "a panic").await;
+
+    let capped = manager
+        .lock(&scene.key)
+        .max_hold(timing::millis(300))
+        .once(DAY);
+    let capped = capped.run(std::future::pending::<Result<(), ()>>()).await;
+    assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));
+    scene.assert_marked(&other, "max_hold").await;
+
+    let inner = format!("{}-inner", scene.key);
+    let inner = manager
+        .lock(&inner)
+        .max_hold(timing::millis(20))
+        .run(std::future::pending::<()>());
+    let outer = manager.lock(&scene.key).once(DAY).run(inner).await;
+    assert!(matches!(outer, Ok(Err(LockError::HoldCapReached { .. }))));
+    scene
+        .assert_marked(&other, "the error of an inner function that was stopped")
+        .await;
+
+    let (call, _panics) = scene.attempt(&manager, DAY).await;
+    manager.shutdown(timing::millis(200)).await;
+    assert!(call.await.unwrap().unwrap_err().is_lost());
+    scene.assert_marked(&other, "a shutdown").await;
+    // the drop, and the lock that the shutdown has ended
+    scene.end(2).await;
+}
+
+/// The storage hears nothing more of the holder, as after a crash. The next call is waiting already.
+pub(crate) async fn a_lost_lock_leaves_a_mark<S: Storage>(scene: Scene<S>) {
+    let (manager, (fragile, connection)) = (scene.storage.manager(), scene.storage.fragile());
+    let (call, _panics) = scene.attempt(&fragile, DAY).await;
+    connection.cut();
+    assert!(timing::soon("the lease ends", scene.is_told(&manager)).await);
+    assert!(call.await.unwrap().unwrap_err().is_lost());
+    connection.heal();
+    fragile.shutdown(timing::timeout()).await;
+    scene.assert_marked(&manager, "a lost lock").await;
+    drop((fragile, connection));
+    scene.end(1).await;
+}
+
+pub(crate) async fn refuse_runs_nothing_until_the_mark_is_gone<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    let (call, panics) = scene.attempt(&manager, DAY).await;
+    let refusing = async |manager: &LockManager| {
+        // a refusal does no work, so it doesn't keep the key
+        let request = manager.lock(&scene.key).min_hold(DAY / 2).once(DAY);
+        let function = async { Ok::<_, ()>(told()) };
+        request
+            .on_interrupted(OnInterrupted::Refuse)
+            .run(function)
+            .await
+    };
+    let interrupts = async {
+        scene.until_waiting(&other, 2).await;
+        panics.notify_one();
+    };
+    let both = async { tokio::join!(refusing(&manager), refusing(&other), interrupts) };
+    let (here, there, ()) = timing::soon("both are refused", both).await;
+    for refused in [here, there, refusing(&other).await] {
+        let error = refused.unwrap_err();
+        assert!(
+            matches!(error, LockError::Interrupted { .. }) && !error.is_retryable(),
+            "{error}"
+        );
+    }
+    assert!(call.await.unwrap_err().is_panic());
+    // a call that may run is told, and its success clears the mark
+    let checked = other
+        .lock(&scene.key)
+        .once(DAY)
+        .run(async { Ok::<_, ()>(told()) })
+        .await;
+    assert!(checked.unwrap().unwrap().value);
+    assert_eq!(other.interrupted(&scene.key).await.unwrap(), None);
+    let (value, replayed) = (true, true);
+    assert_eq!(
+        refusing(&manager).await.unwrap(),
+        Ok(Done { value, replayed })
+    );
+    assert!(other.forget_result(&scene.key).await.unwrap());
+    scene.end(3).await;
+}
+
+pub(crate) async fn a_call_that_never_began_leaves_no_mark<S: Storage>(scene: Scene<S>) {
+    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+    scene.connect(&manager).await;
+    for waits in [false, true] {
+        let guard = match waits {
+            true => Some(other.lock(&scene.key).acquire().await.unwrap()),
+            false => None,
+        };
+        let mut call = Box::pin(
+            manager
+                .lock(&scene.key)
+                .once(DAY)
+                .run(async { Ok::<_, ()>(()) }),
+        );
+        if futures_util::poll!(&mut call).is_ready() {
+            // the watchdog's thread was faster than this one
+            assert!(manager.forget_result(&scene.key).await.unwrap());
+            continue;
+        }
+        if let Some(guard) = guard {
+            scene.until_waiting(&other, 1).await;
+            guard.release().await.unwrap();
+        }
+        // the call has its lock, and isn't polled again
+        scene
+            .until(&other, "it has the lock", |snapshot| {
+                snapshot.held.is_some()
+            })
+            .await;
+        drop(call);
+        assert!(!scene.is_told(&other).await, "waits: {waits}");
+    }
+    scene.end(0).await;
+}
+
+pub(crate) async fn an_error_that_arrives_late_still_removes_its_mark<S: Storage>(scene: Scene<S>) {
+    let (manager, (fragile, connection)) = (scene.storage.manager(), scene.storage.fragile());
+    let function = async {
+        connection.cut();
+        Err::<(), _>("no")
+    };
+    let failed = fragile.lock(&scene.key).once(DAY).run(function).await;
+    assert_eq!(failed.unwrap(), Err("no"));
+    assert!(
+        timing::soon("the lease ends", scene.is_told(&manager)).await,
+        "nobody can know yet"
+    );
+    connection.heal();
+    timing::until_async("the mark is removed", || async {
+        manager.interrupted(&scene.key).await.unwrap().is_none()
+    })
+    .await;
+    assert!(!scene.is_told(&manager).await);
+    drop((fragile, connection));
+    scene.end(0).await;
+}
+
+pub(crate) async fn a_mark_ends_with_the_time_of_once<S: Storage>(scene: Scene<S>) {
+    let (manager, keep) = (scene.storage.manager(), timing::millis(100));
+    let (call, panics) = scene.attempt(&manager, keep).await;
+    panics.notify_one();
+    assert!(call.await.unwrap_err().is_panic());
+    timing::pass(keep + timing::tick()).await;
+    assert!(!scene.is_told(&manager).await);
+    scene.end(0).await;
+}
+
+pub(crate) async fn a_mark_can_be_forgotten_during_min_hold<S: Storage>(scene: Scene<S>) {
+    let manager = scene.storage.manager();
+    let request = manager
+        .lock(&scene.key)
+        .min_hold(DAY / 2)
+        .max_hold(timing::millis(300));
+    let capped = request
+        .once(DAY)
+        .run(std::future::pending::<Result<(), ()>>())
+        .await;
+    assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));
+    timing::until_async("the mark shows", || async {
+        manager.interrupted(&scene.key).await.unwrap().is_some()
+    })
+    .await;
+    assert!(manager.forget_result(&scene.key).await.unwrap());
+    let owner = manager
+        .snapshot(&scene.key)
+        .await
+        .unwrap()
+        .held
+        .unwrap()
+        .owner;
+    manager.evict(&scene.key, owner).await.unwrap();
+    assert!(!scene.is_told(&manager).await);
+    scene.end(0).await;
+}

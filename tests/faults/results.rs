@@ -1,0 +1,165 @@
+//! Results and marks on a real server: long queues, missing rights, and a backend that has no marks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockruntime::backend::memory::MemoryBackend;
+use lockruntime::backend::{
+    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, HeartbeatReply,
+    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
+    WithdrawRequest, Withdrawn,
+};
+use lockruntime::{LockError, LockManager, OnInterrupted};
+use tests::{RedisServer, timing, wire};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_queue_gets_its_result_in_several_scripts() {
+    const WAITERS: u64 = 1_100;
+    let server = RedisServer::start();
+    let [manager, other] = [(); 2].map(|()| LockManager::from_url(&server.url()).unwrap());
+    let (raw, begun) = (server.raw(), Arc::new(Notify::new()));
+    let first = manager.lock("boleto:long").once(DAY).run(async {
+        begun.notify_one();
+        let queue = wire::queue("boleto:long");
+        timing::until("all wait", timing::timeout(), || {
+            raw.run::<u64>(&["ZCARD", &queue]) == WAITERS
+        })
+        .await;
+        raw.run::<()>(&["CONFIG", "SET", "slowlog-max-len", "100000"]);
+        raw.run::<()>(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+        Ok::<_, ()>(1)
+    });
+    let waiters = async {
+        begun.notified().await;
+        let mut calls = JoinSet::new();
+        for _ in 0..WAITERS {
+            let other = other.clone();
+            calls.spawn(async move {
+                other
+                    .lock("boleto:long")
+                    .once(DAY)
+                    .run(async { Ok::<_, ()>(2) })
+                    .await
+            });
+        }
+        calls.join_all().await
+    };
+    let (first, waiters) =
+        timing::soon("all have the value", async { tokio::join!(first, waiters) }).await;
+    assert!(
+        waiters
+            .into_iter()
+            .chain([first])
+            .all(|paid| paid.unwrap().unwrap().value == 1)
+    );
+    let log = format!(
+        "{:?}",
+        raw.run::<redis::Value>(&["SLOWLOG", "GET", "100000"])
+    );
+    assert!(
+        log.matches("succeeded\"").count() >= 3,
+        "one script has walked the whole queue"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_result_that_may_not_be_stored_is_given_up_with_the_lease() {
+    let server = RedisServer::start();
+    let (manager, raw) = (server.manager(), server.raw());
+    let function = async {
+        raw.run::<()>(&["ACL", "SETUSER", "default", "-evalsha", "-eval"]);
+        Ok::<_, ()>(1)
+    };
+    let paid = manager.lock("boleto:refused").once(DAY).run(function).await;
+    assert_eq!(paid.unwrap().unwrap().value, 1);
+    // it returns when the manager has nothing left to send
+    timing::soon("the release is given up", manager.shutdown(DAY)).await;
+}
+
+/// A backend that was written before there were marks.
+#[derive(Debug)]
+struct WithoutMarks(MemoryBackend);
+
+impl Backend for WithoutMarks {
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = Capabilities::new();
+        capabilities.once = true;
+        capabilities
+    }
+
+    fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
+        self.0.run(channel, notifier)
+    }
+
+    fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
+        assert_eq!(request.mark, None);
+        self.0.acquire(request)
+    }
+
+    fn heartbeat(
+        &self,
+        batch: Vec<HeartbeatRequest>,
+        replies: Replies<HeartbeatReply>,
+    ) -> BoxFuture<()> {
+        self.0.heartbeat(batch, replies)
+    }
+
+    fn renew(&self, batch: Vec<RenewRequest>, replies: Replies<Renewed>) -> BoxFuture<()> {
+        self.0.renew(batch, replies)
+    }
+
+    fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
+        self.0.release(request)
+    }
+
+    fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
+        self.0.withdraw(request)
+    }
+
+    fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
+        self.0.snapshot(record)
+    }
+}
+
+#[tokio::test]
+async fn a_backend_without_marks_keeps_once_and_cannot_refuse() {
+    let manager = LockManager::builder()
+        .backend(WithoutMarks(MemoryBackend::new()))
+        .build()
+        .unwrap();
+    let request = manager.lock("boleto:42").once(DAY);
+    let refusing = request.clone().on_interrupted(OnInterrupted::Refuse);
+    let refused = refusing.run(async { Ok::<_, ()>(0) }).await;
+    assert!(
+        matches!(refused, Err(LockError::Unsupported { .. })),
+        "{refused:?}"
+    );
+    for value in [1, 2] {
+        let paid = request.clone().run(async { Ok::<_, ()>(value) }).await;
+        assert_eq!(paid.unwrap().unwrap().value, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_release_timeout_of_zero_fails_no_call() {
+    let server = RedisServer::start();
+    let manager = server
+        .manager_builder()
+        .release_timeout(Duration::ZERO)
+        .build()
+        .unwrap();
+    manager.lock("boleto:first").run(async {}).await.unwrap();
+    drop(manager.lock("boleto:reject").try_acquire().await.unwrap());
+    assert_eq!(
+        manager
+            .lock("boleto:skip")
+            .run_or_skip(async { 1 })
+            .await
+            .unwrap(),
+        Some(1)
+    );
+}

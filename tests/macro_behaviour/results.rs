@@ -1,0 +1,147 @@
+//! Which function gets a stored result, and that the value comes back as it was.
+
+use std::fmt::Display;
+
+use lockruntime::{LockError, LockManager, distributed_lock};
+
+struct Payment;
+struct Refund;
+
+impl Payment {
+    #[distributed_lock(key = "order:<id>", once = "24h")]
+    async fn execute(&self, id: u64) -> Result<String, LockError> {
+        Ok(format!("paid {id}"))
+    }
+}
+
+impl Refund {
+    #[distributed_lock(key = "order:<id>", once = "24h")]
+    async fn execute(&self, id: u64) -> Result<String, LockError> {
+        Ok(format!("refunded {id}"))
+    }
+
+    #[distributed_lock(key = "order:<id>", once = "24h", result_name = "Payment::execute")]
+    async fn renamed(&self, id: u64) -> Result<String, LockError> {
+        Ok(format!("renamed {id}"))
+    }
+}
+
+trait Command {
+    const NAME: &str;
+
+    #[distributed_lock(key = "order:<id>", once = "24h")]
+    async fn run(&self, id: u64) -> Result<String, LockError> {
+        Ok(format!("{} {id}", Self::NAME))
+    }
+}
+
+impl Command for Payment {
+    const NAME: &str = "paid";
+}
+
+impl Command for Refund {
+    const NAME: &str = "refunded";
+}
+
+macro_rules! settles {
+    ($($module:ident),*) => {$(
+        mod $module {
+            #[lockruntime::distributed_lock(key = "order:<id>", once = "24h")]
+            pub(super) async fn settle(id: u64) -> Result<String, lockruntime::LockError> {
+                Ok(stringify!($module).to_owned())
+            }
+        }
+    )*};
+}
+settles!(cards, slips);
+
+#[track_caller]
+fn assert_no_result(outcome: Result<String, LockError>, part: &str) {
+    let error = outcome.unwrap_err();
+    assert!(
+        matches!(error, LockError::NoResult { .. }) && error.to_string().contains(part),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn a_function_never_gets_the_value_of_its_namesake() {
+    let calls = async {
+        assert_eq!(Payment.execute(1).await.unwrap(), "paid 1");
+        assert_no_result(Refund.execute(1).await, "of another type");
+        assert_eq!(Payment.execute(1).await.unwrap(), "paid 1");
+
+        assert_eq!(Payment.run(2).await.unwrap(), "paid 2");
+        assert_no_result(Refund.run(2).await, "of another type");
+
+        assert_eq!(cards::settle(3).await.unwrap(), "cards");
+        assert_no_result(
+            slips::settle(3).await,
+            "another function with the name `settle`",
+        );
+        assert_eq!(cards::settle(3).await.unwrap(), "cards");
+    };
+    LockManager::memory().scope(calls).await;
+}
+
+#[tokio::test]
+async fn result_name_keeps_results_over_a_rename_in_both_directions() {
+    let calls = async {
+        assert_eq!(Payment.execute(1).await.unwrap(), "paid 1");
+        assert_eq!(Refund.renamed(1).await.unwrap(), "paid 1");
+        assert_eq!(Refund.renamed(2).await.unwrap(), "renamed 2");
+        assert_eq!(Payment.execute(2).await.unwrap(), "renamed 2");
+    };
+    LockManager::memory().scope(calls).await;
+}
+
+#[tokio::test]
+async fn a_generic_function_is_one_function() {
+    #[distributed_lock(key = "order:<id>", once = "24h")]
+    async fn pay(id: impl Display, by: &str) -> Result<String, LockError> {
+        Ok(by.to_owned())
+    }
+    let calls = async {
+        assert_eq!(pay(7, "first").await.unwrap(), "first");
+        assert_eq!(pay("7", "second").await.unwrap(), "first");
+    };
+    LockManager::memory().scope(calls).await;
+}
+
+#[tokio::test]
+async fn a_later_call_gets_the_same_value_or_none() {
+    #[distributed_lock(key = "job", once = "24h", mode = "skip")]
+    async fn job() -> Result<Option<()>, LockError> {
+        Ok(Some(()))
+    }
+    #[distributed_lock(key = "list", once = "24h")]
+    async fn list() -> Result<Vec<Option<f64>>, LockError> {
+        Ok(vec![Some(f64::INFINITY)])
+    }
+    let calls = async {
+        assert_eq!([job().await.unwrap(), job().await.unwrap()], [Some(()); 2]);
+        assert_eq!(list().await.unwrap(), [Some(f64::INFINITY)]);
+        assert_no_result(list().await.map(|list| format!("{list:?}")), "JSON");
+    };
+    LockManager::memory().scope(calls).await;
+}
+
+#[tokio::test]
+async fn a_call_without_its_lock_neither_reads_nor_stores() {
+    #[distributed_lock(key = "order", once = "24h", on_interrupted = "refuse", when = locked)]
+    async fn pay(locked: bool, value: u8) -> Result<u8, LockError> {
+        Ok(value)
+    }
+    let calls = async {
+        [
+            pay(false, 1).await,
+            pay(true, 2).await,
+            pay(false, 3).await,
+            pay(true, 4).await,
+        ]
+    };
+    assert_eq!(
+        LockManager::memory().scope(calls).await.map(Result::unwrap),
+        [1, 2, 3, 2]
+    );
+}
