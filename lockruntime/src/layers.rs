@@ -6,6 +6,9 @@ use std::path::Path;
 
 /// The top-level modules that the files at `path` import. Comments and tests don't count.
 fn imports(path: &Path, found: &mut BTreeSet<String>) {
+    if path.ends_with("simulation") {
+        return;
+    }
     if path.is_dir() {
         for entry in fs::read_dir(path).unwrap() {
             imports(&entry.unwrap().path(), found);
@@ -13,7 +16,7 @@ fn imports(path: &Path, found: &mut BTreeSet<String>) {
         return;
     }
     let file = path.file_name().unwrap().to_str().unwrap();
-    if !file.ends_with(".rs") || ["tests.rs", "simulation.rs"].contains(&file) {
+    if !file.ends_with(".rs") || file == "tests.rs" {
         return;
     }
     let text = fs::read_to_string(path).unwrap();

@@ -12,6 +12,7 @@ mod checker;
 mod heartbeats;
 mod holds;
 mod left_out;
+mod marks;
 mod quorum;
 mod rules;
 mod scripts;

@@ -6,7 +6,6 @@ use crate::acquisition::Acquisition;
 use crate::clock;
 use crate::error::LockError;
 use crate::nesting;
-use crate::options::OnInterrupted;
 use crate::run_to_end;
 use crate::stored::OnceCall;
 use crate::telemetry::Event;
@@ -30,7 +29,7 @@ impl Attempt {
         };
         let acquisition = Arc::clone(&held.first().acquisition);
         if call.found_mark() {
-            let refused = call.options.on_interrupted == OnInterrupted::Refuse;
+            let refused = call.refuses();
             let lock = acquisition.subject();
             acquisition.emit(&Event::MarkFound { lock, refused });
             if refused {

@@ -128,6 +128,11 @@ impl OnceCall {
         self.found_mark.load(Ordering::SeqCst)
     }
 
+    /// Whether the function must not begin, because of an earlier attempt.
+    pub(crate) fn refuses(&self) -> bool {
+        self.found_mark() && self.options.on_interrupted == OnInterrupted::Refuse
+    }
+
     /// The function begins. From now on, the attempt counts as interrupted until it has ended.
     pub(crate) fn begin(&self, now: Moment) {
         self.begun.get_or_init(|| now);

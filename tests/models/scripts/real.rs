@@ -14,6 +14,7 @@ macro_rules! script {
         concat!($(include_str!(concat!("../../../lockruntime/src/backend/redis/scripts/", $part, ".lua"))),*)
     };
 }
+pub(crate) use script;
 
 // as `lockruntime/src/backend/redis/script.rs` puts them together
 const ACQUIRE: &str = script!(

@@ -6,6 +6,7 @@
 //! | `plan.txt` | the planned faults, for people |
 //! | `faults.txt` | `<from> <to> <kind> <worker or ->`: the faults that happened |
 //! | `worker-<worker>.<generation>.txt` | a [`journal`](super::journal) |
+//! | `payments-<worker>.<generation>.txt` | a book of [`payments`] |
 //! | `arrivals.txt` | `<time> <key> <ticket>`, in the order in which they joined the queue or got the lock |
 //! | `stalls.txt` | `<from> <to>`: when the server replied slowly without a fault |
 //! | `skipped.txt` | `<kind>`: a planned fault that isn't possible on this machine |
@@ -14,10 +15,11 @@
 //! | `store.txt` | the log of the store with fencing, see [`Register::store_log`](crate::register::Register::store_log) |
 //! | `outcome.txt` | problems at the end of the run |
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use super::journal::{CallOptions, Entry, What};
+use super::payments;
 use super::plan::Kind;
 use super::topology::Topology;
 
@@ -170,6 +172,8 @@ pub struct Evidence {
     pub store: Vec<StoreAccess>,
     /// Problems at the end: leftover keys, processes that didn't end.
     pub outcome: Vec<String>,
+    /// What happened to each boleto that was paid with `once`.
+    pub payments: BTreeMap<u64, Vec<payments::Entry>>,
 }
 
 impl Evidence {
@@ -196,6 +200,9 @@ impl Evidence {
             std::fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         for file in files.flatten() {
             let name = file.file_name().to_string_lossy().into_owned();
+            if name.starts_with("payments-") {
+                payments::read(&text(folder, &name)?, &mut evidence.payments)?;
+            }
             let Some(process) = name
                 .strip_prefix("worker-")
                 .and_then(|rest| rest.strip_suffix(".txt"))

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`plan`] | the schedule of faults, from a seed |
 //! | [`journal`] | the file in which a worker records its calls, line by line, so that `kill -9` loses nothing |
+//! | [`payments`] | the same for the calls with `once` |
 //! | [`evidence`] | all records of one run, read from a folder, so that each run can be checked again |
 //! | [`judge`] | the checks of all promises, without I/O |
 //! | [`report`] | a readable summary |
@@ -14,6 +15,7 @@
 pub mod evidence;
 pub mod journal;
 pub mod judge;
+pub mod payments;
 pub mod plan;
 pub mod report;
 pub mod topology;

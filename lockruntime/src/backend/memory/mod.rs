@@ -124,6 +124,10 @@ impl Store {
         self.granter.channels.insert(Arc::clone(channel), notifier);
     }
 
+    pub(crate) fn has_result(&self, record: &str, now: Moment) -> bool {
+        self.attempts.result_left(record, now).is_some()
+    }
+
     pub(crate) fn owners(&self, record: &str, now: Moment) -> Vec<(OwnerToken, FencingToken)> {
         let owners = self.locks.get(record).map(|lock| lock.owners.iter());
         let owners = owners.into_iter().flatten();

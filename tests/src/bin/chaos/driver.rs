@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tests::chaos::evidence::{Fault, Run};
 use tests::chaos::plan::{Kind, OF_PACKETS, QUIET_FROM};
-use tests::chaos::{nanos, now, plan};
+use tests::chaos::{nanos, now, payments, plan};
 use tests::fault::Firewall;
 use tests::register::Register;
 use tests::{RedisServer, tidy, timing};
@@ -138,10 +138,20 @@ fn left_behind(server: &RedisServer) -> Vec<String> {
     // the longest lease of a worker, because one may have died
     let limit = timing::millis(2_000).max(timing::presence() * 2) + timing::millis(1_000);
     let start = Instant::now();
-    let mut left = tidy::left_behind(&raw);
+    // results and marks stay on purpose
+    let of_once = |key: &String| {
+        key.contains(payments::KEYS) && [":d", ":m"].iter().any(|end| key.ends_with(end))
+    };
+    let locks = || {
+        tidy::left_behind(&raw)
+            .into_iter()
+            .filter(|key| !of_once(key))
+            .collect::<Vec<_>>()
+    };
+    let mut left = locks();
     while !left.is_empty() && start.elapsed() < limit {
         timing::block(Duration::from_millis(5));
-        left = tidy::left_behind(&raw);
+        left = locks();
     }
     let mut wrong: Vec<_> = left
         .iter()

@@ -6,6 +6,7 @@ mod clock;
 mod driver;
 mod nemesis;
 mod observer;
+mod payer;
 mod stage;
 mod worker;
 

@@ -68,14 +68,18 @@ pub(crate) fn main(setup: &str) {
     runtime.shutdown_background();
 }
 
-async fn work(setup: Setup, stopped: watch::Receiver<bool>) {
-    let manager = LockManager::builder()
+fn manager_of(setup: &Setup) -> LockManager {
+    LockManager::builder()
         .url(&setup.url)
         .heartbeat(timing::heartbeat())
         .presence_timeout(timing::presence())
         .claim_timeout(timing::presence())
         .build()
-        .expect("the URL is the kit's");
+        .expect("the URL is the kit's")
+}
+
+async fn work(setup: Setup, stopped: watch::Receiver<bool>) {
+    let manager = manager_of(&setup);
     manager
         .clone()
         .install()
@@ -100,6 +104,10 @@ async fn work(setup: Setup, stopped: watch::Receiver<bool>) {
                 shared.call(&mut random).await;
             }
         });
+    }
+    if setup.locked && manager.capabilities().once {
+        let own = setup.clone();
+        tasks.spawn(crate::payer::pay(setup, move || manager_of(&own), stopped));
     }
     tasks.join_all().await;
     manager.shutdown(timing::timeout()).await;
@@ -142,7 +150,7 @@ enum Behaviour {
     Blocking,
 }
 
-const MEANT: &str = "this panic is part of the run";
+pub(crate) const MEANT: &str = "this panic is part of the run";
 
 /// The error of a function that returns early, or of a call without a lock.
 #[derive(Debug)]

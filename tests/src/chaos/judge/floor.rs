@@ -4,7 +4,9 @@ use std::collections::HashMap;
 
 use super::{SECOND, Verdict};
 use crate::chaos::evidence::Evidence;
+use crate::chaos::payments::Step;
 use crate::chaos::plan::Kind;
+use crate::chaos::topology::Topology;
 
 /// From this length on, in seconds, a run must have every kind of fault ten times, and also stale writes.
 const LONG: u64 = 600;
@@ -74,6 +76,37 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
         verdict
             .wrong
             .push("the store had nothing to refuse: no stale holder ever came to it".to_owned());
+    }
+    if run.seconds >= LONG && run.topology != Topology::Quorum {
+        let steps = || evidence.payments.values().flatten().map(|entry| entry.step);
+        for (what, count) in [
+            (
+                "replays",
+                steps()
+                    .filter(|step| matches!(step, Step::Replayed { .. }))
+                    .count(),
+            ),
+            (
+                "repeated runs",
+                steps()
+                    .filter(|step| matches!(step, Step::Begin { told: true, .. }))
+                    .count(),
+            ),
+            (
+                "refusals",
+                steps().filter(|step| *step == Step::Refused).count(),
+            ),
+            (
+                "shutdowns",
+                steps().filter(|step| *step == Step::Shutdown).count(),
+            ),
+        ] {
+            if count < 10 {
+                verdict
+                    .wrong
+                    .push(format!("the payments had {count} {what}; 10 are the least"));
+            }
+        }
     }
     verdict
 }

@@ -4,6 +4,7 @@ mod exclusion;
 mod fencing;
 mod floor;
 mod liveness;
+mod once;
 mod order;
 #[cfg(test)]
 mod planted;
@@ -61,6 +62,11 @@ pub fn judge(evidence: &Evidence) -> Vec<Verdict> {
         verdicts.push(order::the_dead_are_passed_over(evidence));
     }
     verdicts.sort_by_key(|verdict| verdict.promise);
+    if !evidence.payments.is_empty() {
+        verdicts.push(once::no_run_while_a_result_is_stored(evidence));
+        verdicts.push(once::a_repeated_run_is_told(evidence));
+        verdicts.push(once::refuse_pays_at_most_once(evidence));
+    }
     verdicts
 }
 

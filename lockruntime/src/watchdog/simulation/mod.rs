@@ -2,11 +2,14 @@
 //!
 //! - Requests are slow, lost, executed twice, or get no reply. The watchdog or the caller sends them.
 //! - Handoff messages are lost, late or repeated.
-//! - Processes pause and crash.
-//! - Callers cancel, extend and block. They have `max_hold` and `min_hold`, and hold the lock alone, as readers, or with permits.
+//! - Processes pause, crash and shut down.
+//! - Callers cancel, extend and block. They have `max_hold` and `min_hold`, and hold the lock alone, as readers, or with permits. Some have
+//!   `once`, and some are inner calls of a running function.
 //!
 //! In every millisecond, each function that may run owns the lock with its token. If several run at the same time, they share the lock. At
-//! the end nothing is left.
+//! the end nothing is left. [`payments`] has the checks for `once`.
+
+mod payments;
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -17,7 +20,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::table::{Admission, Table};
+use super::table::{Admission, Table, TableState};
 use crate::acquisition::{AcquirePoll, Acquisition, CallSpec, Effects, Input, Request};
 use crate::backend::memory::Store;
 use crate::backend::{
@@ -26,10 +29,12 @@ use crate::backend::{
     RenewRequest, WithdrawRequest, Withdrawn,
 };
 use crate::clock::Moment;
+use crate::error::LockError;
 use crate::key::LockKey;
-use crate::options::{Mode, OnLost, Sharing, Timing};
+use crate::options::{Mode, OnInterrupted, OnLost, Sharing, Timing};
 use crate::stored::{OnceCall, OnceOptions};
 use crate::token::{OwnerToken, ProcessId};
+use payments::Payments;
 
 const PROCESSES: usize = 3;
 const CALLERS: usize = 6;
@@ -75,6 +80,8 @@ struct Process {
     channel: Arc<str>,
     table: Table,
     paused_until: Moment,
+    /// In a shutdown: when it stops the functions. A little later the process is replaced.
+    stops_at: Option<Moment>,
 }
 
 #[derive(Default)]
@@ -99,6 +106,7 @@ struct World {
     processes: Vec<Process>,
     callers: Vec<Caller>,
     kinds: &'static [Sharing],
+    payments: Payments,
     newest: u64,
     grants: u64,
     /// The largest number of functions that ran at the same time.
@@ -145,6 +153,7 @@ impl World {
                 channel,
                 table: Table::default(),
                 paused_until: Moment::ZERO,
+                stops_at: None,
             }
         });
         let processes = processes.collect();
@@ -164,6 +173,7 @@ impl World {
             processes,
             callers: callers.collect(),
             kinds,
+            payments: Payments::default(),
             newest: 0,
             grants: 0,
             most_at_once: 0,
@@ -362,6 +372,9 @@ impl World {
                     timeout: limit,
                 };
                 let released = self.store.release(&release, now);
+                if release.result.is_some() && self.store.has_result(KEY, now) {
+                    self.payments.stored();
+                }
                 next = Some(released);
                 Some(Input::ReleaseReply(Ok(released)))
             }
@@ -556,6 +569,19 @@ impl World {
                         let length = ms(self.rng.random_range(0..3 * LEASE / 2));
                         self.callers[caller].runs_until = Some(now + length);
                         self.step(&acquisition, Input::WorkStarts);
+                        let is_stored = self.store.has_result(KEY, now);
+                        if !self.payments.begins(&acquisition, is_stored, now) {
+                            self.leave(caller, &acquisition);
+                        }
+                    }
+                    Poll::Ready(AcquirePoll::Refused(LockError::ShuttingDown { .. })) => {
+                        let has_its_time =
+                            self.processes[process].stops_at.is_some_and(|at| now < at);
+                        assert!(
+                            !(acquisition.spec.inner && has_its_time),
+                            "an inner call was refused"
+                        );
+                        self.rest(caller);
                     }
                     Poll::Ready(AcquirePoll::Refused(_) | AcquirePoll::Missed) => self.rest(caller),
                 }
@@ -567,10 +593,18 @@ impl World {
         let direct =
             self.direct && acquisition.spec.sharing.is_alone() && acquisition.spec.once.is_none();
         if let Some(once) = &acquisition.spec.once
+            && once.has_begun()
             && acquisition.is_held(self.now)
-            && self.rng.random_range(0..3) > 0
         {
-            once.succeed(Some(Vec::new()));
+            match self.rng.random_range(0..3) {
+                0 => once.succeed(Some(Vec::new())),
+                1 => {
+                    once.fail();
+                    self.payments.declined(acquisition.ticket);
+                }
+                // it is dropped
+                _ => {}
+            }
         }
         let awaited = direct || self.rng.random_range(0..2) == 0;
         let input = Input::Left { awaited, direct };
@@ -589,7 +623,12 @@ impl World {
         let wait =
             (queues && self.rng.random_range(0..5) == 0).then(|| ms(self.rng.random_range(0..200)));
         let sharing = self.kinds[self.rng.random_range(0..self.kinds.len())];
-        let once = sharing.is_alone() && self.rng.random_range(0..4) == 0;
+        let once = sharing.is_alone() && self.rng.random_range(0..3) == 0;
+        let options = OnceOptions {
+            on_interrupted: [OnInterrupted::Run, OnInterrupted::Refuse]
+                [self.rng.random_range(0..2)],
+            ..OnceOptions::new(ms([LEASE / 2, 5 * LEASE][self.rng.random_range(0..2)]))
+        };
         let spec = CallSpec {
             key: LockKey::from_text("k", 512).unwrap(),
             template: "k",
@@ -601,14 +640,14 @@ impl World {
             watchdog: self.rng.random_range(0..5) > 0,
             stoppable: self.rng.random_range(0..2) == 0,
             reentrant: None,
-            inner: false,
+            inner: self.rng.random_range(0..3) == 0,
             marks: once,
             on_lost: OnLost::Cancel,
             wait,
             max_waiters: (self.rng.random_range(0..5) == 0).then_some(2),
             max_hold: self.sometimes(LEASE),
             min_hold: self.sometimes(LEASE).unwrap_or_default(),
-            once: once.then(|| Arc::new(OnceCall::new(OnceOptions::new(ms(LEASE / 2))))),
+            once: once.then(|| Arc::new(OnceCall::new(options))),
         };
         let (now, process) = (self.now, self.callers[caller].process);
         let id = self.processes[process].id;
@@ -625,8 +664,13 @@ impl World {
         (slot.acquisition, slot.cancels_at) = (Some(Arc::clone(&acquisition)), cancels_at);
         let (entered, changed) = self.processes[process].table.enter(&acquisition, timer);
         debug_assert!(changed.others.is_empty());
-        if entered == Admission::Waits {
-            return;
+        match entered {
+            Admission::Starts => {}
+            Admission::Waits => return,
+            Admission::Refused(state) => {
+                assert!(!acquisition.spec.inner || state == TableState::Stopped);
+                return self.rest(caller);
+            }
         }
         let last = direct.then(|| server(now + acquisition.acquire_timeout(&timing())));
         let effects = acquisition.step(Input::Started { last }, now, &timing());
@@ -660,13 +704,41 @@ impl World {
             self.processes[process].paused_until = self.now + pause;
         }
         if self.rng.random_range(0..1000) < 1 {
-            // the process crashes and starts again; its old requests still arrive
-            self.processes[process].table = Table::default();
-            self.processes[process].id = ProcessId::random();
-            for caller in 0..CALLERS {
-                if self.callers[caller].process == process {
-                    self.rest(caller);
+            self.replace(process);
+        }
+        if self.rng.random_range(0..1000) < 1 && self.processes[process].stops_at.is_none() {
+            self.processes[process].stops_at = Some(self.now + ms(self.rng.random_range(1..LEASE)));
+            self.close(process, TableState::ShuttingDown, || Input::ShuttingDown);
+        }
+    }
+
+    /// The process ends at once, and starts again. Its old requests still arrive.
+    fn replace(&mut self, process: usize) {
+        self.processes[process].table = Table::default();
+        self.processes[process].id = ProcessId::random();
+        self.processes[process].stops_at = None;
+        for caller in 0..CALLERS {
+            if self.callers[caller].process == process {
+                self.rest(caller);
+            }
+        }
+    }
+
+    fn close(&mut self, process: usize, state: TableState, input: fn() -> Input) {
+        self.processes[process].table.close(state);
+        for acquisition in self.processes[process].table.all() {
+            self.step(&acquisition, input());
+        }
+    }
+
+    fn advance_shutdowns(&mut self) {
+        for process in 0..PROCESSES {
+            match self.processes[process].stops_at {
+                Some(at) if self.now == at => {
+                    self.close(process, TableState::Stopped, || Input::FunctionsStop)
                 }
+                Some(at) if self.now == at + ms(LEASE / 4) => self.replace(process),
+                _ => {}
             }
         }
     }
@@ -711,6 +783,7 @@ impl World {
             if self.faults {
                 self.disturb();
             }
+            self.advance_shutdowns();
             while let Some(&Reverse((at, id))) = self.timers.peek()
                 && at <= self.now
             {
@@ -737,21 +810,28 @@ impl World {
 
 /// Runs many simulations. Returns the largest number of functions that ran at the same time.
 fn runs(kinds: &'static [Sharing], seeds: u64) -> usize {
-    let mut most = 0;
+    let (mut most, mut repeated) = (0, 0);
     for seed in 0..seeds {
         let outcome = std::panic::catch_unwind(|| {
             let mut world = World::new(seed, kinds);
             world.run();
-            world.most_at_once
+            (world.most_at_once, world.payments.repeated)
         });
         match outcome {
-            Ok(most_at_once) => most = most.max(most_at_once),
+            Ok((most_at_once, runs)) => {
+                (most, repeated) = (most.max(most_at_once), repeated + runs)
+            }
             Err(panic) => {
                 eprintln!("seed {seed}");
                 std::panic::resume_unwind(panic);
             }
         }
     }
+    let has_once = kinds == [Sharing::Alone];
+    assert!(
+        repeated > 5 || !has_once,
+        "only {repeated} repeated runs: nothing was proved"
+    );
     most
 }
 

@@ -1,0 +1,252 @@
+//! Results and marks of `once`: three calls, one after the other or together.
+//!
+//! A lease may end at any moment, and a process may die at any moment. Each release may be executed late, repeatedly or never. An acquire
+//! request may be executed once more at any later time.
+
+mod real;
+mod server;
+
+use stateright::{Checker, Model, Property};
+
+use crate::server::Ticket;
+use server::{Acquired, End, Server};
+
+const TICKETS: Ticket = 3;
+
+const NOT_WHILE_STORED: &str = "no function begins while a result is stored";
+const TOLD: &str = "a function that begins after a payment is told";
+const AT_MOST_ONCE: &str = "a call that refuses never runs after a payment";
+const NO_MARK_WITHOUT_CAUSE: &str = "no mark is left after all calls have failed in order";
+const REPEATS: &str = "a function can be told, and then succeed";
+
+#[derive(Clone, Copy, Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each is one rule, kept or left out"
+)]
+struct Rules {
+    acquire_finds_the_result: bool,
+    /// After a handoff, the call sends an acquire request before its function begins.
+    asks_after_a_handoff: bool,
+    an_error_removes_only_its_own: bool,
+    /// A success that isn't stored, because another ticket has the lock, clears no mark.
+    only_a_result_clears: bool,
+    only_failures_unmark: bool,
+    /// The withdrawal for a request in doubt also removes the mark that it may have set.
+    withdrawal_unmarks: bool,
+    refuses_at_a_mark: bool,
+}
+
+const ALL: Rules = Rules {
+    acquire_finds_the_result: true,
+    asks_after_a_handoff: true,
+    an_error_removes_only_its_own: true,
+    only_a_result_clears: true,
+    only_failures_unmark: true,
+    withdrawal_unmarks: true,
+    refuses_at_a_mark: true,
+};
+
+#[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
+enum Phase {
+    Waits,
+    Granted {
+        found_mark: bool,
+    },
+    Runs,
+    Leaves(End),
+    /// Its last withdrawal came after all its other requests.
+    Settled(End),
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq)]
+struct World {
+    server: Server,
+    calls: [Phase; TICKETS as usize],
+    /// The check that the last step has broken.
+    broken: Option<&'static str>,
+    repeated: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Step {
+    Acquire(Ticket),
+    /// The server executes a request whose reply nobody gets.
+    AcquireUnheard(Ticket),
+    Handoff(Ticket),
+    Begin(Ticket),
+    Leave(Ticket, End),
+    Release(Ticket),
+    Withdraw(Ticket),
+    LeaseEnds,
+}
+
+/// The last ticket has `on_interrupted = "refuse"`.
+const REFUSES: Ticket = TICKETS - 1;
+
+impl World {
+    /// Whether a function has begun, and hasn't returned an error.
+    fn is_paid(&self) -> bool {
+        let pays = |phase: &Phase| match phase {
+            Phase::Leaves(end) | Phase::Settled(end) => *end != End::Failed,
+            _ => *phase == Phase::Runs,
+        };
+        self.calls.iter().any(pays)
+    }
+
+    fn begin(&mut self, rules: &Rules, me: Ticket, found_mark: bool) -> Phase {
+        if me == REFUSES && found_mark && rules.refuses_at_a_mark {
+            return Phase::Leaves(End::Failed);
+        }
+        self.repeated |= found_mark && self.is_paid();
+        if self.server.has_result {
+            self.broken = Some(NOT_WHILE_STORED);
+        } else if self.is_paid() && !found_mark {
+            self.broken = Some(TOLD);
+        } else if self.is_paid() && me == REFUSES {
+            self.broken = Some(AT_MOST_ONCE);
+        }
+        Phase::Runs
+    }
+
+    /// The server no longer has the lock for its owner. A function doesn't begin after its deadline.
+    fn lease_ends(&mut self) {
+        self.server.owner = None;
+        for phase in &mut self.calls {
+            if let Phase::Granted { .. } = phase {
+                *phase = Phase::Waits;
+            }
+        }
+    }
+}
+
+impl Model for Rules {
+    type State = World;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<World> {
+        vec![World {
+            server: Server::default(),
+            calls: [Phase::Waits; TICKETS as usize],
+            broken: None,
+            repeated: false,
+        }]
+    }
+
+    fn actions(&self, world: &World, steps: &mut Vec<Step>) {
+        steps.push(Step::LeaseEnds);
+        for (me, phase) in (0..).zip(world.calls) {
+            let leave = |end| Step::Leave(me, end);
+            match phase {
+                Phase::Waits => {
+                    steps.extend([Step::Acquire(me), Step::Handoff(me), leave(End::Failed)])
+                }
+                Phase::Granted { .. } => steps.extend([Step::Begin(me), leave(End::Failed)]),
+                Phase::Runs => {
+                    steps.extend([End::Succeeded, End::Failed, End::Interrupted].map(leave))
+                }
+                Phase::Leaves(_) => steps.extend([Step::Release(me), Step::Withdraw(me)]),
+                Phase::Settled(_) => steps.push(Step::Release(me)),
+            }
+            if !matches!(phase, Phase::Settled(_)) {
+                steps.push(Step::AcquireUnheard(me));
+            }
+        }
+    }
+
+    fn next_state(&self, world: &World, step: Step) -> Option<World> {
+        let mut next = world.clone();
+        let phase = |me: Ticket| world.calls[usize::from(me)];
+        let end = |me| match phase(me) {
+            Phase::Leaves(end) | Phase::Settled(end) => end,
+            _ => unreachable!("only a call that has left releases"),
+        };
+        let change = match step {
+            Step::Acquire(me) => match next.server.acquire(self, me) {
+                Acquired::Held { found_mark } => Some((me, Phase::Granted { found_mark })),
+                Acquired::Done => Some((me, Phase::Leaves(End::Failed))),
+                Acquired::Busy => None,
+            },
+            Step::AcquireUnheard(me) => {
+                next.server.acquire(self, me);
+                None
+            }
+            // a stored result has removed all tickets with `once` from the queue
+            Step::Handoff(me) if world.server.owner.is_none() && !world.server.has_result => {
+                next.server.owner = Some(me);
+                (!self.asks_after_a_handoff).then_some((me, Phase::Granted { found_mark: false }))
+            }
+            Step::Handoff(_) => None,
+            Step::Begin(me) => Some((
+                me,
+                next.begin(self, me, phase(me) == Phase::Granted { found_mark: true }),
+            )),
+            Step::Leave(me, end) => Some((me, Phase::Leaves(end))),
+            Step::Release(me) => {
+                next.server.release(self, me, end(me));
+                None
+            }
+            Step::Withdraw(me) => {
+                let unmarks = end(me) == End::Failed || !self.only_failures_unmark;
+                next.server
+                    .withdraw(self, me, unmarks && self.withdrawal_unmarks);
+                Some((me, Phase::Settled(end(me))))
+            }
+            Step::LeaseEnds => {
+                next.lease_ends();
+                None
+            }
+        };
+        if let Some((me, phase)) = change {
+            next.calls[usize::from(me)] = phase;
+        }
+        (next != *world).then_some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(NOT_WHILE_STORED, |_, world: &World| {
+                world.broken != Some(NOT_WHILE_STORED)
+            }),
+            Property::always(TOLD, |_, world: &World| world.broken != Some(TOLD)),
+            Property::always(AT_MOST_ONCE, |_, world: &World| {
+                world.broken != Some(AT_MOST_ONCE)
+            }),
+            Property::always(NO_MARK_WITHOUT_CAUSE, |_, world: &World| {
+                world.server.marks.is_empty()
+                    || world.calls != [Phase::Settled(End::Failed); TICKETS as usize]
+            }),
+            Property::sometimes(REPEATS, |_, world: &World| {
+                world.repeated && world.server.has_result
+            }),
+        ]
+    }
+}
+
+#[test]
+fn a_payment_is_never_repeated_unknowingly() {
+    ALL.checker().spawn_bfs().join().assert_properties();
+}
+
+#[test]
+fn each_rule_is_needed() {
+    let without = |change: fn(&mut Rules), check| {
+        let mut rules = ALL;
+        change(&mut rules);
+        let found = rules.checker().spawn_bfs().join().discovery(check);
+        assert!(found.is_some(), "with {rules:?} it is still true: {check}");
+    };
+    without(
+        |rules| rules.acquire_finds_the_result = false,
+        NOT_WHILE_STORED,
+    );
+    without(|rules| rules.asks_after_a_handoff = false, TOLD);
+    without(|rules| rules.an_error_removes_only_its_own = false, TOLD);
+    without(|rules| rules.only_a_result_clears = false, TOLD);
+    without(|rules| rules.only_failures_unmark = false, TOLD);
+    without(
+        |rules| rules.withdrawal_unmarks = false,
+        NO_MARK_WITHOUT_CAUSE,
+    );
+    without(|rules| rules.refuses_at_a_mark = false, AT_MOST_ONCE);
+}

@@ -1,0 +1,175 @@
+//! Compares the model's server with the real scripts of `once`, by random requests.
+
+use proptest::prelude::*;
+use proptest::test_runner::{Config as Cases, TestRunner};
+use redis::Value;
+use tests::server::Raw;
+use tests::{RedisServer, timing, wire};
+
+use super::server::{Acquired, End, Server};
+use super::{ALL, TICKETS};
+use crate::scripts::script;
+use crate::server::Ticket;
+
+// as `lockruntime/src/backend/redis/script.rs` puts them together
+const ACQUIRE: &str = concat!(
+    script!("once/marks", "once/acquire"),
+    "local function acquire()\n",
+    script!(
+        "acquire_fast",
+        "request",
+        "prelude",
+        "queue",
+        "join",
+        "acquire",
+        "handoff",
+        "acquire_unheld"
+    ),
+    "end\n",
+    script!("once/mark")
+);
+const RELEASE: &str = script!("once/marks", "prelude", "handoff", "once/store", "release");
+const WITHDRAW: &str = script!(
+    "once/marks",
+    "once/unmark",
+    "prelude",
+    "handoff",
+    "withdraw"
+);
+const RESULT: &str = script!("once/marks", "prelude", "once/result");
+/// In ms. Nothing expires during a run.
+const HOUR: &str = "3600000";
+
+#[derive(Clone, Copy, Debug)]
+enum Request {
+    Acquire(Ticket),
+    Release(Ticket, End),
+    Withdraw(Ticket),
+    LeaseEnds,
+    Forget,
+}
+
+fn requests() -> impl Strategy<Value = Vec<Request>> {
+    let end = prop_oneof![
+        Just(End::Succeeded),
+        Just(End::Failed),
+        Just(End::Interrupted)
+    ];
+    let request = prop_oneof![
+        4 => (0..TICKETS).prop_map(Request::Acquire),
+        4 => (0..TICKETS, end).prop_map(|(me, end)| Request::Release(me, end)),
+        1 => (0..TICKETS).prop_map(Request::Withdraw),
+        2 => Just(Request::LeaseEnds),
+        1 => Just(Request::Forget),
+    ];
+    prop::collection::vec(request, 1..40)
+}
+
+fn key(suffix: &str) -> String {
+    wire::queue("marks") + suffix
+}
+
+fn eval(raw: &Raw, script: &str, arguments: &[&str]) -> Value {
+    let (record, others) = (
+        wire::record("marks"),
+        ["", ":w", ":n", ":p", ":d", ":m", ":l"].map(key),
+    );
+    let mut command = vec!["EVAL", script, "8", &record];
+    command.extend(
+        others
+            .iter()
+            .map(String::as_str)
+            .chain(arguments.iter().copied()),
+    );
+    raw.run(&command)
+}
+
+fn acquire(raw: &Raw, ticket: &str) -> Acquired {
+    let (rest, others) = (
+        ",\"key\":\"marks\",\"once\":true}",
+        "9999999999999 1000 reject   host:1:2:",
+    );
+    let reply = eval(raw, ACQUIRE, &[ticket, rest, HOUR, others, HOUR, ""]);
+    match reply.as_sequence().unwrap() {
+        [Value::BulkString(word), ..] if word == b"DONE" => Acquired::Done,
+        [Value::BulkString(word), ..] if word == b"BUSY" => Acquired::Busy,
+        [_, _, _, Value::Int(found)] => Acquired::Held {
+            found_mark: *found == 1,
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+fn stored(raw: &Raw) -> Server {
+    let record: Option<String> = raw.run(&["GET", &wire::record("marks")]);
+    let marks: Vec<String> = raw.run(&["ZRANGE", &key(":m"), "0", "-1"]);
+    assert!(
+        marks.is_empty() || raw.left(&key(":m")).is_some(),
+        "the marks expire"
+    );
+    let mark = |mark: &String| {
+        (
+            mark.trim_end_matches('!').parse().unwrap(),
+            mark.ends_with('!'),
+        )
+    };
+    Server {
+        owner: record.map(|record| wire::owner_of(&record).0.parse().unwrap()),
+        has_result: raw.has(&key(":d")),
+        marks: marks.iter().map(mark).collect(),
+    }
+}
+
+#[test]
+fn the_scripts_of_once_do_what_the_model_does() {
+    let server = RedisServer::start();
+    let raw = server.raw();
+    let id = |me: Ticket| format!("{:032}", me + 1);
+    let cases = Cases::with_cases(u32::try_from(timing::times(150, 5_000)).unwrap());
+    let compared = TestRunner::new(Cases {
+        failure_persistence: None,
+        ..cases
+    })
+    .run(&requests(), |requests| {
+        raw.run::<()>(&["FLUSHALL"]);
+        let mut model = Server::default();
+        for request in requests {
+            // the ticket of zeros stands for several holders
+            match request {
+                Request::Acquire(me) => {
+                    prop_assert_eq!(acquire(&raw, &id(me)), model.acquire(&ALL, me + 1))
+                }
+                Request::Release(me, end) => {
+                    let result = if end == End::Succeeded { " \n1" } else { "" };
+                    eval(
+                        &raw,
+                        RELEASE,
+                        &[
+                            &id(me),
+                            &format!("{end:?}").to_lowercase(),
+                            result,
+                            HOUR,
+                            "0",
+                        ],
+                    );
+                    model.release(&ALL, me + 1, end);
+                }
+                Request::Withdraw(me) => {
+                    eval(&raw, WITHDRAW, &[&id(me), "host:1:2:"]);
+                    model.withdraw(&ALL, me + 1, true);
+                }
+                Request::LeaseEnds => {
+                    raw.run::<()>(&["DEL", &wire::record("marks")]);
+                    model.owner = None;
+                }
+                Request::Forget => {
+                    eval(&raw, RESULT, &["forget"]);
+                    model.forget();
+                }
+            }
+            prop_assert_eq!(&stored(&raw), &model);
+        }
+        Ok(())
+    });
+    compared.unwrap();
+}

@@ -1,0 +1,233 @@
+//! A boleto is paid once, or the second payment knows of the first.
+
+use super::{SECOND, Verdict};
+use crate::chaos::evidence::Evidence;
+use crate::chaos::payments::{Entry, Step};
+
+/// One run of a boleto's function.
+struct Run {
+    token: u64,
+    called: u64,
+    begin: u64,
+    told: bool,
+    refuses: bool,
+    pays: bool,
+}
+
+/// The runs of a boleto, in the order in which they got the lock.
+fn runs(entries: &[Entry]) -> Vec<Run> {
+    let run = |entry: &Entry| {
+        let Step::Begin {
+            token,
+            called,
+            told,
+            refuses,
+        } = entry.step
+        else {
+            return None;
+        };
+        let pays = !entries
+            .iter()
+            .any(|other| other.step == Step::Declined { token });
+        Some(Run {
+            token,
+            called,
+            begin: entry.at,
+            told,
+            refuses,
+            pays,
+        })
+    };
+    let mut runs: Vec<_> = entries.iter().filter_map(run).collect();
+    runs.sort_by_key(|run| run.token);
+    runs
+}
+
+/// Whether the storage may have lost what `first` wrote, before `second` got the lock.
+fn forgotten(evidence: &Evidence, first: &Run, second: &Run) -> bool {
+    let mut faults = evidence.faults.iter();
+    faults.any(|fault| {
+        evidence.run.topology.forgets(fault.kind) && fault.touches(first.called, second.begin)
+    })
+}
+
+/// Counts a case that breaks a rule unless the storage has lost data.
+fn blame(verdict: &mut Verdict, excused: bool, sentence: String) {
+    if excused {
+        verdict.excused += 1;
+    } else {
+        verdict.wrong.push(sentence);
+    }
+}
+
+/// R10: a replay has the value of a payment, and no function starts while that result is stored.
+pub(super) fn no_run_while_a_result_is_stored(evidence: &Evidence) -> Verdict {
+    let mut verdict = Verdict::new("R10 no run while a result is stored");
+    for (boleto, entries) in &evidence.payments {
+        let runs = runs(entries);
+        for entry in entries {
+            let Step::Replayed { token } = entry.step else {
+                continue;
+            };
+            verdict.checked += 1;
+            let Some(paid) = runs.iter().find(|run| run.token == token && run.pays) else {
+                (verdict.wrong).push(format!(
+                    "boleto {boleto}: a call got the value {token}, which no payment has"
+                ));
+                continue;
+            };
+            for late in runs.iter().filter(|run| run.called > entry.at) {
+                let sentence = format!(
+                    "boleto {boleto}: run {} began after the result of {token} was replayed at {}",
+                    late.token, entry.at
+                );
+                blame(&mut verdict, forgotten(evidence, paid, late), sentence);
+            }
+        }
+    }
+    verdict
+}
+
+/// R11: a run after a payment was told of it. Without a fault, no other run is told of one.
+pub(super) fn a_repeated_run_is_told(evidence: &Evidence) -> Verdict {
+    let mut verdict = Verdict::new("R11 a repeated run is told");
+    for (boleto, entries) in &evidence.payments {
+        let runs = runs(entries);
+        for run in &runs {
+            let paid: Vec<_> = runs
+                .iter()
+                .filter(|earlier| earlier.pays && earlier.token < run.token)
+                .collect();
+            verdict.checked += usize::from(run.told || !paid.is_empty());
+            if !paid.is_empty() && !run.told {
+                let excused = paid.iter().all(|earlier| forgotten(evidence, earlier, run));
+                blame(
+                    &mut verdict,
+                    excused,
+                    format!(
+                        "boleto {boleto}: run {} wasn't told of an earlier payment",
+                        run.token
+                    ),
+                );
+            } else if paid.is_empty() && run.told {
+                // an orderly end may not have reached the storage, also of a call that never began
+                let first = runs
+                    .iter()
+                    .map(|run| run.called)
+                    .min()
+                    .unwrap_or(run.called);
+                let (from, to) = (first.saturating_sub(10 * SECOND), run.begin);
+                let excused = evidence.faults.iter().any(|fault| fault.touches(from, to))
+                    || evidence.stalls.iter().any(|stall| stall.touches(from, to));
+                blame(
+                    &mut verdict,
+                    excused,
+                    format!(
+                        "boleto {boleto}: run {} was told of an attempt that wasn't interrupted",
+                        run.token
+                    ),
+                );
+            }
+        }
+    }
+    verdict
+}
+
+/// R12: a call with `on_interrupted = "refuse"` never runs after a payment.
+pub(super) fn refuse_pays_at_most_once(evidence: &Evidence) -> Verdict {
+    let mut verdict = Verdict::new("R12 refuse pays at most once");
+    for (boleto, entries) in &evidence.payments {
+        verdict.checked += entries
+            .iter()
+            .filter(|entry| entry.step == Step::Refused)
+            .count();
+        let runs = runs(entries);
+        for run in runs.iter().filter(|run| run.refuses) {
+            for earlier in runs
+                .iter()
+                .filter(|earlier| earlier.pays && earlier.token < run.token)
+            {
+                let sentence = format!(
+                    "boleto {boleto}: run {} refuses to repeat, and began after run {}",
+                    run.token, earlier.token
+                );
+                blame(&mut verdict, forgotten(evidence, earlier, run), sentence);
+            }
+        }
+    }
+    verdict
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::evidence::Fault;
+    use crate::chaos::plan::Kind;
+
+    fn begin(token: u64, told: bool, refuses: bool) -> Step {
+        let called = token * SECOND;
+        Step::Begin {
+            token,
+            called,
+            told,
+            refuses,
+        }
+    }
+
+    /// The rules that a boleto with these steps breaks. Step `n` happens at second `n`, counted from 1.
+    fn broken(steps: &[Step], fault: Option<Kind>) -> Vec<&'static str> {
+        let entries = (1..).zip(steps).map(|(at, step)| Entry {
+            at: at * SECOND,
+            boleto: 1,
+            step: *step,
+        });
+        let mut evidence = Evidence::default();
+        evidence.payments.insert(1, entries.collect());
+        evidence.faults.extend(fault.map(|kind| Fault {
+            from: SECOND,
+            to: 2 * SECOND,
+            kind,
+            worker: None,
+        }));
+        let rules = [
+            no_run_while_a_result_is_stored,
+            a_repeated_run_is_told,
+            refuse_pays_at_most_once,
+        ];
+        let wrong = rules
+            .map(|rule| rule(&evidence))
+            .into_iter()
+            .filter(|verdict| !verdict.wrong.is_empty());
+        wrong
+            .map(|verdict| verdict.promise.get(..3).unwrap())
+            .collect()
+    }
+
+    #[test]
+    fn each_rule_finds_its_own_violation_and_only_lost_data_excuses_it() {
+        let (first, declined, replayed) = (
+            begin(1, false, false),
+            Step::Declined { token: 1 },
+            Step::Replayed { token: 1 },
+        );
+        for (steps, rules) in [
+            (&[first, replayed, replayed][..], &[][..]),
+            (&[first, declined, begin(3, false, true)], &[]),
+            (&[first, Step::Refused, begin(3, true, false)], &[]),
+            (&[first, replayed, begin(3, true, false)], &["R10"]),
+            (&[first, begin(2, false, false)], &["R11"]),
+            (&[first, begin(2, true, true)], &["R12"]),
+        ] {
+            assert_eq!(broken(steps, None), rules, "{steps:?}");
+            assert_eq!(broken(steps, Some(Kind::ServerPaused)), rules, "{steps:?}");
+            assert_eq!(broken(steps, Some(Kind::DataFlushed)), [""; 0], "{steps:?}");
+        }
+        assert_eq!(
+            broken(&[first, declined, replayed], Some(Kind::DataFlushed)),
+            ["R10"]
+        );
+        let without_a_cause = [first, declined, begin(3, true, false)];
+        assert_eq!(broken(&without_a_cause, None), ["R11"]);
+        assert_eq!(broken(&without_a_cause, Some(Kind::ServerPaused)), [""; 0]);
+    }
+}
