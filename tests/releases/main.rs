@@ -1,0 +1,5 @@
+//! What was released keeps working: its stored data, its processes, and the names of its API. See README.md.
+
+mod process;
+mod side_by_side;
+mod stored_data;

@@ -1,0 +1,40 @@
+//! A program that is built against a release and against today's crates. It reads one command a line, and answers each with a line of JSON.
+//!
+//! It takes its storage from `LOCK_URL`. At the end of its input it exits without releasing its locks, like a process that crashes.
+
+#[cfg(feature = "once")]
+mod http;
+mod locks;
+#[cfg(feature = "once")]
+mod once;
+
+use lockruntime::LockManager;
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+#[tokio::main(flavor = "current_thread")]
+#[expect(clippy::print_stdout, reason = "the answers are the program's output")]
+async fn main() {
+    let manager = LockManager::from_env().expect("LOCK_URL");
+    manager.install().expect("the first manager");
+    let mut calls = locks::Calls::new(manager.clone());
+    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    while let Some(line) = lines.next_line().await.expect("text") {
+        let answer = match *line.split(' ').collect::<Vec<_>>() {
+            ["queue", call, api, id] => calls.queue(call, api, id).await,
+            ["hold", call, api, id] => calls.hold(call, api, id).await,
+            ["entered", call] => calls.entered(call).await,
+            ["release", call] => calls.release(call).await,
+            ["try", id] => calls.try_lock(id).await,
+            ["compete", id, times, file] => calls.compete(id, times, file).await,
+            #[cfg(feature = "once")]
+            ["once", api, id, amount] => once::pay(&manager, api, id, amount).await,
+            #[cfg(feature = "once")]
+            ["http", framework, path, key, content] => {
+                http::post(&manager, framework, path, key, content).await
+            }
+            _ => panic!("unknown command: {line}"),
+        };
+        println!("{answer}");
+    }
+    std::process::exit(0);
+}

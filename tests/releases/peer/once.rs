@@ -1,0 +1,80 @@
+//! The command that pays once.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lockruntime::{LockError, LockManager, distributed_lock};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+static RAN: AtomicBool = AtomicBool::new(false);
+
+#[derive(Serialize, Deserialize)]
+struct Receipt {
+    amount: u64,
+    /// Differs between processes, so a receipt that was made again isn't equal to the first.
+    process: u32,
+    payee: String,
+    rate: f64,
+    note: Option<String>,
+    fees: BTreeMap<String, Vec<i64>>,
+}
+
+fn charge(amount: u64) -> Receipt {
+    RAN.store(true, Ordering::SeqCst);
+    Receipt {
+        amount,
+        process: std::process::id(),
+        payee: "Padaria \"São João\"\n🥖".to_owned(),
+        rate: 0.1 + 0.2,
+        note: None,
+        fees: [("bank".to_owned(), vec![i64::MIN, 0])].into(),
+    }
+}
+
+#[distributed_lock(key = "order:<id>", once = "24h", fingerprint = "<amount>")]
+async fn function(id: &str, amount: u64) -> Result<Receipt, LockError> {
+    Ok(charge(amount))
+}
+
+#[distributed_lock(key = "order:<id>", once = "24h", mode = "skip")]
+async fn job(id: &str) {
+    charge(0);
+}
+
+struct Payment;
+
+impl Payment {
+    #[distributed_lock(key = "order:<id>", once = "24h", fingerprint = "<amount>")]
+    async fn execute(&self, id: &str, amount: u64) -> Result<Receipt, LockError> {
+        Ok(charge(amount))
+    }
+}
+
+/// Answers with the value or the error, and whether the function ran.
+pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str) -> Value {
+    let number = amount.parse().expect("a number");
+    let receipt = match api {
+        "function" => function(id, number).await.map(Some),
+        "method" => Payment.execute(id, number).await.map(Some),
+        "job" => {
+            job(id).await;
+            Ok(None)
+        }
+        "guard" => {
+            let key = format!("order:{id}");
+            let once = manager.lock(&key).once(Duration::from_secs(24 * 60 * 60));
+            let charge = async { Ok::<_, LockError>(charge(number)) };
+            let done = once.fingerprint(amount).run(charge).await;
+            done.and_then(|done| Ok(Some(done?.value)))
+        }
+        _ => panic!("unknown API: {api}"),
+    };
+    let value = match receipt {
+        Ok(receipt) => json!(receipt),
+        Err(LockError::OtherRequest { .. }) => json!("other request"),
+        Err(error) => panic!("{error}"),
+    };
+    json!({ "ran": RAN.swap(false, Ordering::SeqCst), "value": value })
+}

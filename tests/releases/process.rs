@@ -1,0 +1,88 @@
+//! A running `peer`.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{ChildStdin, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+
+use serde_json::Value;
+use tests::{Child, RedisServer, timing};
+
+pub(crate) struct Peer {
+    _process: Child,
+    commands: ChildStdin,
+    answers: Receiver<String>,
+    last_command: String,
+}
+
+impl Peer {
+    /// The program as it is built against today's crates.
+    pub(crate) fn today(server: &RedisServer) -> Self {
+        Self::start(env!("CARGO_BIN_EXE_peer"), server)
+    }
+
+    /// The program as it is built against the last release.
+    pub(crate) fn released(server: &RedisServer) -> Self {
+        let program = std::env::var("LOCK_RELEASED_PEER");
+        Self::start(&program.expect("tests/releases/run sets this"), server)
+    }
+
+    fn start(program: &str, server: &RedisServer) -> Self {
+        let mut command = Command::new(program);
+        command.env("LOCK_URL", server.url());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = Child::start(command).expect("the program is built");
+        let commands = process.pipes().stdin.take().expect("a pipe");
+        let output = BufReader::new(process.pipes().stdout.take().expect("a pipe"));
+        let (answer, answers) = channel();
+        let mut lines = output.lines().map_while(Result::ok);
+        std::thread::spawn(move || lines.try_for_each(|line| answer.send(line)));
+        Self {
+            _process: process,
+            commands,
+            answers,
+            last_command: String::new(),
+        }
+    }
+
+    pub(crate) fn send(&mut self, command: &str) {
+        writeln!(self.commands, "{command}").expect("the process runs");
+        command.clone_into(&mut self.last_command);
+    }
+
+    pub(crate) fn answer(&self) -> Value {
+        let line = self.answers.recv_timeout(timing::timeout());
+        let line = line.unwrap_or_else(|error| panic!("{}: {error}", self.last_command));
+        serde_json::from_str(&line).expect("JSON")
+    }
+
+    pub(crate) fn ask(&mut self, command: &str) -> Value {
+        self.send(command);
+        self.answer()
+    }
+
+    /// Sends a command that is answered with a fencing token.
+    pub(crate) fn token(&mut self, command: &str) -> u64 {
+        let answer = self.ask(command);
+        let token = answer.as_u64();
+        token.unwrap_or_else(|| panic!("{command}: {answer}"))
+    }
+
+    /// Repeats a command with `once` or an idempotency key, to which another process gave the answer `first`.
+    #[expect(clippy::indexing_slicing, reason = "a missing field is `null`")]
+    pub(crate) fn assert_replays(&mut self, command: &str, first: &Value) {
+        assert_eq!(first["ran"], true, "{command}: {first}");
+        let again = self.ask(command);
+        assert_eq!(again["ran"], false, "{command}: {again}");
+        if command.contains(" /large ") {
+            assert_eq!(again["value"]["status"], 500, "{command}: {again}");
+        } else {
+            assert_eq!(again["value"], first["value"], "{command}");
+        }
+        // a job has no fingerprint
+        if !command.starts_with("once job ") {
+            let other = self.ask(&format!("{command}0"));
+            let refused = other["value"] == "other request" || other["value"]["status"] == 422;
+            assert!(refused && other["ran"] == false, "{command}0: {other}");
+        }
+    }
+}
