@@ -228,7 +228,7 @@ async fn check(address: SocketAddr, shared: &Shared) {
     for (path, again) in [
         ("/fail", 1),
         ("/busy", 1),
-        ("/stream", 1),
+        ("/stream", 0),
         ("/compressed", 0),
     ] {
         for more in [1, again] {
@@ -246,8 +246,8 @@ async fn check(address: SocketAddr, shared: &Shared) {
         shared.finish.notify_one();
     };
     let (slow, ()) = tokio::join!(slow, meanwhile);
-    assert_eq!((slow.status, &*slow.content), (200, "11"));
-    assert_eq!(post("/slow", "w", "").await.content, "11");
+    assert_eq!((slow.status, &*slow.content), (200, "10"));
+    assert_eq!(post("/slow", "w", "").await.content, "10");
 
     // a client that closes the connection while its handler runs, and comes back
     let gone = tokio::select! {
@@ -267,8 +267,8 @@ async fn check(address: SocketAddr, shared: &Shared) {
         }
     };
     let back = timing::soon("the answer is stored", back).await;
-    assert_eq!((back.status, &*back.content), (200, "12"));
-    assert_eq!(shared.runs.load(Ordering::SeqCst), 12);
+    assert_eq!((back.status, &*back.content), (200, "11"));
+    assert_eq!(shared.runs.load(Ordering::SeqCst), 11);
 }
 
 #[tokio::test]

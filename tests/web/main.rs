@@ -23,5 +23,8 @@ mod forms;
 mod forms_actix;
 mod forms_axum;
 mod idempotency;
+mod idempotency_bodies;
+mod idempotency_retries;
+mod idempotency_site;
 mod shutdown;
 mod site;

@@ -6,20 +6,19 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use actix_web::body::{BodySize, BoxBody, MessageBody};
+use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{Payload, Service, ServiceRequest, ServiceResponse, Transform};
-use actix_web::http::StatusCode;
-use actix_web::http::header::{HeaderName, HeaderValue};
-use actix_web::web::{Bytes, BytesMut};
-use actix_web::{Error, HttpMessage, HttpRequest, HttpResponse, ResponseError};
-use futures_util::StreamExt;
+use actix_web::http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderValue};
+use actix_web::{Error, HttpMessage, HttpRequest, HttpResponse};
 
-use super::{
-    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, RunToCompletion, StoredResponse, TOO_LARGE,
-    hash, is_final, rest, to_bytes, to_text,
-};
-use crate::manager::Done;
-use crate::web::actix::respond;
+use super::attempt::{Answer, Attempt};
+use super::completion::{RunToCompletion, rest};
+use super::fingerprint::Fingerprint;
+use super::problem::Problem;
+use super::request::read_body;
+use super::response::{Accepted, Replay};
+use super::{HEADER, IdempotencyKeys, Settings};
+use crate::nesting;
 
 /// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
 #[derive(Debug)]
@@ -69,119 +68,68 @@ where
             Ok(None) => {
                 Box::pin(async move { Ok(inner.call(request).await?.map_into_boxed_body()) })
             }
-            Ok(Some(key)) => {
-                let response = run_once(keys, key, inner, request);
-                let spawn = |handler, locks| drop(actix_web::rt::spawn(rest(handler, locks)));
-                Box::pin(RunToCompletion::new(response, spawn))
-            }
-            Err(refusal) => Box::pin(ready(Ok(request.into_response(respond(&refusal, None))))),
+            Ok(Some(key)) => Box::pin(run_once(keys.settings.clone(), key, inner, request)),
+            Err(problem) => Box::pin(ready(Ok(refuse(request, problem)))),
         }
     }
 }
 
-async fn run_once<S, B, U>(
-    keys: Rc<IdempotencyKeys<U>>,
+fn refuse(request: ServiceRequest, problem: Problem) -> ServiceResponse {
+    request.into_response(HttpResponse::from(Replay::from(problem)))
+}
+
+async fn run_once<S, B>(
+    settings: Settings,
     key: String,
     inner: Rc<S>,
     mut request: ServiceRequest,
-) -> Result<ServiceResponse<BoxBody>, Error>
+) -> Result<ServiceResponse, Error>
 where
-    S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = Error>,
+    S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = Error> + 'static,
     B: MessageBody + 'static,
 {
-    let Some(content) = content_of(request.take_payload()).await else {
-        return Ok(request.into_response(respond(&TOO_LARGE, None)));
+    let content = match read_body(request.take_payload(), settings.largest_request).await {
+        Ok(content) => content,
+        Err(problem) => return Ok(refuse(request, problem)),
     };
-    let address = request
-        .uri()
-        .path_and_query()
-        .map_or("", |address| address.as_str());
-    let fingerprint = hash([
-        request.method().as_str().as_bytes(),
-        address.as_bytes(),
+    let address = request.uri().path_and_query();
+    let fingerprint = Fingerprint::new(
+        request.method().as_str(),
+        address.map_or("", |address| address.as_str()),
+        (request.headers().get(CONTENT_TYPE)).map_or(&[], HeaderValue::as_bytes),
         &content,
-    ]);
+    );
     request.set_payload(Payload::from(content));
+    let accepted = Accepted::new(request.headers().get_all(ACCEPT_ENCODING));
+    let narrowed = accepted.narrowed().map(HeaderValue::try_from);
     // the handler takes the request when it starts; a clone isn't allowed then
-    let mut request = Cell::new(Some(request));
-    // the first response is sent as the handler made it
-    let mut first = None;
-    let handler = async {
-        let request = request.take().expect("it starts once");
-        let response = inner.call(request).await.map_err(Err)?;
-        let (stored, response) = store(response.map_into_boxed_body()).await?;
-        first = Some(response);
-        Ok(stored)
-    };
-    let lock = keys.locks.lock(&key).template("idempotency:<user>:<key>");
-    let once = lock.once(keys.keep).fingerprint(&fingerprint);
-    let response = match once.try_run(handler).await {
-        Ok(Ok(Done { value, .. })) => match first {
-            Some(first) => return Ok(first),
-            None => replay(&value),
-        },
-        Ok(Err(not_stored)) => return not_stored,
-        Err(error) if request.get_mut().is_none() => return Err(error.into()),
-        Err(error) => error.error_response(),
-    };
-    let request = request.into_inner().expect("the handler didn't run");
-    Ok(request.into_response(response))
-}
-
-/// The content of a request. `None` if it is too large, or ends early.
-async fn content_of(mut payload: Payload) -> Option<Bytes> {
-    let mut content = BytesMut::new();
-    while let Some(part) = payload.next().await {
-        content.extend_from_slice(&part.ok()?);
-        if content.len() > LARGEST_REQUEST {
-            return None;
+    let request = Rc::new(Cell::new(Some(request)));
+    let for_handler = Rc::clone(&request);
+    let handler = async move {
+        let mut request = for_handler.take().expect("it starts once");
+        if let Some(Ok(narrowed)) = narrowed {
+            request.headers_mut().insert(ACCEPT_ENCODING, narrowed);
         }
-    }
-    Some(content.freeze())
-}
-
-type Response = ServiceResponse<BoxBody>;
-
-/// Reads a response in order to store it. Returns it as an error if it isn't stored.
-async fn store(response: Response) -> Result<(StoredResponse, Response), Result<Response, Error>> {
-    let length = match response.response().body().size() {
-        BodySize::None => Some(0),
-        BodySize::Sized(length) => Some(length),
-        BodySize::Stream => None,
-    };
-    let header = |name| {
-        let value = response.headers().get(name)?;
-        Some(to_text(value.as_bytes()))
-    };
-    if !is_final(response.status().as_u16(), header, length) {
-        return Err(Ok(response));
-    }
-    let (request, response) = response.into_parts();
-    let (head, body) = response.into_parts();
-    let content = actix_web::body::to_bytes(body).await;
-    let content = content.map_err(|error| Err(Error::from(error)))?;
-    let stored = StoredResponse {
-        status: head.status().as_u16(),
-        headers: (head.headers().iter())
-            .map(|(name, value)| (name.to_string(), to_text(value.as_bytes())))
-            .collect(),
-        content: to_text(&content),
-    };
-    let response = head.set_body(BoxBody::new(content));
-    Ok((stored, ServiceResponse::new(request, response)))
-}
-
-fn replay(stored: &StoredResponse) -> HttpResponse {
-    let status = StatusCode::from_u16(stored.status).unwrap_or_default();
-    let mut response = HttpResponse::build(status);
-    for (name, value) in &stored.headers {
-        if let (Ok(name), Ok(value)) = (
-            HeaderName::from_bytes(name.as_bytes()),
-            HeaderValue::from_bytes(&to_bytes(value)),
-        ) {
-            response.append_header((name, value));
+        if let Some(lock) = nesting::current() {
+            request.extensions_mut().insert(lock);
         }
+        Ok(inner.call(request).await?.map_into_boxed_body())
+    };
+    let attempt = Attempt {
+        settings,
+        key,
+        fingerprint,
+        accepted,
+    };
+    let spawn = |attempt, locks| drop(actix_web::rt::spawn(rest(attempt, locks)));
+    let answer = RunToCompletion::new(|client| attempt.run(handler, client), spawn).await;
+    match (answer, request.take()) {
+        (Answer::Handled(response), _) => response,
+        (Answer::Replayed(replay), request) => {
+            let request = request.expect("the handler didn't run");
+            Ok(request.into_response(HttpResponse::from(replay)))
+        }
+        (Answer::Failed(error), Some(request)) => Ok(request.error_response(error)),
+        (Answer::Failed(error), None) => Err(error.into()),
     }
-    response.insert_header((REPLAYED, "true"));
-    response.body(to_bytes(&stored.content))
 }

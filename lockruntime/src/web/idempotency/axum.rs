@@ -7,19 +7,19 @@ use std::task::{Context, Poll};
 use axum_core::body::Body;
 use axum_core::extract::Request;
 use axum_core::response::{IntoResponse, Response};
+use http::HeaderValue;
+use http::header::{ACCEPT_ENCODING, CONTENT_TYPE};
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, StatusCode};
-use http_body::Body as _;
-use http_body_util::{BodyExt, Limited};
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::{
-    HEADER, IdempotencyKeys, LARGEST_REQUEST, REPLAYED, RunToCompletion, StoredResponse, TOO_LARGE,
-    hash, is_final, rest, to_bytes, to_text,
-};
-use crate::manager::Done;
-use crate::web::axum::respond;
+use super::attempt::{Answer, Attempt};
+use super::completion::{RunToCompletion, rest};
+use super::fingerprint::Fingerprint;
+use super::request::read_body;
+use super::response::{Accepted, Replay};
+use super::{HEADER, IdempotencyKeys, Settings};
+use crate::nesting;
 
 /// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
 #[derive(Clone, Debug)]
@@ -60,99 +60,58 @@ where
         let header = parts.headers.get(HEADER).map(HeaderValue::as_bytes);
         let key = (self.keys).key(parts.method.as_str(), header, |user| user(&parts));
         let request = Request::from_parts(parts, body);
-        let keys = self.keys.clone();
         match key {
             Ok(None) => Box::pin(async move { inner.call(request).await }),
-            Ok(Some(key)) => {
-                let response = run_once(keys, key, inner, request);
-                #[expect(clippy::disallowed_methods, reason = "the rest has its manager")]
-                let spawn = |handler, locks| drop(tokio::spawn(rest(handler, locks)));
-                Box::pin(RunToCompletion::new(response, spawn))
-            }
-            Err(refusal) => Box::pin(ready(Ok(respond(&refusal, None)))),
+            Ok(Some(key)) => Box::pin(run_once(self.keys.settings.clone(), key, inner, request)),
+            Err(problem) => Box::pin(ready(Ok(Replay::from(problem).into()))),
         }
     }
 }
 
-async fn run_once<S, U>(
-    keys: IdempotencyKeys<U>,
+async fn run_once<S>(
+    settings: Settings,
     key: String,
     mut inner: S,
     request: Request,
 ) -> Result<Response, S::Error>
 where
-    S: Service<Request, Response = Response>,
+    S: Service<Request, Response = Response, Future: Send, Error: Send> + Send + 'static,
 {
-    let (parts, body) = request.into_parts();
-    let Ok(content) = Limited::new(body, LARGEST_REQUEST).collect().await else {
-        return Ok(respond(&TOO_LARGE, None));
+    let (mut parts, body) = request.into_parts();
+    let content = match read_body(body.into_data_stream(), settings.largest_request).await {
+        Ok(content) => content,
+        Err(problem) => return Ok(Replay::from(problem).into()),
     };
-    let content = content.to_bytes();
-    let address = parts
-        .uri
-        .path_and_query()
-        .map_or("", |address| address.as_str());
-    let fingerprint = hash([
-        parts.method.as_str().as_bytes(),
-        address.as_bytes(),
+    let address = parts.uri.path_and_query();
+    let fingerprint = Fingerprint::new(
+        parts.method.as_str(),
+        address.map_or("", |address| address.as_str()),
+        (parts.headers.get(CONTENT_TYPE)).map_or(&[], HeaderValue::as_bytes),
         &content,
-    ]);
-    let request = Request::from_parts(parts, Body::from(content));
-    // the first response is sent as the handler made it
-    let mut first = None;
-    let handler = async {
-        let response = inner.call(request).await.map_err(Err)?;
-        let (stored, response) = store(response).await?;
-        first = Some(response);
-        Ok(stored)
-    };
-    let lock = keys.locks.lock(&key).template("idempotency:<user>:<key>");
-    let once = lock.once(keys.keep).fingerprint(&fingerprint);
-    match once.try_run(handler).await {
-        Ok(Ok(Done { value, .. })) => Ok(first.unwrap_or_else(|| replay(value))),
-        Ok(Err(not_stored)) => not_stored,
-        Err(error) => Ok(error.into_response()),
+    );
+    let accepted = Accepted::new(parts.headers.get_all(ACCEPT_ENCODING));
+    if let Some(Ok(narrowed)) = accepted.narrowed().map(HeaderValue::try_from) {
+        parts.headers.insert(ACCEPT_ENCODING, narrowed);
     }
-}
-
-/// Reads a response in order to store it. Returns it as an error if it isn't stored.
-async fn store<E>(response: Response) -> Result<(StoredResponse, Response), Result<Response, E>> {
-    let (status, length) = (response.status(), response.body().size_hint().exact());
-    let header = |name| {
-        let value = response.headers().get(name)?;
-        Some(to_text(value.as_bytes()))
-    };
-    if !is_final(status.as_u16(), header, length) {
-        return Err(Ok(response));
-    }
-    let (parts, body) = response.into_parts();
-    let Ok(content) = body.collect().await else {
-        return Err(Ok(StatusCode::INTERNAL_SERVER_ERROR.into_response()));
-    };
-    let content = content.to_bytes();
-    let headers = parts.headers.iter();
-    let stored = StoredResponse {
-        status: parts.status.as_u16(),
-        headers: headers
-            .map(|(name, value)| (name.to_string(), to_text(value.as_bytes())))
-            .collect(),
-        content: to_text(&content),
-    };
-    Ok((stored, Response::from_parts(parts, Body::from(content))))
-}
-
-fn replay(stored: StoredResponse) -> Response {
-    let mut response = Response::new(Body::from(to_bytes(&stored.content)));
-    *response.status_mut() = StatusCode::from_u16(stored.status).unwrap_or_default();
-    for (name, value) in &stored.headers {
-        if let (Ok(name), Ok(value)) = (
-            HeaderName::from_bytes(name.as_bytes()),
-            HeaderValue::from_bytes(&to_bytes(value)),
-        ) {
-            response.headers_mut().append(name, value);
+    let handler = async move {
+        if let Some(lock) = nesting::current() {
+            parts.extensions.insert(lock);
         }
+        inner
+            .call(Request::from_parts(parts, Body::from(content)))
+            .await
+    };
+    let attempt = Attempt {
+        settings,
+        key,
+        fingerprint,
+        accepted,
+    };
+    #[expect(clippy::disallowed_methods, reason = "the rest has its manager")]
+    let spawn = |attempt, locks| drop(tokio::spawn(rest(attempt, locks)));
+    match RunToCompletion::new(|client| attempt.run(handler, client), spawn).await {
+        Answer::Handled(response) => response,
+        Answer::Replayed(replay) => Ok(replay.into()),
+        Answer::Failed(error) => Ok(error.into_response()),
     }
-    let headers = response.headers_mut();
-    headers.insert(REPLAYED, HeaderValue::from_static("true"));
-    response
 }
