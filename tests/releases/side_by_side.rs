@@ -96,6 +96,9 @@ fn neither_version_runs_a_function_whose_result_the_other_has_stored() {
             let command = format!("once {api} {api} 100");
             second.assert_replays(&command, &first.ask(&command));
         }
+        for (peer, ran) in [(first, true), (second, false)] {
+            assert_eq!(peer.ask("once ambiguous 1 0")["ran"], ran);
+        }
     });
 }
 

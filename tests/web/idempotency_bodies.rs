@@ -193,7 +193,11 @@ async fn the_limit_counts_the_bytes_of_the_body_whatever_they_are() {
         }
     };
     for framework in FRAMEWORKS {
-        for (setting, limit) in [(Some(1_000), 1_000), (Some(40_000), 40_000)] {
+        for (setting, limit) in [
+            (Some(1_000), 1_000),
+            (None, 256 << 10),
+            (Some(300_000), 300_000),
+        ] {
             let (site, _server) = site(framework, setting, handler).await;
             let mut runs = 0;
             for (path, byte) in [("/whole", 0), ("/whole", b'x'), ("/stream", 255)] {

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
 use lockruntime::web::IdempotencyKeys;
-use lockruntime::{HeldLock, LockManager};
+use lockruntime::{HeldLock, LockManager, OnInterrupted};
 use tests::timing;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -29,6 +29,7 @@ pub(crate) enum Framework {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Settings {
     pub(crate) lease: Option<Duration>,
+    pub(crate) on_interrupted: Option<OnInterrupted>,
     pub(crate) largest_request: Option<usize>,
     pub(crate) largest_response: Option<usize>,
 }
@@ -38,6 +39,9 @@ impl Settings {
         let mut keys = IdempotencyKeys::new(locks, DAY, user);
         if let Some(lease) = self.lease {
             keys = keys.lease(lease);
+        }
+        if let Some(on_interrupted) = self.on_interrupted {
+            keys = keys.on_interrupted(on_interrupted);
         }
         if let Some(bytes) = self.largest_request {
             keys = keys.largest_request(bytes);
@@ -177,12 +181,12 @@ impl Site {
         answer
     }
 
-    /// Repeats a request without a body for as long as its status is 409.
+    /// Repeats a request without a body for as long as its key is busy.
     pub(crate) async fn post_when_free(&self, path: &str, key: &str) -> Answer {
         let repeat = async {
             loop {
                 let answer = self.post(path, key, &[], "").await;
-                if answer.status != 409 {
+                if answer.status != 409 || !answer.text().contains("lock-busy") {
                     return answer;
                 }
                 timing::pass(timing::tick()).await;

@@ -24,6 +24,7 @@ mod forms_actix;
 mod forms_axum;
 mod idempotency;
 mod idempotency_bodies;
+mod idempotency_interrupted;
 mod idempotency_retries;
 mod idempotency_site;
 mod shutdown;

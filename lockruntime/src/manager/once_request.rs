@@ -83,14 +83,14 @@ impl<'a> OnceRequest<'a> {
     }
 
     /// The limit for the value, in bytes of JSON.
-    #[expect(dead_code, reason = "no middleware has a limit of its own yet")]
+    #[cfg(any(feature = "actix", feature = "axum"))]
     pub(crate) fn largest_value(mut self, bytes: usize) -> Self {
         self.options.largest_value = bytes;
         self
     }
 
     /// The function only calls a handler, and runs to its end by itself.
-    #[expect(dead_code, reason = "no middleware says so yet")]
+    #[cfg(any(feature = "actix", feature = "axum"))]
     pub(crate) fn in_middleware(mut self) -> Self {
         self.options.is_middleware = true;
         self

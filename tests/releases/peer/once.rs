@@ -43,6 +43,13 @@ async fn job(id: &str) {
     charge(0);
 }
 
+/// JSON has one `null` for `None` and `Some(())`.
+#[distributed_lock(key = "order:<id>", once = "24h")]
+async fn ambiguous(id: &str) -> Result<Option<()>, LockError> {
+    charge(0);
+    Ok(Some(()))
+}
+
 struct Payment;
 
 impl Payment {
@@ -62,6 +69,7 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
             job(id).await;
             Ok(None)
         }
+        "ambiguous" => ambiguous(id).await.map(|_| None),
         "guard" => {
             let key = format!("order:{id}");
             let once = manager.lock(&key).once(Duration::from_secs(24 * 60 * 60));
@@ -74,6 +82,7 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
     let value = match receipt {
         Ok(receipt) => json!(receipt),
         Err(LockError::OtherRequest { .. }) => json!("other request"),
+        Err(LockError::NoResult { .. }) => json!("no result"),
         Err(error) => panic!("{error}"),
     };
     json!({ "ran": RAN.swap(false, Ordering::SeqCst), "value": value })

@@ -16,9 +16,9 @@ use super::completion::{RunToCompletion, rest};
 use super::fingerprint::Fingerprint;
 use super::problem::Problem;
 use super::request::read_body;
-use super::response::{Accepted, Replay};
 use super::{HEADER, IdempotencyKeys, Settings};
 use crate::nesting;
+use crate::web::response::{Accepted, Replay};
 
 /// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
 #[derive(Debug)]

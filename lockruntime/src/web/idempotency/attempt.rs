@@ -4,6 +4,7 @@
 //! can come before the attempt ends. That is why it is sent through a channel.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -12,11 +13,13 @@ use tokio::sync::oneshot;
 
 use super::Settings;
 use super::fingerprint::Fingerprint;
-use super::response::{Accepted, Recordable, Recording, Replay, StoredResponse, record};
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::OnceRequest;
+use crate::nesting;
 use crate::options::Mode;
+use crate::stored::OnceCall;
+use crate::web::response::{Accepted, Recordable, Recording, Replay, StoredResponse, record};
 
 /// In responses that are repeated.
 const REPLAYED: &str = "idempotency-replayed";
@@ -48,6 +51,24 @@ struct Entry {
     form: Option<String>,
 }
 
+/// The handler has responded, so its work is done. Dropping this while it has the call stores a success without a value.
+struct Responded(Option<Arc<OnceCall>>);
+
+impl Responded {
+    fn new() -> Self {
+        let lock = nesting::current();
+        Self(lock.and_then(|lock| lock.first().acquisition.spec.once.clone()))
+    }
+}
+
+impl Drop for Responded {
+    fn drop(&mut self) {
+        if let Some(call) = &self.0 {
+            call.succeed(None);
+        }
+    }
+}
+
 impl Attempt {
     pub(super) async fn run<R: Recordable, E>(
         self,
@@ -66,6 +87,7 @@ impl Attempt {
             if !response.is_final() {
                 return Err(Ok(response));
             }
+            let mut responded = Responded::new();
             let (response, started) = record(response, self.settings.largest_response);
             first = Some(response);
             let recording = recording.insert(started);
@@ -77,6 +99,7 @@ impl Attempt {
                 answer(Answer::Handled(Ok(response)));
             }
             let response = recording.read().await;
+            responded.0 = None;
             #[cfg(feature = "tracing")]
             if response.is_none() {
                 tracing::warn!(
@@ -89,6 +112,7 @@ impl Attempt {
             Ok(Entry { response, form })
         };
         let once = self.once().fingerprint(&self.fingerprint.exact);
+        let once = once.on_interrupted(self.settings.on_interrupted);
         let outcome = once.try_run(function).await;
         if recording.take().is_some() {
             if let Some(response) = first {
@@ -121,7 +145,9 @@ impl Attempt {
         if let Some(lease) = self.settings.lease {
             lock = lock.lease(lease);
         }
-        lock.once(self.settings.keep)
+        let once = lock.once(self.settings.keep).in_middleware();
+        // the recording has limited the body
+        once.largest_value(usize::MAX)
     }
 
     /// The stored entry, if it is that of the same form with another boundary.
@@ -138,6 +164,7 @@ impl Attempt {
                 mode,
                 remaining: None,
                 waiting: None,
+                inner: false,
             }),
             Err(error) => Err(error),
         }

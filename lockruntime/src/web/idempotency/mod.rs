@@ -10,8 +10,6 @@ mod fingerprint;
 mod key;
 mod problem;
 mod request;
-#[path = "../response/mod.rs"]
-pub(super) mod response;
 
 #[cfg(feature = "actix")]
 pub use actix::IdempotencyMiddleware;
@@ -22,8 +20,9 @@ use std::time::Duration;
 
 use self::fingerprint::hash;
 use self::problem::Problem;
-use self::response::LARGEST_BODY;
+use super::response::LARGEST_BODY;
 use crate::manager::LockManager;
+use crate::options::OnInterrupted;
 
 const HEADER: &str = "idempotency-key";
 /// A byte takes up to six bytes in the storage, and Redis by default closes a subscriber's connection when 32 MiB wait to be sent.
@@ -66,6 +65,19 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// Your HTTP server's graceful shutdown doesn't wait for a handler whose client has left. So call [`LockManager::shutdown`] too. That
 /// method gives these handlers time to finish, and stops them when that time is nearly over.
 ///
+/// # When a handler is interrupted
+///
+/// A crash, a panic, a lost lock or the end of a shutdown can stop a handler half-way. That leaves a mark on its key. When the client repeats
+/// its request, the handler runs again, and can ask [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) in order to check first
+/// what was done. The handler gets the key's lock in one of two ways:
+///
+/// * From the request's extensions: `Option<Extension<HeldLock>>` in axum, `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a
+///   request without a key.
+/// * From [`current`](crate::current), unless the handler has a lock of its own.
+///
+/// If the handler can't check, set [`on_interrupted`](Self::on_interrupted) to [`OnInterrupted::Refuse`]. The repeated request then gets
+/// status 409 with the type `lock-interrupted` and without `Retry-After`, until the time `keep` is over or you call `lockctl forget`.
+///
 /// # Responses that let the handler run again
 ///
 /// These responses ask the client to send its request again, so they aren't stored:
@@ -85,7 +97,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// * The body is larger than [`largest_response`](Self::largest_response). The first client still gets all of it.
 /// * The body breaks with an error or a panic.
-/// * The body hasn't ended 30 s after its client has left.
+/// * The body hasn't ended 30 s after its client has left, or when a shutdown stops its recording.
 ///
 /// Add a compression layer after this layer, so that it compresses each response for its client. If it is inside this layer, it is only
 /// offered `gzip` and `deflate`, and a replay is decompressed for a client that doesn't accept the stored encoding.
@@ -149,6 +161,7 @@ struct Settings {
     locks: LockManager,
     keep: Duration,
     lease: Option<Duration>,
+    on_interrupted: OnInterrupted,
     largest_request: usize,
     largest_response: usize,
 }
@@ -163,6 +176,7 @@ impl<U> IdempotencyKeys<U> {
             locks,
             keep,
             lease: None,
+            on_interrupted: OnInterrupted::Run,
             largest_request: 1_024 * 1_024,
             largest_response: LARGEST_BODY,
         };
@@ -186,6 +200,14 @@ impl<U> IdempotencyKeys<U> {
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.settings.lease = Some(lease);
+        self
+    }
+
+    /// What a request does if an earlier handler for its key [was interrupted](Self#when-a-handler-is-interrupted). By default the handler
+    /// runs again.
+    #[must_use]
+    pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> Self {
+        self.settings.on_interrupted = on_interrupted;
         self
     }
 

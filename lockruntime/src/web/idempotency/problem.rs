@@ -1,7 +1,7 @@
 //! The responses to requests that the layer refuses before it takes a lock.
 
-use super::response::{Head, Headers, Replay};
 use crate::web::PROBLEM_JSON;
+use crate::web::response::{Head, Headers, Replay};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Problem {
