@@ -13,6 +13,7 @@ use crate::boxed::{regrouped, with_uses};
 use crate::key::{Key, KeyPart, Value};
 use crate::output::erased;
 use crate::parameter::{Parameters, mentions, quiet};
+use crate::response::OpaqueResponse;
 use crate::signature::{Body, ErrorReturn, Function};
 use crate::value::{Access, Length, Mode};
 
@@ -74,7 +75,7 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
     let constants = function.signature.generics.const_params();
     let mut readable = parameters.bound.clone();
     readable.extend(constants.map(|constant| constant.ident.clone()));
-    if args.once.is_some() && (function.returns_opaque_response() || function.never_returns()) {
+    if args.once.is_some() && function.never_returns() {
         let message = "with `once`, a function returns a `Result<T, E>`, of which `T` is stored; this return type has no value to store";
         errors.push(Error::new_spanned(&function.signature.output, message));
         return None;
@@ -172,7 +173,13 @@ fn quote(
         }
     };
     let once = args.once.is_some();
+    let response = OpaqueResponse::read(&function.signature).filter(|_| once);
     let inner = if once {
+        let inner = response
+            .as_ref()
+            .map(|response| response.body(&inner))
+            .unwrap_or(inner);
+        let inner = quote_spanned!(mixed=> __lockruntime_private::complete(__lockruntime_format, __lockruntime_kind, #inner));
         quote_spanned!(mixed=> __lockruntime_private::stored(__lockruntime_result, __lockruntime_format, #inner))
     } else {
         inner
@@ -204,6 +211,10 @@ fn quote(
                 move |__lockruntime_error| __lockruntime_private::OrElse::<#output>::refuse(#or_else, __lockruntime_error)
             },
         };
+        let or_else = match &response {
+            Some(response) => response.or_else(or_else),
+            None => or_else,
+        };
         let run_or = named(if once { "run_once" } else { "run_or" }, at_expression);
         let format = once.then(|| quote_spanned!(mixed=> __lockruntime_format,));
         let run = quote_spanned! {at_expression=>
@@ -214,7 +225,7 @@ fn quote(
         } else {
             quote_spanned!(at_expression=> #[allow(clippy::implicit_return)] #run)
         }
-    } else if function.returns_opaque_response() {
+    } else if function.returns_opaque_response() && !once {
         let run_opaque = named("run_opaque", mixed);
         quote_spanned! {mixed=>
             let __lockruntime_body = #boxed;
@@ -243,7 +254,14 @@ fn quote(
         }
     };
     let format = once.then(|| {
-        quote_spanned!(at_output=> let __lockruntime_format = <#output as __lockruntime_private::OnceOutput>::format();)
+        let format = quote_spanned!(at_output=> <#output as __lockruntime_private::OnceOutput<_>>::format());
+        let framework = response.as_ref().map(OpaqueResponse::prepared);
+        quote_spanned! {mixed=>
+            let (__lockruntime_format, __lockruntime_kind) = #format;
+            let __lockruntime_call = __lockruntime_private::Call::storing(__lockruntime_call, __lockruntime_format);
+            let __lockruntime_result = __lockruntime_private::Call::result(&__lockruntime_call);
+            #framework
+        }
     });
     let content = quote_spanned! {mixed=>
         use #runtime::__private as __lockruntime_private;
@@ -354,9 +372,6 @@ fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> Tok
         statements.extend(match &args.result_name {
             Some(name) => constant("result_name", &name.to_token_stream()),
             None => constant("function", &closure),
-        });
-        statements.extend(quote_spanned! {mixed=>
-            let __lockruntime_result = __lockruntime_private::Call::result(&__lockruntime_call);
         });
     }
     statements

@@ -24,6 +24,7 @@ mod key;
 mod output;
 mod parameter;
 mod pattern;
+mod response;
 mod signature;
 mod spelling;
 mod template;

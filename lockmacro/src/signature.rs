@@ -4,10 +4,11 @@ use proc_macro2::{Delimiter, Group, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote_spanned};
 use syn::parse::discouraged::Speculative;
 use syn::parse::{Parse, ParseStream};
-use syn::{Attribute, Error, Ident, ReturnType, Signature, Type, TypeParamBound, Visibility};
+use syn::{Attribute, Error, Ident, ReturnType, Signature, Type, Visibility};
 
 use crate::boxed::Boxed;
 use crate::parameter::mentions;
+use crate::response::response_trait;
 
 /// A function. Its body stays a token stream that isn't parsed here, so the compiler itself reports syntax errors in it.
 pub(crate) struct Function {
@@ -120,19 +121,7 @@ impl Function {
     /// Whether it returns `impl IntoResponse` or `impl Responder`. Errors can then only be returned by wrapping the value into a `Result`,
     /// which both web frameworks accept.
     pub(crate) fn returns_opaque_response(&self) -> bool {
-        let ReturnType::Type(_, ty) = &self.signature.output else {
-            return false;
-        };
-        let Type::ImplTrait(opaque) = &**ty else {
-            return false;
-        };
-        opaque.bounds.iter().any(|bound| {
-            let TypeParamBound::Trait(bound) = bound else {
-                return false;
-            };
-            let last = bound.path.segments.last().map(|last| &last.ident);
-            last.is_some_and(|last| last == "IntoResponse" || last == "Responder")
-        })
+        matches!(&self.signature.output, ReturnType::Type(_, ty) if response_trait(ty).is_some())
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub use std::any::type_name_of_val;
 pub use std::boxed::Box;
+pub use std::clone::Clone;
 pub use std::convert::Infallible;
 pub use std::option::Option::{None, Some};
 pub use std::primitive::{bool, u32};
@@ -18,8 +19,10 @@ use crate::error::LockError;
 use crate::guard::HeldLock;
 pub use crate::manager::Call;
 use crate::manager::run::{AwaitedCall, BackgroundCall, Run, RunInBackground};
+pub use crate::once::{
+    Actix, Axum, OnceOutput, complete, hidden, responding, responding_or, stored,
+};
 use crate::once::{Format, replayed};
-pub use crate::once::{OnceOutput, stored};
 pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use crate::refusal::{FromLockError, FromRefusal, FromSkipped};
 

@@ -145,3 +145,35 @@ async fn a_call_without_its_lock_neither_reads_nor_stores() {
         [1, 2, 3, 2]
     );
 }
+
+#[tokio::test]
+async fn the_type_of_a_value_may_be_generic_or_hidden() {
+    #[distributed_lock(key = "value", once = "24h")]
+    async fn value<T: lockruntime::Storable + Send>(value: T) -> Result<T, LockError> {
+        Ok(value)
+    }
+    #[distributed_lock(key = "output", once = "24h")]
+    async fn output<R: lockruntime::OnceOutput + lockruntime::FromLockError>(output: R) -> R {
+        output
+    }
+    #[distributed_lock(key = "hidden", once = "24h")]
+    async fn hidden(value: u8) -> Result<impl Display, LockError> {
+        Ok(value)
+    }
+    // its future is `Send`, although its error isn't
+    #[distributed_lock(key = "local", once = "24h", release = "background")]
+    async fn local(value: u8) -> Result<u8, Box<dyn std::error::Error>> {
+        Ok(value)
+    }
+    let calls = async {
+        for number in [1, 2] {
+            assert_eq!(value(number).await.unwrap(), 1);
+            assert_eq!(output(Ok::<_, LockError>(number)).await.unwrap(), 1);
+            assert_eq!(hidden(number).await.unwrap().to_string(), "1");
+            assert_eq!(local(number).await.unwrap(), 1);
+        }
+    };
+    tokio::spawn(LockManager::memory().scope(calls))
+        .await
+        .unwrap();
+}

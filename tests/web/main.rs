@@ -27,5 +27,6 @@ mod idempotency_bodies;
 mod idempotency_interrupted;
 mod idempotency_retries;
 mod idempotency_site;
+mod once_outputs;
 mod shutdown;
 mod site;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::LockManager;
 use crate::key::Filling;
+use crate::once::Format;
 use crate::options::{AcquireOptions, Mode, OnInterrupted, OnLost, Sharing};
 use crate::stored::{Function, OnceCall, OnceOptions};
 
@@ -104,6 +105,12 @@ impl Call {
     #[must_use]
     pub fn result_name(self, name: &'static str) -> Self {
         self.with_once(|once| once.function = Function::named(name))
+    }
+
+    /// With `once`: how the function's output is stored.
+    #[must_use]
+    pub fn storing<R>(self, format: Format<R>) -> Self {
+        self.with_once(|once| once.largest_value = format.largest)
     }
 
     /// The `on_interrupted` argument.

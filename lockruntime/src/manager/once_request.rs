@@ -141,7 +141,7 @@ impl<'a> OnceRequest<'a> {
         if let Some(text) = self.fingerprint {
             call.set_fingerprint(text);
         }
-        let format = <Result<T, E>>::format();
+        let (format, _) = <Result<T, E> as OnceOutput>::format();
         let function = Box::pin(stored(Arc::clone(&call), format, function));
         let (manager, in_background) = (self.request.manager, self.request.options.in_background);
         let specs = manager.with_once(self.request.specs(mode)?, call)?;

@@ -52,6 +52,7 @@ mod axum;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod idempotency;
+mod once;
 mod response;
 mod run_to_end;
 mod scope;

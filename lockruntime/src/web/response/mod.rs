@@ -61,6 +61,12 @@ pub(in crate::web) enum Piece {
 /// Makes a [`Content`] a body of either framework.
 struct AsBody<C>(C);
 
+/// Whether a response with this status, and without further headers, is the outcome of its request.
+pub(in crate::web) fn is_final_status(status: u16) -> bool {
+    let headers = Headers::default();
+    is_final(&Head { status, headers }, Some(0))
+}
+
 fn is_final(head: &Head, length: Option<u64>) -> bool {
     let invites_a_retry = match head.status {
         // at another address, or over another connection
