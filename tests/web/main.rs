@@ -28,5 +28,6 @@ mod idempotency_interrupted;
 mod idempotency_retries;
 mod idempotency_site;
 mod once_outputs;
+mod paid_once;
 mod shutdown;
 mod site;
