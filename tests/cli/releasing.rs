@@ -151,6 +151,30 @@ async fn a_stored_result_is_forgotten() {
     assert!(!pay().await.unwrap().unwrap().replayed);
 }
 
+#[tokio::test]
+async fn the_mark_of_an_interrupted_attempt_is_shown_and_forgotten() {
+    let server = RedisServer::start();
+    let (locks, url) = (server.manager(), server.url());
+    let request = locks
+        .lock("boleto:42")
+        .max_hold(timing::millis(300))
+        .once(timing::timeout());
+    let stopped = request.run(std::future::pending::<Result<(), ()>>());
+    stopped.await.unwrap_err();
+    locks.shutdown(timing::timeout()).await;
+    let shown = lockctl(&url, &["show", "boleto:42"]);
+    assert!(
+        shown.out.contains("was interrupted") && shown.out.contains("forget boleto:42"),
+        "{shown:?}"
+    );
+    let shown = lockctl(&url, &["--json", "show", "boleto:42"]);
+    let shown: serde_json::Value = serde_json::from_str(&shown.out).unwrap();
+    assert!(shown["interruptedMarkMs"].as_u64().unwrap() > 0, "{shown}");
+    for code in [SUCCESS, NOT_HELD] {
+        assert_eq!(lockctl(&url, &["forget", "boleto:42"]).code, code);
+    }
+}
+
 /// A key means what it does in logs, even if the same text without escapes has a result too.
 #[tokio::test]
 async fn a_result_is_forgotten_by_its_escaped_key() {

@@ -37,6 +37,12 @@ async fn everything() {
         .max_hold(after)
         .run(std::future::pending::<()>());
     cap.await.unwrap_err();
+    for _ in 0..2 {
+        let once = locks.lock("marked").max_hold(after).once(timing::timeout());
+        once.run(std::future::pending::<Result<(), ()>>())
+            .await
+            .unwrap_err();
+    }
     let raw = server.raw();
     let lost = locks.lock("counted").on_lost(OnLost::Cancel).run(async {
         raw.run::<()>(&["DEL", &wire::record("counted")]);
