@@ -30,7 +30,13 @@ impl Health {
         }
     }
 
-    /// Whether there are no problems. A check that couldn't run doesn't count as a problem.
+    /// Whether all checks could run.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.findings.iter().all(Finding::is_warning)
+    }
+
+    /// Whether there are no problems. A check that couldn't run doesn't count as a problem, see [`is_complete`](Self::is_complete).
     #[must_use]
     pub fn is_sound(&self) -> bool {
         !self.findings.iter().any(Finding::is_warning)
@@ -85,13 +91,46 @@ pub enum Finding {
         /// The missing right as in an ACL rule.
         right: String,
     },
+    /// A check couldn't run for another reason than a right. For example, the service hides its memory policy.
+    #[non_exhaustive]
+    NotChecked {
+        /// What wasn't checked.
+        what: String,
+        /// Why not.
+        reason: String,
+    },
+    /// The health check tried a lock on a key of its own, and that failed. So locks don't work at the moment.
+    #[non_exhaustive]
+    LockFails {
+        /// The error.
+        reason: String,
+    },
+    /// One master of a quorum fails. Locks work while a majority does.
+    #[non_exhaustive]
+    MasterFails {
+        /// The error, with the master's address.
+        reason: String,
+    },
+    /// The server has `min-replicas-to-write`, but its version ignores that setting in scripts. So an old master still gives out locks
+    /// after a failover.
+    #[non_exhaustive]
+    IgnoresMinReplicas {
+        /// The server's version.
+        version: String,
+    },
+    /// The manager gets no new credentials, or the server refuses them. Open connections work until their login expires.
+    #[non_exhaustive]
+    CredentialsNotRenewed {
+        /// What failed, with the name of the function or file.
+        reason: String,
+    },
 }
 
 impl Finding {
     /// Whether this finding is a problem. `false` for a check that couldn't run.
     #[must_use]
     pub fn is_warning(&self) -> bool {
-        !matches!(self, Self::Unchecked { .. })
+        !matches!(self, Self::Unchecked { .. } | Self::NotChecked { .. })
     }
 
     /// Whether locks don't work at all.
@@ -99,7 +138,10 @@ impl Finding {
     pub fn is_fatal(&self) -> bool {
         matches!(
             self,
-            Self::Replica | Self::MissingRights { .. } | Self::MissingCommands { .. }
+            Self::Replica
+                | Self::MissingRights { .. }
+                | Self::MissingCommands { .. }
+                | Self::LockFails { .. }
         )
     }
 }
@@ -142,6 +184,17 @@ impl fmt::Display for Finding {
                 f,
                 "version, role and memory policy couldn't be checked: the user has no right to {right}"
             ),
+            Self::NotChecked { what, reason } => write!(f, "{what} couldn't be checked: {reason}"),
+            Self::LockFails { reason } => write!(f, "a lock for this check failed: {reason}"),
+            Self::MasterFails { reason } => write!(f, "a master of the quorum fails: {reason}"),
+            Self::IgnoresMinReplicas { version } => write!(
+                f,
+                "Redis {version} ignores min-replicas-to-write in scripts, so an old master still gives out locks after a failover; \
+                 update to 6.2.7 or later"
+            ),
+            Self::CredentialsNotRenewed { reason } => {
+                write!(f, "the credentials aren't renewed: {reason}")
+            }
         }
     }
 }

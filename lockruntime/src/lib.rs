@@ -47,6 +47,8 @@
 //!
 //! - `redis://user:password@host:6379/2` names user, password and database. With a Unix socket, write all three as parameters:
 //!   `redis+unix:///run/redis.sock?user=u&pass=p&db=2`.
+//! - `?password_file=/run/secrets/redis` reads the password from a file, and again when it changes. For tokens that expire, see
+//!   [`LockManagerBuilder::credentials`].
 //! - `?app=payments&env=staging` separates systems that share a Redis. Without these parameters, all programs on a Redis share their locks.
 //! - `rediss://host:6380?tls_ca=ca.pem&tls_cert=client.pem&tls_key=client.key` trusts only the certificate authority in `ca.pem`, and
 //!   presents the certificate in `client.pem`. Without these parameters, the machine's trusted authorities apply.
@@ -54,7 +56,8 @@
 //! - `?subscribe=no` is for proxies that close the connection upon `SUBSCRIBE`. Waiting calls then take up to 500 ms to notice a free lock.
 //!
 //! In a user, a password or a parameter, write `#` as `%23`, `/` as `%2F`, `?` as `%3F` and `@` as `%40`. Otherwise the manager refuses the
-//! URL. Only a file path in a parameter can keep its `/`. A parameter without a value counts as not given.
+//! URL. Only a file path in a parameter can keep its `/`. A parameter without a value counts as not given. Quotes around
+//! the URL are ignored, and each scheme can have `valkey` in place of `redis`.
 //!
 //! # Features
 //!
@@ -98,6 +101,8 @@ mod blocking;
 #[doc(hidden)]
 pub mod cli;
 mod clock;
+#[cfg(feature = "redis")]
+mod credentials;
 mod error;
 mod guard;
 pub mod guide;
@@ -136,6 +141,8 @@ pub mod __private;
 
 pub use __private::KeyValue;
 pub use argument::{AsManager, OrElse};
+#[cfg(feature = "redis")]
+pub use credentials::Credentials;
 pub use error::{BackendError, BackendErrorKind, ConfigError, LockError, LossReason};
 pub use guard::{HeldLock, LockGuard};
 pub use health::{Finding, Health};

@@ -2,12 +2,19 @@
 
 use std::fmt;
 
+use crate::error::ConfigError;
+
 /// Certificates for `rediss://` as PEM text, for [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls). You can also name files in
-/// the URL: `rediss://host:6380?tls_ca=/etc/ca.pem&tls_cert=/etc/client.pem&tls_key=/etc/client.key`.
+/// the URL: `rediss://host:6380?tls_ca=/etc/ca.pem&tls_cert=/etc/client.pem&tls_key=/etc/client.key`. The manager reads these
+/// files again for each new connection, so use them for certificates that are renewed.
+///
+/// The text can have `\n` written out instead of its line breaks, as in an environment variable.
 ///
 /// The server's certificate and host name are always checked, with one exception. If the server has a self-signed certificate (for example,
 /// from `openssl req -x509`), use that certificate itself as `ca` or `tls_ca`. Then the host name isn't checked. `Debug` doesn't show the
 /// private key.
+///
+/// The servers of a cluster, and those that sentinels name, can have a certificate for their own address or for a host name in the URL.
 ///
 /// ```
 /// # fn settings(ca: &str, certificate: &str, key: &str) -> lockruntime::TlsSettings {
@@ -47,6 +54,40 @@ impl fmt::Debug for TlsSettings {
             .field("ca", &self.ca.is_some())
             .field("client", &self.client.is_some())
             .finish()
+    }
+}
+
+/// The files with certificates that a URL names.
+#[derive(Clone, Debug)]
+pub(crate) struct TlsFiles {
+    pub(crate) ca: Option<String>,
+    /// Certificate and key.
+    pub(crate) client: Option<(String, String)>,
+}
+
+impl TlsFiles {
+    pub(crate) fn read(&self) -> Result<TlsSettings, ConfigError> {
+        let file = |name: &str, path: &str| {
+            std::fs::read(path).map_err(|error| {
+                // a text that was meant as the file's content may be a key
+                if path.contains("-----BEGIN") {
+                    return ConfigError::new(format!(
+                        "{name} takes the path of a file; give PEM text to LockManagerBuilder::tls"
+                    ));
+                }
+                ConfigError::new(format!(
+                    "the file of {name}, {path:?}, can't be read: {error}"
+                ))
+            })
+        };
+        let mut settings = TlsSettings::new();
+        if let Some(path) = &self.ca {
+            settings = settings.ca(file("tls_ca", path)?);
+        }
+        if let Some((certificate, key)) = &self.client {
+            settings = settings.client(file("tls_cert", certificate)?, file("tls_key", key)?);
+        }
+        Ok(settings)
     }
 }
 

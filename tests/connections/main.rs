@@ -7,9 +7,14 @@
 )]
 
 mod client;
+mod credentials;
 mod deployments;
 mod forks;
 mod health;
+mod hosted;
+mod proxies;
+mod quorum;
+mod replies;
 mod rights;
 mod tls;
 mod urls;
@@ -19,8 +24,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use lockruntime::LockManager;
-use tests::server::Raw;
-use tests::timing;
+use tests::server::{Raw, Settings};
+use tests::{RedisServer, timing};
 use tokio::task::JoinSet;
 
 /// Callers of two managers contend for one key; one body outlives its lease. No call fails, and no bodies overlap.
@@ -94,4 +99,26 @@ async fn handoff(managers: [&LockManager; 2], key: &str) -> std::time::Duration 
     }
     guard.release().await.unwrap();
     taken / HANDOFFS
+}
+
+/// A cluster of one server. At a plain URL it behaves like a sharded service behind one address.
+fn one_shard(settings: Settings) -> RedisServer {
+    let server = RedisServer::with(settings.cluster());
+    let raw = server.raw();
+    let slots: Vec<_> = (0..16_384).map(|slot| slot.to_string()).collect();
+    let mut command = vec!["CLUSTER", "ADDSLOTS"];
+    command.extend(slots.iter().map(String::as_str));
+    raw.run::<()>(&command);
+    timing::block_until("the cluster is up", timing::timeout(), || {
+        raw.run::<String>(&["CLUSTER", "INFO"])
+            .contains("cluster_state:ok")
+    });
+    server
+}
+
+/// Waits until `count` calls are in the queue of `key`.
+async fn until_waiting(server: &RedisServer, key: &str, count: usize) {
+    let (raw, queue) = (server.raw(), tests::wire::queue(key));
+    let waits = || raw.run::<usize>(&["ZCARD", &queue]) == count;
+    timing::until("the calls wait", timing::timeout(), waits).await;
 }

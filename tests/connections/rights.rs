@@ -1,5 +1,7 @@
 //! Tests a user with exactly the documented rights, and users that lack one of them.
 
+use std::collections::{HashMap, HashSet};
+
 use lockruntime::{Finding, LockError, LockManager};
 use tests::server::{Settings, documented_rights, lock_url, manager_builder};
 use tests::wire::{APP, ENVIRONMENT};
@@ -44,15 +46,16 @@ async fn the_documented_line_is_enough() {
         "{health:?}"
     );
     assert!(health.is_sound());
-    let refused: u64 = server
-        .raw()
-        .run::<String>(&["INFO", "stats"])
-        .lines()
-        .filter_map(|line| line.strip_prefix("acl_access_denied_")?.split(':').nth(1))
-        .map(|count| count.trim().parse::<u64>().unwrap())
-        .sum();
-    // one INFO for each connection, and one for each health check
-    assert!(refused <= 6, "{refused} refusals");
+    let log: Vec<HashMap<String, redis::Value>> = server.raw().run(&["ACL", "LOG"]);
+    let refused: HashSet<String> = (log.into_iter())
+        .map(|entry| redis::from_redis_value(entry["object"].clone()).unwrap())
+        .collect();
+    // the second connection of RESP2 is checked with PING, and a refusal is a reply too
+    let optional = |command: &String| ["info", "ping"].contains(&command.as_str());
+    assert!(
+        refused.contains("info") && refused.iter().all(optional),
+        "{refused:?}"
+    );
     tidy::end(&server, "boleto:least", timing::lease(), 0).await;
 }
 
@@ -212,8 +215,9 @@ async fn idle(rule: &str) {
             .map(str::to_owned)
             .collect()
     };
+    let tried = "the connection that tried INFO is closed";
+    timing::until(tried, timing::timeout(), || ids().len() == 2).await;
     let before = ids();
-    assert_eq!(before.len(), 2, "{rule}: {before:?}");
     // the library checks every five seconds, whatever the tests' scale
     timing::pass(std::time::Duration::from_millis(5_500)).await;
     assert_eq!(ids(), before, "{rule}: it was replaced");

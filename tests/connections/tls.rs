@@ -1,5 +1,6 @@
 //! TLS connections to real servers, with and without a client certificate, and with invalid certificates.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lockruntime::{BackendErrorKind, LockError, LockManager, TlsSettings};
@@ -180,16 +181,9 @@ async fn d20_a_self_signed_certificate_is_trusted_as_its_own_ca() {
     let (folder, other) = (Folder::new("self-signed"), Folder::new("another"));
     for (days, words) in [([-1, 30], None), ([-30, -1], Some("xpired"))] {
         let (certificate, key) = self_signed(&folder, days);
-        let server = RedisServer::with(Settings::default().tls(ClientCertificate::Unasked));
-        let set = [
-            "CONFIG",
-            "SET",
-            "tls-cert-file",
-            &certificate,
-            "tls-key-file",
-            &key,
-        ];
-        server.raw().run::<()>(&set);
+        let settings = Settings::default().tls(ClientCertificate::Unasked);
+        let own = format!("tls-cert-file {certificate}\ntls-key-file {key}");
+        let server = RedisServer::with(settings.line(&own));
         let (address, _) = server.tls();
         let build = |ca: &str| {
             let url = url(&address, &format!("&tls_ca={ca}"));
@@ -233,4 +227,87 @@ fn what_is_no_certificate_is_refused_at_once() {
         .build()
         .unwrap_err();
     assert!(plain.to_string().contains("rediss://"), "{plain}");
+}
+
+/// A certificate manager replaces the files while the program runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn certificate_files_are_read_anew() {
+    let folders = ["old", "new", "used"].map(Folder::new);
+    let [old, new, used] = folders.each_ref().map(|it| Certificates::new(it.path()));
+    let settings = Settings::default().tls(ClientCertificate::Required);
+    let server =
+        RedisServer::with(settings.line(&format!("tls-ca-cert-file {}", old.file("ca.pem"))));
+    let (address, own) = server.tls();
+    let install =
+        |from: &Certificates, name| std::fs::write(used.file(name), from.text(name)).unwrap();
+    install(&old, "client.pem");
+    install(&old, "client.key");
+    let (certificate, key) = (used.file("client.pem"), used.file("client.key"));
+    let files = format!(
+        "&tls_ca={}&tls_cert={certificate}&tls_key={key}",
+        own.file("ca.pem")
+    );
+    let locks = manager_builder(&url(&address, &files)).build().unwrap();
+    let held = locks.lock("boleto:tls-held").lease(timing::long_lease());
+    let held = held.wait(timing::timeout()).acquire().await.unwrap();
+    let raw = server.raw();
+    let reconnect = async || {
+        raw.run::<()>(&["CLIENT", "KILL", "SKIPME", "yes"]);
+        let other = locks.lock("boleto:tls-other").wait(timing::timeout());
+        other.run(async {}).await.unwrap();
+    };
+    // the new certificate doesn't fit the old key, so the old pair stays in use
+    install(&new, "client.pem");
+    reconnect().await;
+    install(&new, "client.key");
+    raw.run::<()>(&["CONFIG", "SET", "tls-ca-cert-file", &new.file("ca.pem")]);
+    reconnect().await;
+    held.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pem_from_an_environment_variable_works() {
+    let server = RedisServer::with(Settings::default().tls(ClientCertificate::Required));
+    let (address, certificates) = server.tls();
+    for line_break in ["\\n", "\\r\\n", " "] {
+        let text = |name| format!("\"{}\"", certificates.text(name).replace('\n', line_break));
+        let tls = TlsSettings::new().ca(text("ca.pem"));
+        let builder = manager_builder(&url(&address, ""));
+        let builder = builder.tls(tls.client(text("client.pem"), text("client.key")));
+        let locks = builder.build().unwrap();
+        let call = locks.lock("boleto:pem").wait(timing::timeout());
+        call.run(async {}).await.unwrap();
+    }
+    // what is cut off is refused in words, without its bytes
+    let cut = |name| certificates.text(name)[..100].to_owned();
+    let key = settings(certificates).client(certificates.text("client.pem"), cut("client.key"));
+    for tls in [TlsSettings::new().ca(cut("ca.pem")), key] {
+        let error = manager_builder(&url(&address, "")).tls(tls).build();
+        let message = error.unwrap_err().to_string();
+        assert!(
+            message.contains("-----END") && !message.contains(char::is_numeric),
+            "{message}"
+        );
+    }
+}
+
+/// Like a cluster of Azure, whose certificate has only the host name.
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_that_announce_addresses_are_checked_against_the_name_in_the_url() {
+    let folder = Folder::new("by-name");
+    let certificates = Arc::new(Certificates::for_addresses(folder.path(), &[]));
+    let announces = "tls-cluster yes\ncluster-announce-ip 127.0.0.1";
+    let server = super::one_shard(Settings::default().tls_among(&certificates).line(announces));
+    let manager = |host: &str| {
+        let url = url(&format!("{host}:{}", server.port_among()), "");
+        let builder = manager_builder(&url.replace("rediss:", "rediss+cluster:"));
+        builder.tls(settings(&certificates)).build().unwrap()
+    };
+    let named = manager("localhost");
+    let call = named.lock("boleto:by-name").wait(timing::timeout());
+    call.run(async {}).await.unwrap();
+    let unnamed = manager("127.0.0.1");
+    let call = unnamed.lock("boleto:by-name").wait(timing::timeout());
+    let error = call.acquire().await.unwrap_err();
+    assert!(error.to_string().contains("not valid for name"), "{error}");
 }

@@ -32,6 +32,21 @@ async fn user_password_and_database() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_user_without_a_password_is_that_user() {
+    let server = RedisServer::with(Settings::default().line("user open on nopass ~* &* +@all"));
+    let raw = server.raw();
+    raw.run::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]);
+    for protocol in [2, 3] {
+        let url = format!(
+            "{}&protocol={protocol}",
+            lock_url("open@", &server.address())
+        );
+        let locks = manager_builder(&url).build().unwrap();
+        locks.lock("boleto:open").run(async {}).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn over_a_socket() {
     let settings = Settings::default().line("user worker on >word ~* &* +@all");
     let server = RedisServer::with(settings);
@@ -79,7 +94,9 @@ async fn resp2_and_resp3_side_by_side() {
     let before = connections(&raw);
     let old = build(2);
     assert!(old.health().await.unwrap().is_sound());
-    assert_eq!(connections(&raw) - before, 2, "with RESP2");
+    // a third one has tried INFO
+    let two = || connections(&raw) - before == 2;
+    timing::until("RESP2 has two connections", timing::timeout(), two).await;
     let new = build(3);
     assert!(new.health().await.unwrap().is_sound());
     assert_eq!(connections(&raw) - before, 3, "with RESP3 as well");

@@ -10,6 +10,7 @@
 mod announced;
 mod confirmed;
 mod connecting;
+mod credentials;
 mod examples;
 mod far;
 mod forgotten;
@@ -17,6 +18,7 @@ mod frozen;
 mod killed;
 mod load;
 mod outages;
+mod redeployed;
 mod resharding;
 mod rights;
 mod unattended;

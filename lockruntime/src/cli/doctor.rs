@@ -9,23 +9,36 @@ use crate::report;
 /// `lockctl doctor`.
 pub(super) async fn doctor(locks: &LockManager, screen: &mut Screen<'_>) -> Outcome {
     let servers = locks.server_info().await?;
-    let checks = servers.iter().flat_map(|server| &server.checks);
-    let problems = checks
-        .filter(|check| check.state != CheckState::Good)
+    let states = || {
+        servers
+            .iter()
+            .flat_map(|server| &server.checks)
+            .map(|check| check.state)
+    };
+    let unchecked = states()
+        .filter(|state| *state == CheckState::Unknown)
         .count();
+    let problems = states().filter(|state| *state != CheckState::Good).count() - unchecked;
     if screen.json {
         writeln!(screen.out, "{}", report::servers(&servers))?;
     } else {
         for server in &servers {
             write(server, screen)?;
         }
-        match problems {
-            0 => writeln!(screen.out, "no problems")?,
-            1 => writeln!(screen.out, "1 problem")?,
-            problems => writeln!(screen.out, "{problems} problems")?,
+        match (problems, unchecked) {
+            (0, 0) => writeln!(screen.out, "no problems")?,
+            (1, 0) => writeln!(screen.out, "1 problem")?,
+            (_, 0) => writeln!(screen.out, "{problems} problems")?,
+            (0, _) => writeln!(screen.out, "{unchecked} not checked")?,
+            (1, _) => writeln!(screen.out, "1 problem, {unchecked} not checked")?,
+            _ => writeln!(screen.out, "{problems} problems, {unchecked} not checked")?,
         }
     }
-    Ok(if problems == 0 { SUCCESS } else { PROBLEM })
+    Ok(if problems + unchecked == 0 {
+        SUCCESS
+    } else {
+        PROBLEM
+    })
 }
 
 fn write(server: &ServerInfo, screen: &mut Screen<'_>) -> std::io::Result<()> {

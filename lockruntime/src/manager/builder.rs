@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::Backend;
+#[cfg(feature = "redis")]
+use crate::credentials::{Credentials, CredentialsSource};
 use crate::error::ConfigError;
 use crate::manager::naming::Naming;
-use crate::manager::url::Location;
+use crate::manager::url::{Location, typed};
 use crate::manager::{Inner, LockManager};
 use crate::options::{Defaults, LONGEST_LEASE, LONGEST_PRESENCE, SHORTEST_LEASE};
 use crate::redact::Redact;
@@ -35,8 +37,14 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 #[derive(Default)]
 #[must_use = "call build"]
 pub struct LockManagerBuilder {
-    backend: Option<Result<Arc<dyn Backend>, ConfigError>>,
-    url: Option<String>,
+    backend: Option<Arc<dyn Backend>>,
+    #[cfg(feature = "redis")]
+    client: Option<redis::Client>,
+    #[cfg(feature = "redis")]
+    credentials: Option<CredentialsSource>,
+    #[cfg(feature = "sentinel")]
+    sentinel_credentials: Option<CredentialsSource>,
+    url: Option<Result<String, ConfigError>>,
     /// The variable or argument that contains the URL, for errors.
     url_of: Option<&'static str>,
     #[cfg(feature = "tls")]
@@ -65,15 +73,68 @@ impl fmt::Debug for LockManagerBuilder {
 impl LockManagerBuilder {
     /// Stores locks in this backend. Don't set a URL too.
     pub fn backend(mut self, backend: impl Backend) -> Self {
-        self.backend = Some(Ok(Arc::new(backend)));
+        self.backend = Some(Arc::new(backend));
+        #[cfg(feature = "redis")]
+        {
+            self.client = None;
+        }
         self
     }
 
     /// Uses the Redis server that your `redis::Client` connects to, as in [`LockManager::from_client`]. Don't set a URL too.
     #[cfg(feature = "redis")]
     pub fn client(mut self, client: &redis::Client) -> Self {
-        let backend = crate::backend::redis::RedisBackend::from_client(client);
-        self.backend = Some(backend.map(|backend| Arc::new(backend) as _));
+        self.client = Some(client.clone());
+        self
+    }
+
+    /// Logs in with what `supply` returns, for passwords that are rotated and tokens that expire. Leave the password out of the URL.
+    ///
+    /// The manager calls `supply` for its first connection, when half of the time of [`Credentials::valid_for`] has passed, and when a
+    /// server refuses the credentials. Without `valid_for`, it calls `supply` for each new connection, at most once a second. All servers
+    /// get the same credentials. Connections that are open log in again when the credentials change, so held locks aren't affected.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use lockruntime::{Credentials, LockManager};
+    ///
+    /// # async fn token_of_your_cloud() -> std::io::Result<String> { Ok(String::new()) }
+    /// async fn credentials() -> std::io::Result<Credentials> {
+    ///     let token = token_of_your_cloud().await?;
+    ///     Ok(Credentials::new("payments", token).valid_for(Duration::from_secs(15 * 60)))
+    /// }
+    ///
+    /// let url = "memory://"; // rediss://host:6379
+    /// let locks = LockManager::builder().url(url).credentials(credentials).build()?;
+    /// # Ok::<(), lockruntime::ConfigError>(())
+    /// ```
+    ///
+    /// - Each call runs on a thread and a tokio runtime of its own, so it can't delay renewals. Tasks that it spawns end with it. To use
+    ///   your own runtime, spawn on its `Handle` and await the result.
+    /// - If `supply` fails, panics or hangs, the manager tries again, and uses the last credentials while they last. Calls that find no
+    ///   connection get a temporary error with the function's name and the text of its error. Don't put secrets into that text.
+    /// - If a call takes longer than 3 s, the next one begins beside it. A call is dropped after 20 s.
+    /// - With `memory://`, `supply` is never called.
+    ///
+    /// For a password in a file you need no function: write `?password_file=/run/secrets/redis` in the URL.
+    #[cfg(feature = "redis")]
+    pub fn credentials<E: fmt::Display>(
+        mut self,
+        supply: impl AsyncFn() -> Result<Credentials, E> + Send + Sync + 'static,
+    ) -> Self {
+        self.credentials = Some(CredentialsSource::function("credentials", supply));
+        self
+    }
+
+    /// Like [`credentials`](Self::credentials), for the sentinels themselves. In a URL, write `?sentinel_password_file=`.
+    #[cfg(feature = "sentinel")]
+    pub fn sentinel_credentials<E: fmt::Display>(
+        mut self,
+        supply: impl AsyncFn() -> Result<Credentials, E> + Send + Sync + 'static,
+    ) -> Self {
+        self.sentinel_credentials =
+            Some(CredentialsSource::function("sentinel_credentials", supply));
         self
     }
 
@@ -87,11 +148,31 @@ impl LockManagerBuilder {
     /// Stores locks on the servers of this URL, as in [`LockManager::from_url`]. Don't set a backend too. An empty string counts as not
     /// set. This rule also applies to the other strings of this builder, and to the variables `LOCK_URL`, `LOCK_APP` and `LOCK_ENV`.
     pub fn url(mut self, url: &str) -> Self {
-        self.url = set(url);
+        self.url = set(url).map(Ok);
+        self
+    }
+
+    /// Takes the URL from the environment variable `LOCK_URL`, as in [`LockManager::from_env`]. If the variable isn't set,
+    /// [`build`](Self::build) returns an error.
+    ///
+    /// ```no_run
+    /// let wait = std::time::Duration::from_secs(5);
+    /// let locks = lockruntime::LockManager::builder().from_env().wait(wait).build()?;
+    /// # Ok::<(), lockruntime::ConfigError>(())
+    /// ```
+    pub fn from_env(mut self) -> Self {
+        let not_set = || {
+            ConfigError::new(
+                "LOCK_URL is not set, or empty; set it to redis://host:6379, or to memory:// for a single process",
+            )
+        };
+        self.url_of = Some("LOCK_URL");
+        self.url = Some(variable("LOCK_URL").and_then(|url| url.ok_or_else(not_set)));
         self
     }
 
     /// Like [`url`](Self::url), with the source of the URL for errors.
+    #[cfg(feature = "cli")]
     pub(crate) fn url_of(mut self, source: &'static str, url: &str) -> Self {
         self.url_of = Some(source);
         self.url(url)
@@ -174,7 +255,7 @@ impl LockManagerBuilder {
 
     /// How long a call waits until its release is confirmed. 1 s by default. On a slow network, the limit is at least four round trips.
     ///
-    /// A call with a shorter `wait`, or in reject or skip mode, also waits this long for the storage's first reply.
+    /// A call with a shorter `wait`, or in reject or skip mode, also waits this long for the storage's first reply, but at least 1 s.
     pub fn release_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.release_timeout = timeout;
         self
@@ -268,12 +349,24 @@ impl LockManagerBuilder {
 
     fn build_with(self, start: Start) -> Result<LockManager, ConfigError> {
         self.check()?;
-        let (backend, defaults) = (self.backend.transpose()?, self.defaults);
+        let (backend, defaults) = (self.backend, self.defaults);
+        #[cfg(feature = "redis")]
+        let backend = match (&self.client, &self.credentials) {
+            (Some(client), credentials) => {
+                let backend =
+                    crate::backend::redis::RedisBackend::from_client(client, credentials.clone());
+                Some(Arc::new(backend) as _)
+            }
+            (None, Some(_)) if backend.is_some() => {
+                return Err(ConfigError::new("credentials need a URL or a client"));
+            }
+            (None, _) => backend,
+        };
         let of_url = |error: ConfigError| match self.url_of {
             Some(source) => ConfigError::new(format!("{source}: {error}")),
             None => error,
         };
-        let mut location = match (&backend, self.url) {
+        let mut location = match (&backend, self.url.transpose()?) {
             (Some(_), Some(_)) => {
                 return Err(ConfigError::new("give a backend or a URL, not both"));
             }
@@ -291,6 +384,19 @@ impl LockManagerBuilder {
             (Some(_), None) => None,
             (None, Some(url)) => Some(Location::parse(&url).map_err(of_url)?),
         };
+        #[cfg(feature = "redis")]
+        if let Some(location) = &mut location {
+            location.changing.function = self.credentials;
+        }
+        #[cfg(feature = "sentinel")]
+        if let Some(credentials) = self.sentinel_credentials {
+            let no_url = || ConfigError::new("sentinel_credentials needs a redis+sentinel:// URL");
+            location
+                .as_mut()
+                .ok_or_else(no_url)?
+                .sentinel_changing
+                .function = Some(credentials);
+        }
         if let Some(replicas) = self.confirm_replicas {
             let Some(location) = &mut location else {
                 return Err(ConfigError::new("confirm_replicas needs a URL"));
@@ -318,7 +424,7 @@ impl LockManagerBuilder {
             (Some(backend), _) => backend,
             #[cfg(feature = "tls")]
             (None, Some(location)) if self.tls.is_some() => {
-                location.backend_with(&self.tls.unwrap_or_default())?
+                location.backend_with(self.tls.unwrap_or_default())?
             }
             (None, Some(location)) => location.backend().map_err(of_url)?,
             (None, None) => unreachable!("one of the two was given"),
@@ -402,10 +508,12 @@ fn set(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// The value of an environment variable; `None` if it is empty or not set.
+/// The value of an environment variable, without quotes around it; `None` if it is empty or not set.
 pub(super) fn variable(name: &str) -> Result<Option<String>, ConfigError> {
     match std::env::var(name) {
-        Ok(text) => Ok(set(&text)),
+        // only white space is a mistake, which the setting's own check names
+        Ok(text) if text.trim().is_empty() => Ok(set(&text)),
+        Ok(text) => Ok(set(typed::unquoted(&text))),
         Err(std::env::VarError::NotPresent) => Ok(None),
         Err(std::env::VarError::NotUnicode(_)) => {
             Err(ConfigError::new(format!("{name} is no text in UTF-8")))

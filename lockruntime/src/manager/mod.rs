@@ -127,10 +127,7 @@ impl LockManager {
     ///
     /// [`ConfigError`] if `LOCK_URL` is missing or can't be used.
     pub fn from_env() -> Result<Self, ConfigError> {
-        let url = builder::variable("LOCK_URL")?.ok_or_else(|| {
-            ConfigError::new("LOCK_URL is not set, or empty; set it to redis://host:6379, or to memory:// for a single process")
-        })?;
-        Self::builder().url_of("LOCK_URL", &url).build()
+        Self::builder().from_env().build()
     }
 
     /// A manager for the server of your `redis::Client` (crate `redis`, version 1). The manager copies the client's address, user,

@@ -93,7 +93,7 @@ fn acquire(raw: &Raw, ticket: &str) -> Acquired {
     match reply.as_sequence().unwrap() {
         [Value::BulkString(word), ..] if word == b"DONE" => Acquired::Done,
         [Value::BulkString(word), ..] if word == b"BUSY" => Acquired::Busy,
-        [_, _, _, Value::Int(found)] => Acquired::Held {
+        [_, _, _, Value::Int(found), _] => Acquired::Held {
             found_mark: *found == 1,
         },
         other => panic!("{other:?}"),

@@ -147,8 +147,8 @@ impl<'a> Real<'a> {
 
     pub(super) fn acquired(&mut self, parts: &[String]) -> Acquired {
         match parts[0].as_str() {
-            token if parts.len() == 1 => Acquired::Held {
-                token: self.number(token),
+            record if parts.len() == 1 => Acquired::Held {
+                token: self.number(&record[59..75]),
             },
             "STALE" => Acquired::Stale,
             "HELD" => Acquired::Held {

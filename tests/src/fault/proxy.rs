@@ -189,6 +189,16 @@ impl Proxy {
         self.arm(Box::new(matches), TrapTarget::Request, None, true)
     }
 
+    /// Ends the connection at each request for which `matches` is true, until [`heal`](Self::heal).
+    pub fn hang_up_at(&self, matches: impl FnMut(&Request) -> bool + Send + 'static) -> Trap {
+        self.arm(
+            Box::new(matches),
+            TrapTarget::Request,
+            Some(Close::Fin),
+            true,
+        )
+    }
+
     /// Replies "unknown command" to all requests for which `matches` is true, until [`heal`](Self::heal).
     pub fn refuse_requests(&self, matches: impl FnMut(&Request) -> bool + Send + 'static) -> Trap {
         self.arm(Box::new(matches), TrapTarget::Name, None, true)

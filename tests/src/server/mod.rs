@@ -3,6 +3,7 @@
 mod clock;
 mod folder;
 mod monitor;
+mod passwords;
 mod port;
 mod raw;
 mod rights;
@@ -20,6 +21,7 @@ use lockruntime::{LockManager, LockManagerBuilder};
 use clock::Clock;
 pub use folder::Folder;
 pub use monitor::{Mark, Monitor, Seen, follow};
+pub use passwords::Passwords;
 pub use port::Port;
 pub(crate) use port::stop_listening;
 pub use raw::Raw;
@@ -237,6 +239,11 @@ impl RedisServer {
         if data.exists() {
             std::fs::remove_dir_all(&data).expect("the server's own folder is writable");
         }
+        // Redis 6.2 has one file instead
+        let data = self.folder.path().join("appendonly.aof");
+        if data.exists() {
+            std::fs::remove_file(&data).expect("the server's own folder is writable");
+        }
     }
 
     fn process(&mut self) -> &mut Child {
@@ -252,11 +259,13 @@ impl RedisServer {
 
     fn spawn(&mut self) {
         let configuration = self.folder.path().join("redis.conf");
-        let mut lines = self.settings.lines(self.port.number(), self.folder.path());
+        let mut lines = String::new();
         if let Some((port, certificates)) = &self.tls {
             let requires_certificate = self.settings.tls == Some(ClientCertificate::Required);
             lines += &certificates.lines(port.number(), requires_certificate);
         }
+        // last, so that a test's own lines count
+        lines += &self.settings.lines(self.port.number(), self.folder.path());
         let is_sentinel = self.settings.role == Role::Sentinel;
         // sentinels add their state to their configuration file
         if !(is_sentinel && configuration.exists()) {

@@ -20,14 +20,24 @@ impl Certificates {
     /// If the folder isn't writable.
     #[must_use]
     pub fn new(folder: &Path) -> Self {
+        Self::for_addresses(folder, &[[127, 0, 0, 1]])
+    }
+
+    /// The same for `localhost` and these addresses.
+    ///
+    /// # Panics
+    /// If the folder isn't writable.
+    #[must_use]
+    pub fn for_addresses(folder: &Path, addresses: &[[u8; 4]]) -> Self {
         let made = Self {
             folder: folder.to_owned(),
         };
-        made.make().expect("certificates for 127.0.0.1 are valid");
+        made.make(addresses)
+            .expect("certificates for 127.0.0.1 are valid");
         made
     }
 
-    fn make(&self) -> Result<(), rcgen::Error> {
+    fn make(&self, addresses: &[[u8; 4]]) -> Result<(), rcgen::Error> {
         let mut authority = CertificateParams::new(Vec::new())?;
         // each authority has its own name, like real ones
         let number: u64 = rand::random();
@@ -38,9 +48,8 @@ impl Certificates {
         let issuer = Issuer::new(authority, key);
         for name in ["server", "client"] {
             let mut names = CertificateParams::new(vec!["localhost".to_owned()])?;
-            names
-                .subject_alt_names
-                .push(SanType::IpAddress([127, 0, 0, 1].into()));
+            let addresses = addresses.iter().map(|it| SanType::IpAddress((*it).into()));
+            names.subject_alt_names.extend(addresses);
             names.distinguished_name = named(name);
             let key = KeyPair::generate()?;
             let certificate = names.signed_by(&key, &issuer)?;

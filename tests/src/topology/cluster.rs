@@ -64,12 +64,11 @@ impl Cluster {
                 } else {
                     (place + 1) * share
                 };
-                raw.run::<()>(&[
-                    "CLUSTER",
-                    "ADDSLOTSRANGE",
-                    &(place * share).to_string(),
-                    &(last - 1).to_string(),
-                ]);
+                // Redis 6.2 has no ADDSLOTSRANGE
+                let slots: Vec<_> = (place * share..last).map(|slot| slot.to_string()).collect();
+                let mut command = vec!["CLUSTER", "ADDSLOTS"];
+                command.extend(slots.iter().map(String::as_str));
+                raw.run::<()>(&command);
             }
             // connect each server to each other, so that there is no wait for gossip
             for other in self.servers.iter().take(index) {
@@ -213,6 +212,11 @@ impl Topology for Cluster {
             found = self.servers.iter().position(has);
             found.is_some()
         });
-        found.expect("it was just found")
+        let master = found.expect("it was just found");
+        // or it would be one of the keys when the slot moves
+        if let Some(server) = self.servers.get(master) {
+            takes(server, &["DEL", &probe]);
+        }
+        master
     }
 }

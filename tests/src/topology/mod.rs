@@ -20,12 +20,11 @@ use crate::wire::{APP, ENVIRONMENT, record};
 pub const DOWN_AFTER: Duration = Duration::from_secs(1);
 
 /// Settings of all servers with data, so that replicas follow within milliseconds.
-const DATA: [&str; 5] = [
+const DATA: [&str; 4] = [
     "repl-diskless-sync yes",
     "repl-diskless-sync-delay 0",
     "repl-ping-replica-period 1",
     "repl-timeout 5",
-    "enable-debug-command local",
 ];
 
 /// The operations that are the same for all topologies.

@@ -1,7 +1,8 @@
-//! Acquires a lock on a quorum, usually in one round trip to all nodes. If several callers try at the same time, it may take more.
+//! Acquires a lock on a quorum, usually in two round trips to all nodes: one for the votes, one for the full lease. If several
+//! callers try at the same time, it may take more.
 //!
 //! ```text
-//!  +--> attempt with a new token --+--> a majority grants the lock: held
+//!  +--> attempt with a new token --+--> a majority grants the lock: extend it, held
 //!  |                               +--> other tickets have it, or are first: queued or busy
 //!  |                               +--> too few nodes reply: an error
 //!  +--- while there is time -------+    the token is too small, the quorum is new, or in reject mode the votes are split
@@ -9,6 +10,12 @@
 //!
 //! Rules 1 to 4 are the numbered points in the header of [`quorum`](super). If a request is dropped halfway, the locks that it got expire after
 //! the short first lease (rule 3).
+//!
+//! A new quorum looks like one whose nodes have all just lost their data. The first request to a node starts its time without data, so a
+//! process that has never seen a node with data takes care that a slow start isn't taken for a loss:
+//!
+//! - It sends no request before it is connected to a majority.
+//! - It doesn't count the time since its own first request to a node, up to [`SLOWEST_START`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +38,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LAST_PAUSE: Duration = Duration::from_millis(25);
 /// A node that has been without data for less than this may be one of a new quorum.
 const JUST_STARTED: Duration = Duration::from_secs(1);
+const SLOWEST_START: Duration = Duration::from_secs(10);
 /// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them.
 const CLOCK_JUMP: u64 = 50_000;
 
@@ -47,8 +55,10 @@ struct Votes {
     queued: usize,
     ranks: Vec<u64>,
     full: Option<u64>,
-    /// For each node without data, how long it doesn't count.
-    empty: Vec<Duration>,
+    /// The nodes without data, and how long each doesn't count.
+    empty: Vec<(usize, Duration)>,
+    /// Whether a node has shown that it has data.
+    has_data: bool,
 }
 
 /// The result of one attempt.
@@ -76,6 +86,7 @@ impl Votes {
             ranks: Vec::new(),
             full: None,
             empty: Vec::new(),
+            has_data: false,
         }
     }
 
@@ -87,6 +98,10 @@ impl Votes {
         if has_nothing {
             self.to_clean.retain(|index| *index != node);
         }
+        self.has_data |= matches!(
+            reply,
+            Ok(NodeReply::Held | NodeReply::Old { .. } | NodeReply::Taken { owner: Some(_), .. })
+        );
         match reply {
             Ok(NodeReply::Held) => self.tally.yes(node),
             Ok(NodeReply::Old { last }) => {
@@ -106,7 +121,7 @@ impl Votes {
                 self.tally.no(left);
             }
             Ok(NodeReply::Empty { left }) => {
-                self.empty.push(left);
+                self.empty.push((node, left));
                 self.tally.failed(node, not_counted(left));
             }
             Err(error) => self.tally.failed(node, error),
@@ -114,9 +129,9 @@ impl Votes {
     }
 
     /// Whether the quorum is new: no node that replied has data, and none has been without data for long. A node that has been without data
-    /// for longer has lost it.
-    fn is_new_quorum(&self, nodes: usize) -> bool {
-        let just_started = |left: &Duration| *left + JUST_STARTED > FORGETS;
+    /// for longer than `young` gives has lost it.
+    fn is_new_quorum(&self, nodes: usize, young: impl Fn(usize) -> Duration) -> bool {
+        let just_started = |(node, left): &(usize, Duration)| *left + young(*node) > FORGETS;
         let none_has_data = !self.tally.has_votes();
         none_has_data && self.empty.len() >= majority(nodes) && self.empty.iter().all(just_started)
     }
@@ -124,12 +139,13 @@ impl Votes {
     fn outcome(
         &self,
         nodes: usize,
+        young: impl Fn(usize) -> Duration,
         no_quorum: impl FnOnce(&Tally) -> BackendError,
     ) -> AttemptOutcome {
         let needed = majority(nodes);
         if self.tally.verdict() == Verdict::Won {
             AttemptOutcome::Held
-        } else if self.is_new_quorum(nodes) {
+        } else if self.is_new_quorum(nodes, young) {
             AttemptOutcome::NewQuorum
         } else if !self.tally.is_quorate() {
             AttemptOutcome::Failed(no_quorum(&self.tally))
@@ -159,6 +175,9 @@ impl Quorum {
         request: &AcquireRequest,
         until: Moment,
     ) -> Result<Acquired, BackendError> {
+        if !self.has_seen_data.load(Ordering::Relaxed) {
+            self.connect(until).await?;
+        }
         let arrival = self.arrival(request);
         let mut longest = FIRST_PAUSE;
         loop {
@@ -167,28 +186,101 @@ impl Quorum {
             longest = (longest * 2).min(LAST_PAUSE);
             // a request at the last moment would get no reply in time
             let has_time = clock::now() + pause + request.valid / 4 < until;
-            let outcome = votes.outcome(self.nodes.len(), |tally| self.no_quorum(tally));
+            if votes.has_data {
+                self.has_seen_data.store(true, Ordering::Relaxed);
+            }
+            let young = |node| {
+                self.nodes
+                    .get(node)
+                    .map_or(JUST_STARTED, |node| self.young(node))
+            };
+            let outcome = votes.outcome(self.nodes.len(), young, |tally| self.no_quorum(tally));
             match outcome {
                 AttemptOutcome::Held => {
-                    let lease = short_lease(request);
+                    let lease = self.extend(request, token, until).await;
                     return Ok(Acquired::Held { token, lease });
                 }
                 AttemptOutcome::Failed(error) => return Err(error),
-                AttemptOutcome::NewQuorum if has_time => {
-                    self.establish(&request.record, until).await
+                AttemptOutcome::NewQuorum => {
+                    self.establish(request, until).await;
+                    if clock::now() + request.valid / 4 >= until {
+                        let message = "the quorum is new, and its masters are slow to confirm that; this passes soon";
+                        return Err(BackendError::new(BackendErrorKind::NotReady, message));
+                    }
                 }
                 AttemptOutcome::Old if has_time => {}
                 // in reject mode, try again: otherwise all callers could be refused although the lock is free
                 AttemptOutcome::Split if has_time && request.mode != Mode::Queue => {
                     clock::sleep(pause).await;
                 }
-                AttemptOutcome::Taken
-                | AttemptOutcome::Split
-                | AttemptOutcome::Old
-                | AttemptOutcome::NewQuorum => {
+                AttemptOutcome::Taken | AttemptOutcome::Split | AttemptOutcome::Old => {
                     return Ok(refused(request, &votes, arrival));
                 }
             }
+        }
+    }
+
+    /// Waits until a majority is connected.
+    async fn connect(self: &Arc<Self>, until: Moment) -> Result<(), BackendError> {
+        let limit = until.since(clock::now());
+        let mut round = self.all(|node| async move { node.connected(limit).await });
+        let mut tally = Tally::new(self.nodes.len());
+        while tally.verdict() == Verdict::Open
+            && let Some((node, reply)) = round.rest().await
+        {
+            tally.count(node, reply);
+        }
+        if tally.verdict() != Verdict::Won {
+            return Err(self.no_quorum(&tally));
+        }
+        // the others may be connected too, and get their first request now
+        for node in &self.nodes {
+            node.asked_for();
+        }
+        Ok(())
+    }
+
+    /// For how long this node may have been without data if the quorum is new. After a restart its time begins a second before this
+    /// process can have asked it, so it is never young enough.
+    fn young(&self, node: &Node) -> Duration {
+        if self.has_seen_data.load(Ordering::Relaxed) {
+            return JUST_STARTED;
+        }
+        (node.asked_for() + JUST_STARTED / 2).clamp(JUST_STARTED, SLOWEST_START)
+    }
+
+    /// Gives a lock that a majority has granted its full lease (rule 3). Returns the lease that a majority has.
+    async fn extend(
+        self: &Arc<Self>,
+        request: &AcquireRequest,
+        token: FencingToken,
+        until: Moment,
+    ) -> Duration {
+        let short = short_lease(request);
+        if short == request.lease {
+            return short;
+        }
+        let shared = Arc::new(request.clone());
+        let mut round = self.all(|node| {
+            let request = Arc::clone(&shared);
+            async move { node.extend(&request, token).await }
+        });
+        let mut tally = Tally::new(self.nodes.len());
+        while tally.verdict() == Verdict::Open
+            && let Some((node, reply)) = round.next(until).await
+        {
+            match reply {
+                Ok(true) => tally.yes(node),
+                Ok(false) => tally.no(Duration::ZERO),
+                Err(error) => tally.failed(node, error),
+            }
+        }
+        (self.background).add(async move { while round.rest().await.is_some() {} });
+        // otherwise the first renewal sets it
+        if tally.verdict() == Verdict::Won {
+            request.lease
+        } else {
+            short
         }
     }
 
@@ -296,13 +388,12 @@ impl Quorum {
         (token, votes)
     }
 
-    async fn establish(self: &Arc<Self>, record: &Arc<str>, until: Moment) {
+    /// Marks the nodes as those of a new quorum. The requests go on after `until`.
+    async fn establish(self: &Arc<Self>, request: &AcquireRequest, until: Moment) {
+        let timeout = request.valid.max(JUST_STARTED);
         let mut round = self.all(|node| {
-            let record = Arc::clone(record);
-            async move {
-                let left = until.since(clock::now());
-                node.establish(&record, (JUST_STARTED, FORGETS), left).await
-            }
+            let (record, young) = (Arc::clone(&request.record), self.young(&node));
+            async move { node.establish(&record, (young, FORGETS), timeout).await }
         });
         let mut done = 0;
         while done < majority(self.nodes.len())
@@ -314,7 +405,7 @@ impl Quorum {
     }
 }
 
-/// The lease until the first renewal. If the process dies right away, its lock ends after the presence timeout.
+/// The lease until a majority has granted the lock. If the process dies before, its votes end after the presence timeout.
 fn short_lease(request: &AcquireRequest) -> Duration {
     let presence = request.presence_timeout.max(Duration::from_millis(100));
     request.lease.min(presence)
@@ -368,7 +459,7 @@ mod tests {
 
     fn outcome(replies: &[NodeReply]) -> &'static str {
         let no = |_: &Tally| BackendError::new(BackendErrorKind::NoQuorum, "no");
-        match votes(replies).outcome(5, no) {
+        match votes(replies).outcome(5, |_| JUST_STARTED, no) {
             AttemptOutcome::Held => "held",
             AttemptOutcome::Taken => "taken",
             AttemptOutcome::Old => "old",

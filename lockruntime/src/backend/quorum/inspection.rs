@@ -1,13 +1,14 @@
 //! The requests of operators: combines the replies of the nodes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::tally::majority;
 use super::{Quorum, SNAPSHOT};
 use crate::backend::redis::Node;
 use crate::backend::{
-    Backend, BackendError, Held, Listed, Listing, LockState, ServerInfo, Snapshot,
+    Backend, BackendError, CheckState, Held, Listed, Listing, LockState, ServerInfo, Snapshot,
 };
 use crate::clock;
 
@@ -34,7 +35,7 @@ impl Quorum {
     }
 
     /// The checks of each node, including those that don't reply.
-    pub(super) async fn server_info(&self, listing: &Listing) -> Vec<ServerInfo> {
+    pub(super) async fn server_info(self: &Arc<Self>, listing: &Listing) -> Vec<ServerInfo> {
         let until = clock::now() + LIST;
         let mut round = self.all(|node| node.backend.server_info(listing.clone()));
         let mut replies = BTreeMap::new();
@@ -47,7 +48,15 @@ impl Quorum {
             Some(Err(error)) => vec![ServerInfo::silent(node.name(), error.to_string())],
             None => vec![ServerInfo::silent(node.name(), "no reply in time")],
         };
-        self.nodes.iter().enumerate().flat_map(info).collect()
+        let mut servers: Vec<_> = self.nodes.iter().enumerate().flat_map(info).collect();
+        let failure = match self.try_lock().await {
+            Ok(finding) => finding.map(|finding| finding.to_string()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let (Some(failure), Some(last)) = (failure, servers.last_mut()) {
+            last.add("quorum", CheckState::Bad, failure);
+        }
+        servers
     }
 
     pub(super) async fn snapshot(&self, record: String) -> Result<Snapshot, BackendError> {

@@ -9,7 +9,8 @@
 //!    free, each node sends a message to the first ticket. The ticket tries to acquire the lock once a majority of the nodes has sent this
 //!    message. If the messages are lost or the queues differ, a heartbeat wakes the ticket: see `heartbeat.rs`.
 //! 3. **If only a minority grants the lock, the ticket releases the lock at once** on those nodes. If the release fails or the process
-//!    dies, the lock soon expires there, because the first lease is at most the presence timeout. The first renewal sets the full lease.
+//!    dies, the lock soon expires there, because the first lease is at most the presence timeout. With a majority, a second request sets
+//!    the full lease before the function starts.
 //! 4. **A node that lost its data doesn't count toward a majority** until the longest possible lease has passed, because the node may have
 //!    lost a lock. Together with the nodes that never had that lock, this node could form a second majority. The waiting period begins with
 //!    the first request that finds the node without data.
@@ -27,7 +28,7 @@ mod tally;
 mod watch;
 
 use std::fmt;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ use crate::backend::{
 };
 use crate::clock::{self, Moment};
 use crate::error::ConfigError;
-use crate::health::Health;
+use crate::health::{Finding, Health};
 use crate::options::{Mode, Sharing};
 use crate::token::{FencingToken, OwnerToken};
 use background::Background;
@@ -80,6 +81,8 @@ struct Quorum {
     greatest: AtomicU64,
     /// The nodes' clocks minus this process's clock, in microseconds.
     ahead: AtomicI64,
+    /// Whether this process has seen a node with data. Until then the quorum may be new.
+    has_seen_data: AtomicBool,
 }
 
 /// The reply of a node.
@@ -115,6 +118,7 @@ impl QuorumBackend {
                 notifier: OnceLock::new(),
                 greatest: AtomicU64::new(0),
                 ahead: AtomicI64::new(0),
+                has_seen_data: AtomicBool::new(false),
             }),
         })
     }
@@ -330,15 +334,35 @@ impl Quorum {
         });
     }
 
-    /// The findings of all nodes, without duplicates. An error if less than a majority could be checked.
-    async fn health(&self) -> Result<Health, BackendError> {
-        let until = clock::now() + SNAPSHOT * 2;
-        let round = self.all(|node| node.backend.health());
-        let mut health = Health::new();
-        for found in self.collect(round, until).await? {
+    /// The findings of all nodes, without duplicates, and of a lock on the quorum. An error if less than a majority could be checked.
+    async fn health(self: &Arc<Self>) -> Result<Health, BackendError> {
+        let mut round = self.all(|node| node.backend.health());
+        let (mut tally, mut health) = (Tally::new(self.nodes.len()), Health::new());
+        while let Some((node, reply)) = round.rest().await {
+            let failed = reply.as_ref().err().map(|error| Finding::MasterFails {
+                reason: error.to_string(),
+            });
+            let mut found = tally.count(node, reply).unwrap_or_default();
+            for finding in &mut found.findings {
+                if let Finding::LockFails { reason } = finding {
+                    let reason = std::mem::take(reason);
+                    *finding = Finding::MasterFails { reason };
+                }
+            }
+            found.findings.extend(failed);
             health.add(found);
         }
+        if !tally.is_quorate() {
+            return Err(self.no_quorum(&tally));
+        }
+        health.findings.extend(self.try_lock().await?);
         Ok(health)
+    }
+
+    /// Tries a lock on the quorum. It can fail although each node works, because nodes that lost their data don't count.
+    async fn try_lock(self: &Arc<Self>) -> Result<Option<Finding>, BackendError> {
+        let shared = Arc::clone(self);
+        Node::try_lock(&self.nodes, &QuorumBackend { shared }).await
     }
 }
 

@@ -1,16 +1,21 @@
 //! Heartbeats and renewals: many in one call if one server has all keys.
+//!
+//! A sharded service behind one address looks like one server until it refuses such a call. From then on, each lock has its own call.
 
 use std::future::Future;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::Connection;
 use super::reply::{self, HeartbeatPart};
-use super::{RedisShared, keys, no_reply, record};
+use super::{RedisShared, keys, no_reply, record, server_error};
 use crate::backend::{
-    BackendError, HeartbeatReply, HeartbeatRequest, RenewRequest, Renewed, Replies,
+    BackendError, BackendErrorKind, HeartbeatReply, HeartbeatRequest, RenewRequest, Renewed,
+    Replies,
 };
 use crate::clock::{self, millis_up};
 
@@ -48,6 +53,21 @@ fn goes_with(one: &RenewRequest, other: &RenewRequest) -> bool {
 }
 
 impl RedisShared {
+    /// Whether one call may have the keys of several locks.
+    fn takes_batches(&self) -> bool {
+        let single = self.topology.single();
+        single.is_some_and(|server| !server.is_sharded.load(Ordering::Relaxed))
+    }
+
+    /// Takes the error of a call for several locks. Returns whether the server refuses all such calls.
+    fn refuses_batches(&self, kind: BackendErrorKind) -> bool {
+        let server = self.topology.single();
+        let server = server.filter(|_| kind == BackendErrorKind::Unsupported);
+        server
+            .inspect(|server| server.is_sharded.store(true, Ordering::Relaxed))
+            .is_some()
+    }
+
     pub(super) async fn heartbeats(
         &self,
         batch: &[HeartbeatRequest],
@@ -58,32 +78,48 @@ impl RedisShared {
             .enumerate()
             .partition(|(_, request)| request.shares);
         // a cluster needs no batches: its connections send requests together if they are written at the same time
-        let many = if self.topology.single().is_some() {
-            MANY
-        } else {
-            1
-        };
+        let many = if self.takes_batches() { MANY } else { 1 };
         let calls = alone.chunks(many).chain(shared.chunks(many));
         all(calls.map(async |requests| {
             let shares = requests.iter().any(|(_, request)| request.shares);
-            let rest = self.heartbeat_together(requests, shares, replies).await;
-            self.heartbeat_together(&rest, true, replies).await;
+            let rest = self.heartbeat_all(requests, shares, replies).await;
+            self.heartbeat_all(&rest, true, replies).await;
         }))
         .await;
     }
 
-    /// Sends heartbeats in one call, with the script for shared locks if `shares`. The other script skips shared locks: this returns
-    /// their requests.
-    async fn heartbeat_together<'a>(
+    /// Like [`heartbeat_together`](Self::heartbeat_together), but one by one if the server refuses them together.
+    async fn heartbeat_all<'a>(
         &self,
         requests: &[(usize, &'a HeartbeatRequest)],
         shares: bool,
         replies: &Replies<HeartbeatReply>,
     ) -> Together<'a, HeartbeatRequest> {
+        if let Some(rest) = self.heartbeat_together(requests, shares, replies).await {
+            return rest;
+        }
+        let each = requests.chunks(1);
+        let each = each.map(|one| self.heartbeat_together(one, shares, replies));
+        join_all(each)
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
+    }
+
+    /// Sends heartbeats in one call, with the script for shared locks if `shares`. The other script skips shared locks: this returns
+    /// their requests. `None` if the server takes no calls for several locks.
+    async fn heartbeat_together<'a>(
+        &self,
+        requests: &[(usize, &'a HeartbeatRequest)],
+        shares: bool,
+        replies: &Replies<HeartbeatReply>,
+    ) -> Option<Together<'a, HeartbeatRequest>> {
         let mut rest = Vec::new();
         // a waiter with a short lease must not shorten the timeout of the others
         let Some((_, longest)) = requests.iter().max_by_key(|(_, request)| request.timeout) else {
-            return rest;
+            return Some(rest);
         };
         let mut route = self.short_route(&longest.record, longest.timeout);
         let (script, count) = if shares {
@@ -105,6 +141,12 @@ impl RedisShared {
             connection.set_server_time(now, clock::now());
             Ok(parts)
         });
+        if let Err(error) = &parts
+            && requests.len() > 1
+            && self.refuses_batches(error.kind())
+        {
+            return None;
+        }
         let parts = parts.inspect_err(|error| fail(requests, replies, || error.again()));
         for (&(index, request), part) in requests.iter().zip(parts.unwrap_or_default()) {
             match part {
@@ -112,11 +154,11 @@ impl RedisShared {
                 HeartbeatPart::Shared => rest.push((index, request)),
             }
         }
-        rest
+        Some(rest)
     }
 
     pub(super) async fn renewals(&self, batch: &[RenewRequest], replies: &Replies<Renewed>) {
-        let one_server = self.topology.single().is_some() && self.replicas.is_none();
+        let one_server = self.takes_batches() && self.replicas.is_none();
         if !one_server {
             // each request has its own route, so a blocked or missing server doesn't delay the others
             let each = batch.iter().enumerate();
@@ -171,7 +213,10 @@ impl RedisShared {
         let mut call = pin!(script.call(&connection, false, renewals.len(), write));
         match connection.within(first.timeout, &mut call).await {
             Some(Ok(value)) => report(&connection, &value, renewals, replies),
-            Some(Err(_)) => return false,
+            Some(Err(error)) => {
+                self.refuses_batches(server_error::kind_of(&error));
+                return false;
+            }
             None => {
                 fail(renewals, replies, || no_reply(&connection, first.timeout));
                 if let Some(Ok(value)) = clock::within(first.lease, call).await {
@@ -196,7 +241,9 @@ fn report(
     renewals: &[(usize, &RenewRequest)],
     replies: &Replies<Renewed>,
 ) {
-    let values = reply::sequence(reply).unwrap_or_default();
+    // a reply of another length belongs to another request
+    let values = reply::sequence(reply).filter(|values| values.len() == renewals.len());
+    let values = values.unwrap_or_default();
     for (place, (index, _)) in renewals.iter().enumerate() {
         let renewed = values.get(place).and_then(reply::renewed);
         let renewed = renewed.ok_or_else(|| connection.unreadable_reply());

@@ -112,7 +112,8 @@ impl CallerConnection for RedisCallerConnection {
             if !self.is_current() {
                 return None;
             }
-            let Some((now, acquired)) = reply::acquired(&value, request.lease) else {
+            let Some((now, acquired)) = reply::acquired(&value, request.ticket, request.lease)
+            else {
                 return self.not_for_us(&value);
             };
             // if the request came too late, the watchdog sends it again

@@ -16,7 +16,11 @@ pub fn record(json: &[u8]) {
 /// Decodes a reply in every way.
 pub fn reply(bytes: &[u8]) {
     if let Ok(value) = redis::parse_redis_value(bytes) {
-        drop(reply::acquired(&value, Duration::from_secs(30)));
+        drop(reply::acquired(
+            &value,
+            OwnerToken::ALL,
+            Duration::from_secs(30),
+        ));
         drop(reply::heartbeat(&value));
         let _ = reply::renewed(&value);
         let _ = reply::released(&value);

@@ -4,7 +4,14 @@ use std::time::Duration;
 
 use crate::health::{Finding, Health};
 
-const OLDEST: (u32, u32) = (6, 2);
+const OLDEST: [u32; 3] = [6, 2, 0];
+/// Earlier versions let scripts write although `min-replicas-to-write` forbids it.
+const HEEDS_MIN_REPLICAS: [u32; 3] = [6, 2, 7];
+
+/// What [`Finding::NotChecked`] calls the checks.
+pub(super) const VERSION: &str = "the version";
+pub(super) const ROLE: &str = "the role";
+pub(super) const MEMORY: &str = "the memory policy";
 
 pub(super) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines()
@@ -38,34 +45,59 @@ pub(super) fn read(text: &str) -> Health {
         health.server = Some(format!("Redis {version}"));
     }
     // Valkey reports the Redis version that it is compatible with here
-    if let Some(version) = field("redis_version")
-        && is_too_old(version)
-    {
-        let version = version.to_owned();
-        health.findings.push(Finding::TooOld { version });
-    }
-    if field("role").is_some_and(|role| role != "master") {
-        health.findings.push(Finding::Replica);
-    }
-    // without a limit Redis evicts nothing
-    let limited = field("maxmemory").is_some_and(|limit| limit != "0");
-    if let Some(policy) = field("maxmemory_policy")
-        && limited
-        && policy != "noeviction"
-    {
-        let policy = policy.to_owned();
-        health.findings.push(Finding::Evicts { policy });
-    }
+    let lacks = |what: &str, name: &str| Finding::NotChecked {
+        what: what.to_owned(),
+        reason: format!("INFO doesn't show {name}"),
+    };
+    let version = field("redis_version").unwrap_or_default().to_owned();
+    let of_version = match numbers(&version) {
+        None => Some(lacks(VERSION, "a number in redis_version")),
+        Some(numbers) if numbers < OLDEST => Some(Finding::TooOld { version }),
+        // the server only has this field with `min-replicas-to-write`
+        Some(numbers) if numbers < HEEDS_MIN_REPLICAS => {
+            field("min_slaves_good_slaves").map(|_| Finding::IgnoresMinReplicas { version })
+        }
+        Some(_) => None,
+    };
+    let of_role = match field("role") {
+        None => Some(lacks(ROLE, "role")),
+        Some("master") => None,
+        Some(_) => Some(Finding::Replica),
+    };
+    let of_memory = match (field("maxmemory_policy"), field("maxmemory")) {
+        // without a limit Redis evicts nothing
+        (Some("noeviction"), _) | (Some(_), Some("0")) => None,
+        (Some(policy), _) => Some(Finding::Evicts {
+            policy: policy.to_owned(),
+        }),
+        (None, _) => Some(lacks(
+            MEMORY,
+            "maxmemory_policy; set the eviction policy to noeviction at your provider",
+        )),
+    };
+    health.findings = [of_version, of_role, of_memory]
+        .into_iter()
+        .flatten()
+        .collect();
     health
 }
 
-fn is_too_old(version: &str) -> bool {
-    let mut numbers = version.split('.').map(str::parse::<u32>);
-    match (numbers.next(), numbers.next()) {
-        (Some(Ok(major)), Some(Ok(minor))) => (major, minor) < OLDEST,
-        // a version without numbers can't be compared
-        _ => false,
+/// The finding that there is no reply to `INFO` to read.
+pub(super) fn missing(reason: &str) -> Finding {
+    Finding::NotChecked {
+        what: "version, role and memory policy".to_owned(),
+        reason: reason.to_owned(),
     }
+}
+
+/// `None` if the version doesn't begin with two numbers.
+fn numbers(version: &str) -> Option<[u32; 3]> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    Some([
+        numbers.next()??,
+        numbers.next()??,
+        numbers.next().flatten().unwrap_or(0),
+    ])
 }
 
 #[cfg(test)]
@@ -105,7 +137,7 @@ mod tests {
     fn an_evicting_policy_counts_with_a_limit_only() {
         let of = |limit: &str, policy: &str| {
             read(&format!(
-                "maxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\nrole:master\r\n"
+                "redis_version:7.0.0\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\nrole:master\r\n"
             ))
         };
         assert!(of("0", "allkeys-lru").is_sound());
@@ -121,6 +153,41 @@ mod tests {
 
     #[test]
     fn a_replica_is_found() {
-        assert_eq!(read("role:slave\r\n").findings, [Finding::Replica]);
+        assert!(read("role:slave\r\n").findings.contains(&Finding::Replica));
+    }
+
+    #[test]
+    fn what_info_does_not_show_is_not_checked() {
+        let lines = [
+            "redis_version:7.4.0",
+            "role:master",
+            "maxmemory_policy:noeviction",
+        ];
+        assert_eq!(read(&lines.join("\r\n")).findings, []);
+        for (line, check) in lines.into_iter().zip([VERSION, ROLE, MEMORY]) {
+            let health = read(&lines.join("\r\n").replace(line, "maxmemory:0"));
+            assert!(
+                matches!(&health.findings[..], [Finding::NotChecked { what, .. }] if what == check),
+                "{health:?}"
+            );
+            assert!(health.is_sound() && !health.is_complete());
+        }
+    }
+
+    #[test]
+    fn versions_that_ignore_min_replicas_are_found_where_it_is_set() {
+        let set = "min_slaves_good_slaves:0";
+        for (version, line, ignores) in [
+            ("6.2.0", set, true),
+            ("6.2.6", set, true),
+            ("6.2.6", "", false),
+            ("6.2.7", set, false),
+            ("6.2.14", set, false),
+        ] {
+            let health = read(&format!("redis_version:{version}\r\n{line}\r\n"));
+            let version = version.to_owned();
+            let finding = Finding::IgnoresMinReplicas { version };
+            assert_eq!(health.findings.contains(&finding), ignores, "{health:?}");
+        }
     }
 }

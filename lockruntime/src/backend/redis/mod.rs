@@ -23,6 +23,7 @@ mod script;
 mod server_error;
 mod server_info;
 mod servers;
+mod trial;
 
 use std::fmt;
 use std::pin::pin;
@@ -32,7 +33,7 @@ use std::time::Duration;
 
 use futures_util::future;
 use redis::{Cmd, Value};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture,
@@ -73,6 +74,7 @@ struct RedisShared {
     scripts: Scripts,
     replicas: Option<Replicas>,
     recent: Recent,
+    large_results: Semaphore,
 }
 
 impl RedisBackend {
@@ -84,6 +86,7 @@ impl RedisBackend {
                 scripts: Scripts::new(),
                 replicas,
                 recent: Recent::default(),
+                large_results: Semaphore::new(once::LARGE_AT_ONCE),
             }),
         }
     }
@@ -211,11 +214,19 @@ impl RedisShared {
             &self.scripts.acquire
         };
         for _ in 0..=CORRECTIONS {
-            let called = {
+            let mut called = {
                 let mut route = self.route(&request.record, request.valid);
                 self.call_either(&mut route, scripts, request.sharing, &arguments)
                     .await
             };
+            if request.once
+                && called
+                    .as_ref()
+                    .is_ok_and(|(_, value)| once::is_large(value))
+            {
+                // boxed, because it is large and rare
+                called = Box::pin(self.acquire_large(request, &arguments)).await;
+            }
             let last = last.load(Ordering::Relaxed);
             let (connection, value) = match called {
                 Ok(reply) => reply,
@@ -224,7 +235,8 @@ impl RedisShared {
                     return AcquireReply::new(Err(no.error), last);
                 }
             };
-            let Some((now, acquired)) = reply::acquired(&value, request.lease) else {
+            let Some((now, acquired)) = reply::acquired(&value, request.ticket, request.lease)
+            else {
                 return AcquireReply::new(Err(connection.unreadable_reply()), last);
             };
             connection.set_server_time(now, clock::now());
@@ -465,7 +477,7 @@ impl Backend for RedisBackend {
 
     fn health(&self) -> BoxFuture<Result<Health, BackendError>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { shared.topology.health().await })
+        Box::pin(async move { shared.health().await })
     }
 
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {

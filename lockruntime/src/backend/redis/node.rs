@@ -1,6 +1,6 @@
 //! One Redis as a node of a quorum.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use redis::{Cmd, RedisWrite, Value};
@@ -9,9 +9,11 @@ use super::arguments::Text;
 use super::connect::Connection;
 use super::record;
 use super::script::{Script, Scripts};
-use super::{CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, reply};
-use crate::backend::{AcquireRequest, BackendError};
-use crate::clock::{self, millis_up};
+use super::{CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, operating, reply, trial};
+use crate::backend::{AcquireRequest, Backend, BackendError, Renewed};
+use crate::clock::{self, Moment, millis_up};
+use crate::health::Finding;
+use crate::mutex::lock;
 use crate::token::{FencingToken, OwnerToken};
 
 /// One Redis of a quorum. Heartbeats, renewals and the requests of operators work like on a single Redis.
@@ -19,6 +21,8 @@ use crate::token::{FencingToken, OwnerToken};
 pub(crate) struct Node {
     pub(crate) backend: Arc<RedisBackend>,
     scripts: Arc<NodeScripts>,
+    /// The server's `run_id`, and when this process was about to send it the first request.
+    first_asked: Arc<Mutex<Option<(String, Moment)>>>,
 }
 
 struct NodeScripts {
@@ -79,6 +83,7 @@ impl RedisBackend {
         Node {
             backend: Arc::new(self),
             scripts: Arc::new(scripts),
+            first_asked: Arc::default(),
         }
     }
 }
@@ -101,6 +106,51 @@ impl Node {
         let connection = self.backend.shared.topology.single()?.current()?;
         let (least, most) = (connection.server_now(), connection.server_now_at_most());
         Some((least * 1_000, most * 1_000))
+    }
+
+    /// Waits for a connection.
+    pub(crate) async fn connected(&self, limit: Duration) -> Result<(), BackendError> {
+        self.backend
+            .shared
+            .short_route("", limit)
+            .connection()
+            .await?;
+        self.asked_for();
+        Ok(())
+    }
+
+    /// For how long this process has asked the server for locks, since the server's last start. The first call begins that time.
+    pub(crate) fn asked_for(&self) -> Duration {
+        let supervisor = self.backend.shared.topology.single();
+        let Some(connection) = supervisor.and_then(|supervisor| supervisor.current()) else {
+            return Duration::ZERO;
+        };
+        let (now, (run, _)) = (clock::now(), &connection.run);
+        let mut first = lock(&self.first_asked);
+        first.take_if(|(known, _)| known != run);
+        now.since(first.get_or_insert_with(|| (run.clone(), now)).1)
+    }
+
+    /// Tries a lock on the quorum that these nodes belong to. Returns the finding if it fails.
+    pub(crate) async fn try_lock(
+        nodes: &[Self],
+        quorum: &dyn Backend,
+    ) -> Result<Option<Finding>, BackendError> {
+        let supervisors = || {
+            nodes
+                .iter()
+                .filter_map(|node| node.backend.shared.topology.single())
+        };
+        let Some(record) = supervisors().find_map(|it| it.unused_record(&trial::name())) else {
+            return Ok(None);
+        };
+        let tried = trial::run(quorum, &record).await;
+        let connections: Vec<_> = supervisors().filter_map(|it| it.current()).collect();
+        let each = connections
+            .iter()
+            .map(|it| operating::forget_counter(it, &record));
+        futures_util::future::join_all(each).await;
+        tried.err().map(trial::finding).transpose()
     }
 
     /// Calls a script that must not be executed later than `valid` after it was sent. `write` gets that time by the server's clock,
@@ -161,7 +211,8 @@ impl Node {
             let number = |place: usize| reply::number(rest.get(place)?);
             let left = || number(0).map(Duration::from_millis);
             Some(match word {
-                "HELD" => NodeReply::Held,
+                // with another token, it is the reply to another request
+                "HELD" if number(0)? == token.get() => NodeReply::Held,
                 "OLD" => NodeReply::Old { last: number(0)? },
                 "EMPTY" => NodeReply::Empty { left: left()? },
                 "TAKEN" => NodeReply::Taken {
@@ -178,6 +229,25 @@ impl Node {
         };
         let (script, record) = (&self.scripts.acquire, &request.record);
         self.timed(script, record, request.valid, write, read).await
+    }
+
+    /// Gives a lock that was just acquired the lease of its request. Returns whether the ticket has the lock here.
+    pub(crate) async fn extend(
+        &self,
+        request: &AcquireRequest,
+        token: FencingToken,
+    ) -> Result<bool, BackendError> {
+        let shared = &self.backend.shared;
+        let mut route = shared.short_route(&request.record, request.valid);
+        let write = |_: &Connection, command: &mut Cmd| {
+            command.write_arg(request.record.as_bytes());
+            command.write_arg(record::owned_by(request.ticket, token).as_bytes());
+            arguments::number(millis_up(request.lease), command);
+        };
+        let called = shared.call(&mut route, &shared.scripts.renew.alone, 1, write);
+        let (connection, value) = called.await.map_err(|no| no.error)?;
+        let renewed = reply::renewed(&value).ok_or_else(|| connection.unreadable_reply())?;
+        Ok(renewed == Renewed::Renewed)
     }
 
     /// Also stores the lock on this node, for a ticket that has it on a majority.
@@ -227,8 +297,11 @@ impl Node {
         };
         let called = shared.call(&mut route, &self.scripts.release, keys::ALONE, write);
         let (connection, value) = called.await.map_err(|no| no.error)?;
-        let had = reply::number(&value).ok_or_else(|| connection.unreadable_reply())?;
-        Ok(had == 1)
+        match reply::text(&value) {
+            Some("HAD") => Ok(true),
+            Some("HAD_NOT") => Ok(false),
+            _ => Err(connection.unreadable_reply()),
+        }
     }
 
     /// Counts this node from now on if it has been without data for less than `young`. Only for a new quorum: no node has any data, so

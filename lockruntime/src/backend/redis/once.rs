@@ -6,9 +6,13 @@ use std::time::Duration;
 use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::Connection;
-use super::{RedisShared, arguments, keys, reply};
+use super::{NoReply, RedisShared, arguments, keys, reply};
 use crate::backend::{AcquireRequest, AttemptEnd, BackendError, ReleaseRequest};
 use crate::clock::millis_up;
+
+/// How many large results may be on their way at once. Redis closes a connection with a subscription if 8 MB wait in its output buffer for
+/// a minute, or 32 MB at any time, and that connection renews the leases too. The largest window of small results is 4 MB.
+pub(super) const LARGE_AT_ONCE: usize = 8;
 
 /// How long a lock's result and its last mark of an interrupted attempt are still kept.
 pub(super) struct Left {
@@ -26,12 +30,39 @@ pub(super) fn acquire_arguments(request: &AcquireRequest, command: &mut Cmd) {
     }
 }
 
+/// Whether the reply to an acquire request says that there is a large result.
+pub(super) fn is_large(value: &Value) -> bool {
+    matches!(reply::sequence(value), Some([word]) if reply::text(word) == Some("LARGE"))
+}
+
 /// Whether the reply to an acquire request says that the ticket holds the lock, and that another one has a mark.
 pub(super) fn found_mark(value: &Value) -> bool {
-    matches!(reply::sequence(value), Some([word, _, _, Value::Int(1)]) if reply::text(word) == Some("HELD"))
+    matches!(reply::sequence(value), Some([word, _, _, Value::Int(1), _]) if reply::text(word) == Some("HELD"))
 }
 
 impl RedisShared {
+    /// Repeats an acquire request with these `arguments` when there is room for a large result.
+    pub(super) async fn acquire_large(
+        &self,
+        request: &AcquireRequest,
+        arguments: impl Fn(&Connection, &mut Cmd),
+    ) -> Result<(Arc<Connection>, Value), NoReply> {
+        // the semaphore is never closed
+        let _room = self.large_results.acquire().await;
+        let mut route = self.route(&request.record, request.valid);
+        let write = |connection: &Connection, command: &mut Cmd| {
+            arguments(connection, command);
+            command.arg("large");
+        };
+        self.call_either(
+            &mut route,
+            &self.scripts.acquire_once,
+            request.sharing,
+            write,
+        )
+        .await
+    }
+
     /// Releases a lock, and ends its attempt. A long queue takes several calls, so that none keeps the server busy for long.
     pub(super) async fn end_attempt(
         &self,

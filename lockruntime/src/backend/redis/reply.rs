@@ -15,17 +15,29 @@ use crate::backend::{
     WaitingTicket,
 };
 use crate::options::Sharing;
-use crate::token::{FencingToken, OwnerToken};
+use crate::token::{Digits, FencingToken, OwnerToken};
 
-/// The reply to an acquire request with this lease: the server's clock, and what happened to the ticket. The inner `None` means that the
-/// request was too late and did nothing.
-pub(super) fn acquired(value: &Value, lease: Duration) -> Option<(u64, Option<Acquired>)> {
-    // usually the lock was free: then the reply is only the token, which is also the server's clock in microseconds
-    if let (Value::BulkString(_), Some(token)) = (value, token(value)) {
-        let now = token.get() / 1_000;
-        return Some((now, Some(Acquired::Held { token, lease })));
+/// The reply to this ticket's acquire request with this lease: the server's clock, and what happened to the ticket. The inner `None` means
+/// that the request was too late and did nothing. A lock or a result for another ticket can't be read.
+pub(super) fn acquired(
+    value: &Value,
+    ticket: OwnerToken,
+    lease: Duration,
+) -> Option<(u64, Option<Acquired>)> {
+    let mut digits = Digits::new();
+    let ticket = ticket.digits(&mut digits).as_bytes();
+    // usually the lock was free: then the reply is the record, whose token is also the server's clock in microseconds
+    if let Value::BulkString(record) = value {
+        let (owner, token) = (record.get(10..42)?, record.get(59..75)?);
+        let add = |number: u64, digit: &u8| {
+            (digit.is_ascii_digit()).then(|| number * 10 + u64::from(digit - b'0'))
+        };
+        let micros = token.iter().try_fold(0, add).filter(|_| owner == ticket)?;
+        let token = FencingToken::new(micros);
+        return Some((micros / 1_000, Some(Acquired::Held { token, lease })));
     }
     let parts = sequence(value)?;
+    let is_ours = || parts.last().and_then(bytes) == Some(ticket);
     let now = number(parts.get(1)?)?;
     let acquired = match text(parts.first()?)? {
         "STALE" => return Some((now, None)),
@@ -35,10 +47,10 @@ pub(super) fn acquired(value: &Value, lease: Duration) -> Option<(u64, Option<Ac
                 permits => Sharing::Permits(permits),
             },
         },
-        "DONE" => Acquired::Done {
+        "DONE" if is_ours() => Acquired::Done {
             result: bytes(parts.get(2)?)?.into(),
         },
-        "HELD" => Acquired::Held {
+        "HELD" if is_ours() => Acquired::Held {
             token: token(parts.get(2)?)?,
             lease,
         },
@@ -321,7 +333,9 @@ mod tests {
     #[test]
     fn replies_to_acquire_requests() {
         let lease = Duration::from_secs(30);
-        let read = |value: &Value| acquired(value, lease);
+        let [ticket, other] = [(), ()].map(|()| OwnerToken::new(crate::token::ProcessId::random()));
+        let name = |ticket: OwnerToken| bulk(&ticket.to_string());
+        let read = |value: &Value| acquired(value, ticket, lease);
         let held = |token| Acquired::Held {
             token: FencingToken::new(token),
             lease,
@@ -333,7 +347,12 @@ mod tests {
         let present = Sharing::Permits(3);
         for (words, expected) in [
             (
-                vec![bulk("HELD"), Value::Int(5), bulk("1796000000000000")],
+                vec![
+                    bulk("HELD"),
+                    Value::Int(5),
+                    bulk("1796000000000000"),
+                    name(ticket),
+                ],
                 Some(held(1_796_000_000_000_000)),
             ),
             (
@@ -352,10 +371,23 @@ mod tests {
         ] {
             assert_eq!(read(&Value::Array(words)), Some((5, expected)));
         }
-        let alone = bulk("1796000000005006");
+        let record = |owner| {
+            bulk(&format!(
+                r#"{{"owner":"{owner}","fencingToken":1796000000005006}}"#
+            ))
+        };
+        let alone = record(ticket);
         let token = held(1_796_000_000_005_006);
         assert_eq!(read(&alone), Some((1_796_000_000_005, Some(token))));
         for odd in [
+            record(other),
+            Value::Array(vec![bulk("HELD"), Value::Int(5), bulk("7"), name(other)]),
+            Value::Array(vec![
+                bulk("DONE"),
+                Value::Int(5),
+                bulk("result"),
+                name(other),
+            ]),
             Value::Nil,
             bulk("HELD"),
             Value::Int(1),

@@ -143,6 +143,10 @@ pub(super) fn evaluate(
             // the cluster is moving these keys; a missing right is found with the first lock
             Err(error) if server_error::is_elsewhere(&error) => {}
             Err(error) => match server_error::message(&error) {
+                // no right to a command would help
+                Some(error_text) if server_error::is_about_database(&error_text) => {
+                    return Err(error);
+                }
                 Some(error_text) if is_refused(&error_text) => missing.add(command, &error_text),
                 Some(_) | None => return Err(error),
             },
@@ -167,6 +171,17 @@ pub(super) fn evaluate(
         check.missing = Some(missing);
     }
     Ok(check)
+}
+
+/// The server's message, if the reply to the check's script shows that it refuses writes at the moment.
+pub(super) fn refused_write(reply: &Value) -> Option<String> {
+    let messages = reply::refusals(reply)?
+        .refused
+        .into_iter()
+        .map(|(_, text)| text);
+    messages
+        .into_iter()
+        .find(|text| server_error::refuses_writes(text))
 }
 
 /// Whether the command was refused whatever its arguments, to this user or to all.

@@ -8,7 +8,7 @@ use redis::{Cmd, RedisError, Value};
 use super::connect::Connection;
 use super::script::Script;
 use super::{SNAPSHOT_TIMEOUT, keys, no_reply, reply, server_error};
-use crate::backend::{BackendError, Inventory, Listed, Listing};
+use crate::backend::{BackendError, BackendErrorKind, Inventory, Listed, Listing};
 
 /// How many keys one `SCAN` examines.
 const BATCH: usize = 500;
@@ -22,6 +22,13 @@ pub(super) async fn names(
     connection: &Connection,
     listing: &Listing,
 ) -> Result<BTreeSet<String>, BackendError> {
+    if connection.has_strict_proxy().await == Some(true) {
+        let message = format!(
+            "the proxy at {} supports only commands with a key, so it can't list locks; use the address of the server behind it",
+            connection.address()
+        );
+        return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+    }
     let pattern = format!("*{}{}*", listing.prefix, escaped(&listing.pattern));
     let mut names = BTreeSet::new();
     let mut cursor = "0".to_owned();

@@ -17,6 +17,7 @@
 
 use redis::{ErrorKind, RedisError};
 
+use super::connect::BadReply;
 use crate::backend::BackendError;
 use crate::backend::BackendErrorKind::{
     self, Foreign, NoQuorum, NotReady, NotReplicated, OutOfMemory, Permission, Protocol, ReadOnly,
@@ -106,6 +107,8 @@ const CODES: &[Row] = &[
     ),
 ];
 
+const DATABASE: &str = "no permissions to access database";
+
 /// Errors by a phrase in their text, in lower case.
 const PHRASES: &[Row] = &[
     ("max number of clients", NotReady, "`maxclients` is reached"),
@@ -167,6 +170,11 @@ const PHRASES: &[Row] = &[
         "the same, reported by Redis 7",
     ),
     (
+        DATABASE,
+        Permission,
+        "the user may not use this database, reported by Valkey",
+    ),
+    (
         "wrong number of arguments",
         Protocol,
         "a proxy or server has another version of the command",
@@ -181,7 +189,7 @@ const PHRASES: &[Row] = &[
     (
         "select is not allowed",
         Protocol,
-        "a cluster only has database 0",
+        "this cluster only has database 0",
     ),
 ];
 
@@ -207,7 +215,20 @@ fn row(text: &str) -> Option<&'static Row> {
 pub(super) fn failed(address: &str, error: RedisError) -> BackendError {
     let kind = kind_of(&error);
     let text = message(&error).unwrap_or_else(|| error.to_string());
-    let code = |code| text.split([' ', ':', '-']).any(|word| word == code);
+    described(address, kind, &text).with_source(error)
+}
+
+/// Converts an error that a script has caught.
+pub(super) fn replied(address: &str, text: &str) -> BackendError {
+    described(address, kind_of_message(text), text)
+}
+
+fn has_code(text: &str, code: &str) -> bool {
+    text.split([' ', ':', '-']).any(|word| word == code)
+}
+
+fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError {
+    let code = |code| has_code(text, code);
     let message = match kind {
         Unreachable => {
             format!("Redis at {address} can't be reached; check the address and that it is running")
@@ -229,9 +250,13 @@ pub(super) fn failed(address: &str, error: RedisError) -> BackendError {
             "Redis at {address} has reached its maxclients; raise it, or close unused connections"
         ),
         NotReady => format!("Redis at {address} is not ready ({text}); this usually passes soon"),
-        ReadOnly => return replica(address).with_source(error),
+        ReadOnly => return replica(address),
         OutOfMemory => format!(
             "Redis at {address} is out of memory and refuses new locks; raise its maxmemory or free some"
+        ),
+        Permission if is_about_database(text) => format!(
+            "Redis at {address} doesn't let the user use the URL's database, which is 0 unless the URL names one; name a database of the \
+             user's db= rule, as in redis://host:6379/1, or extend that rule"
         ),
         Permission => format!(
             "Redis at {address} refused user, password or a right ({text}); check the URL's credentials and the user's ACL"
@@ -241,14 +266,19 @@ pub(super) fn failed(address: &str, error: RedisError) -> BackendError {
              it by hand"
         ),
         Tls => format!(
-            "Redis at {address} ended the TLS connection ({error}); check the client certificate (tls_cert, tls_key)"
+            "Redis at {address} ended the TLS connection ({text}); check the client certificate (tls_cert, tls_key)"
         ),
         Unsupported => format!(
             "Redis at {address} lacks something that locks need ({text}); it may be disabled, or a proxy doesn't support it"
         ),
-        Protocol => format!("Redis at {address} refused the command: {text}"),
+        Protocol => match BadReply::in_text(text) {
+            Some(bad) => format!(
+                "Redis at {address} was disconnected, because {bad}; check that this is the address of a Redis, and the proxy in between"
+            ),
+            None => format!("Redis at {address} refused the command: {text}"),
+        },
     };
-    BackendError::new(kind, message).with_source(error)
+    BackendError::new(kind, message)
 }
 
 /// The error for a server that is a replica.
@@ -285,6 +315,26 @@ pub(super) fn is_withheld(error: &RedisError) -> bool {
     message(error).is_some() && !kind_of(error).is_transient()
 }
 
+/// Whether the tables have this message.
+pub(super) fn is_known(text: &str) -> bool {
+    row(text).is_some()
+}
+
+/// Whether the user may not use the connection's database.
+pub(super) fn is_about_database(text: &str) -> bool {
+    text.to_lowercase().contains(DATABASE)
+}
+
+/// Whether the connection's login no longer counts.
+pub(super) fn is_logged_out(error: &RedisError) -> bool {
+    matches!(error.code(), Some("NOAUTH" | "WRONGPASS"))
+}
+
+/// Whether the server refuses writes until its state changes.
+pub(super) fn refuses_writes(text: &str) -> bool {
+    (["MISCONF", "NOREPLICAS", "OOM"].iter()).any(|code| has_code(text, code))
+}
+
 /// Whether the keys are, or may be, on another server of the cluster.
 pub(super) fn is_elsewhere(error: &RedisError) -> bool {
     matches!(error.code(), Some("MOVED" | "ASK" | "TRYAGAIN"))
@@ -305,6 +355,7 @@ pub(super) fn kind_of(error: &RedisError) -> BackendErrorKind {
         ErrorKind::RESP3NotSupported => Unsupported,
         // with TLS 1.3 the server refuses a client certificate only after the handshake
         ErrorKind::Io if error.to_string().contains("received fatal alert") => Tls,
+        ErrorKind::Io if BadReply::in_text(&error.to_string()).is_some() => Protocol,
         ErrorKind::Io if error.is_timeout() => Timeout,
         ErrorKind::Io => Unreachable,
         _ => Protocol,

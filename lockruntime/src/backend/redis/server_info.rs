@@ -6,9 +6,10 @@ use std::time::Duration;
 use redis::{FromRedisValue, Value};
 
 use super::connect::Connection;
+use super::info::{MEMORY, ROLE, VERSION};
 use super::{reply, scan, server_error};
 use crate::backend::CheckState::{Bad, Good, Unknown, Warning};
-use crate::backend::{Listing, ServerInfo};
+use crate::backend::{BackendErrorKind, Listing, ServerInfo};
 use crate::clock;
 use crate::health::Finding;
 
@@ -23,6 +24,13 @@ const PINGS: u32 = 5;
 /// Checks one server.
 pub(super) async fn collect(connection: &Connection, listing: &Listing) -> ServerInfo {
     let mut info = ServerInfo::of(connection.address());
+    if connection.has_strict_proxy().await != Some(false) {
+        let result = "version, memory, replicas, clock and keys can't be read: a second connection got no reply to INFO; run this against \
+                      the server behind the proxy";
+        info.add("server", Unknown, result);
+        rights(&mut info, connection);
+        return info;
+    }
     match read_info(connection).await {
         Ok(text) => add_info(&mut info, &text),
         Err(message) => info.add("server", Unknown, message),
@@ -54,7 +62,7 @@ async fn read_info(connection: &Connection) -> Result<String, String> {
     {
         Some(Ok(value)) => String::from_redis_value(value)
             .map_err(|_unreadable| "the reply to INFO can't be read".to_owned()),
-        Some(Err(error)) if server_error::is_withheld(&error) => {
+        Some(Err(error)) if server_error::kind_of(&error) == BackendErrorKind::Permission => {
             Err("version, memory and replicas can't be read; the user needs +info".to_owned())
         }
         Some(Err(error)) => Err(error.to_string()),
@@ -66,40 +74,67 @@ async fn read_info(connection: &Connection) -> Result<String, String> {
 fn add_info(info: &mut ServerInfo, text: &str) {
     let field = |name| super::info::field(text, name).unwrap_or_default();
     let health = super::info::read(text);
-    let server = health.server.unwrap_or_else(|| "unknown".to_owned());
     let finding = |is: fn(&Finding) -> bool| health.findings.iter().find(|found| is(found));
-    match finding(|found| matches!(found, Finding::TooOld { .. })) {
-        Some(found) => info.add("version", Bad, found.to_string()),
-        None => info.add("version", Good, server),
-    }
-    match finding(|found| matches!(found, Finding::Replica)) {
-        Some(found) => info.add("role", Bad, found.to_string()),
-        None => info.add("role", Good, "master"),
-    }
-    match finding(|found| matches!(found, Finding::Evicts { .. })) {
-        Some(found) => info.add("memory", Warning, found.to_string()),
-        None => {
-            let limit = match field("maxmemory_human") {
-                "0B" | "" => "no limit".to_owned(),
-                limit => format!("of {limit}"),
-            };
-            let policy = field("maxmemory_policy");
-            let used = field("used_memory_human");
-            info.add("memory", Good, format!("{used} used, {limit}, {policy}"));
-        }
-    }
-    persistence(
-        info,
-        field("aof_enabled") == "1",
-        field("rdb_last_bgsave_status"),
-        field("aof_last_write_status"),
+    let unchecked = |check: &str| {
+        let mut findings = health.findings.iter();
+        findings.find(|found| matches!(found, Finding::NotChecked { what, .. } if what == check))
+    };
+    let mut add = |topic, check, (problem, state): (Option<&Finding>, _), good: String| match (
+        problem,
+        unchecked(check),
+    ) {
+        (Some(found), _) => info.add(topic, state, found.to_string()),
+        (None, Some(found)) => info.add(topic, Unknown, found.to_string()),
+        (None, None) => info.add(topic, Good, good),
+    };
+    let old = finding(|found| {
+        matches!(
+            found,
+            Finding::TooOld { .. } | Finding::IgnoresMinReplicas { .. }
+        )
+    });
+    add(
+        "version",
+        VERSION,
+        (old, Bad),
+        health.server.clone().unwrap_or_default(),
     );
+    let replica = finding(|found| matches!(found, Finding::Replica));
+    add("role", ROLE, (replica, Bad), "master".to_owned());
+    let limit = match field("maxmemory_human") {
+        "" => "the limit isn't shown".to_owned(),
+        "0B" => "no limit".to_owned(),
+        limit => format!("of {limit}"),
+    };
+    let (used, policy) = (field("used_memory_human"), field("maxmemory_policy"));
+    let evicts = finding(|found| matches!(found, Finding::Evicts { .. }));
+    add(
+        "memory",
+        MEMORY,
+        (evicts, Warning),
+        format!("{used} used, {limit}, {policy}"),
+    );
+    match field("aof_enabled") {
+        "" => info.add("persistence", Unknown, "INFO doesn't show aof_enabled"),
+        enabled => persistence(
+            info,
+            enabled == "1",
+            field("rdb_last_bgsave_status"),
+            field("aof_last_write_status"),
+        ),
+    }
     replicas(info, text, field("connected_slaves"));
 }
 
 fn persistence(info: &mut ServerInfo, append_only: bool, saved: &str, appended: &str) {
     if append_only && appended == "ok" {
         info.add("persistence", Good, "append-only file");
+    } else if append_only && appended.is_empty() {
+        info.add(
+            "persistence",
+            Unknown,
+            "INFO doesn't show aof_last_write_status",
+        );
     } else if append_only {
         info.add(
             "persistence",
@@ -130,9 +165,10 @@ fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
         }
         all += 1;
     }
-    if all == 0 {
-        let count = if count.is_empty() { "0" } else { count };
-        let result = format!("{count}: no server takes over if this one is lost");
+    if all == 0 && count != "0" {
+        info.add("replicas", Unknown, "INFO doesn't show the replicas");
+    } else if all == 0 {
+        let result = "0: no server takes over if this one is lost";
         info.add("replicas", Good, result);
     } else if late.is_empty() {
         let result = format!("{all}, none behind by more than {LAG} s");
@@ -238,6 +274,13 @@ mod tests {
         );
         assert_eq!(state(&info(1), "replicas"), CheckState::Good);
         assert_eq!(state(&info(9), "replicas"), CheckState::Warning);
+    }
+
+    #[test]
+    fn nothing_that_info_hides_is_good() {
+        for topic in ["version", "role", "memory", "persistence", "replicas"] {
+            assert_eq!(state("uptime_in_seconds:7\r\n", topic), CheckState::Unknown);
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Builds a backend from the servers in a URL.
 
+use std::sync::Arc;
+
 use redis::{Client, ConnectionInfo, IntoConnectionInfo, ProtocolVersion, RedisError};
 use url::Url;
 
@@ -10,15 +12,17 @@ use super::connect::Cluster;
 use super::connect::Sentinels;
 #[cfg(feature = "tls")]
 use super::connect::Trust;
-use super::connect::{Endpoint, Source, Topology};
+use super::connect::{Endpoint, Source, Supplier, Topology};
 use super::replicas::Replicas;
+use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
 #[cfg(feature = "tls")]
-use crate::tls::TlsSettings;
+use crate::tls::{TlsFiles, TlsSettings};
 
 /// Servers, each with its own URL `redis://user:password@host:port/database`.
 pub(crate) struct Servers {
     infos: Vec<ConnectionInfo>,
+    supplier: Option<Arc<Supplier>>,
     #[cfg(feature = "tls")]
     trust: Option<Trust>,
     /// How many replicas must confirm a grant before it counts.
@@ -31,6 +35,7 @@ impl Servers {
     pub(crate) fn new<'a>(
         urls: impl IntoIterator<Item = &'a Url>,
         protocol: ProtocolVersion,
+        credentials: Option<CredentialsSource>,
     ) -> Result<Self, ConfigError> {
         let infos = urls.into_iter().map(|url| {
             let server = url.as_str().into_connection_info().map_err(unreadable)?;
@@ -39,6 +44,7 @@ impl Servers {
         });
         Ok(Self {
             infos: infos.collect::<Result<_, ConfigError>>()?,
+            supplier: credentials.map(Supplier::new),
             #[cfg(feature = "tls")]
             trust: None,
             replicas: None,
@@ -46,28 +52,42 @@ impl Servers {
         })
     }
 
-    /// Connects over TLS.
+    /// Connects over TLS. `files`: where `settings` came from, if they can change.
     #[cfg(feature = "tls")]
-    pub(crate) fn over_tls(mut self, settings: &TlsSettings) -> Result<Self, ConfigError> {
-        self.trust = Some(Trust::new(settings)?);
+    pub(crate) fn over_tls(
+        mut self,
+        settings: TlsSettings,
+        files: Option<TlsFiles>,
+    ) -> Result<Self, ConfigError> {
+        let hosts = self.infos.iter().filter_map(|info| {
+            let redis::ConnectionAddr::Tcp(host, _) = info.addr() else {
+                return None;
+            };
+            Some(host.as_str())
+        });
+        self.trust = Some(Trust::new(settings, files, hosts)?);
         Ok(self)
     }
 
     /// One backend per server.
     pub(crate) fn apart(self) -> Result<Vec<RedisBackend>, ConfigError> {
-        let endpoints = self.infos.iter().map(|info| self.endpoint(info.clone()));
+        let endpoints = self
+            .infos
+            .iter()
+            .map(|info| self.endpoint(info.clone(), self.supplier.clone()));
         endpoints
             .map(|endpoint| Ok(self.backend(Topology::new(Source::Server(Box::new(endpoint?))))))
             .collect()
     }
 
-    /// The master that these sentinels name. `user` and `password` are those of the sentinels.
+    /// The master that these sentinels name. `user`, `password` and `credentials` are those of the sentinels.
     #[cfg(feature = "sentinel")]
     pub(crate) fn master(
         self,
         name: &str,
         user: Option<&str>,
         password: Option<&str>,
+        credentials: Option<CredentialsSource>,
     ) -> Result<RedisBackend, ConfigError> {
         // RESP2 is enough here, and old sentinels know nothing else
         let plain = redis::RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP2);
@@ -77,10 +97,16 @@ impl Servers {
         let plain = password
             .into_iter()
             .fold(plain, |plain, password| plain.set_password(password));
-        let sentinels = (self.infos.iter())
-            .map(|info| self.endpoint(info.clone().set_redis_settings(plain.clone())));
-        let sentinels = sentinels.collect::<Result<_, _>>()?;
-        let sentinels = Sentinels::new(name, sentinels, self.first()?);
+        let supplier = credentials.map(Supplier::new);
+        let sentinels = self.infos.iter().map(|info| {
+            self.endpoint(
+                info.clone().set_redis_settings(plain.clone()),
+                supplier.clone(),
+            )
+        });
+        let sentinels: Vec<_> = sentinels.collect::<Result<_, _>>()?;
+        let first = sentinels.first().cloned().ok_or_else(no_host)?;
+        let sentinels = Sentinels::new(name, sentinels, [first, self.first()?]);
         Ok(self.backend(Topology::new(Source::Master(Box::new(sentinels)))))
     }
 
@@ -92,8 +118,12 @@ impl Servers {
         Ok(self.backend(Topology::Cluster(Box::new(cluster))))
     }
 
-    fn endpoint(&self, info: ConnectionInfo) -> Result<Endpoint, ConfigError> {
-        let mut endpoint = Endpoint::new(info).map_err(unreadable)?;
+    fn endpoint(
+        &self,
+        info: ConnectionInfo,
+        supplier: Option<Arc<Supplier>>,
+    ) -> Result<Endpoint, ConfigError> {
+        let mut endpoint = Endpoint::new(info, supplier);
         endpoint.subscribes = self.subscribe;
         endpoint.confirms_replicas = self.replicas.is_some();
         #[cfg(feature = "tls")]
@@ -107,7 +137,7 @@ impl Servers {
     #[cfg(any(feature = "cluster", feature = "sentinel"))]
     fn first(&self) -> Result<Endpoint, ConfigError> {
         let first = self.infos.first().cloned();
-        self.endpoint(first.ok_or_else(|| ConfigError::new("the lock URL has no host"))?)
+        self.endpoint(first.ok_or_else(no_host)?, self.supplier.clone())
     }
 
     fn backend(&self, topology: Topology) -> RedisBackend {
@@ -117,12 +147,16 @@ impl Servers {
 
 impl RedisBackend {
     /// Uses the server of an application's own client, with its user, database, protocol and TLS.
-    pub(crate) fn from_client(client: &Client) -> Result<Self, ConfigError> {
+    pub(crate) fn from_client(client: &Client, credentials: Option<CredentialsSource>) -> Self {
         let server = client.get_connection_info().clone();
-        let endpoint = Endpoint::new(server).map_err(unreadable)?;
-        let source = Source::Server(Box::new(endpoint));
-        Ok(Self::on(Topology::new(source), None))
+        let endpoint = Endpoint::new(server, credentials.map(Supplier::new));
+        Self::on(Topology::new(Source::Server(Box::new(endpoint))), None)
     }
+}
+
+#[cfg(any(feature = "cluster", feature = "sentinel"))]
+fn no_host() -> ConfigError {
+    ConfigError::new("the lock URL has no host")
 }
 
 /// Drops the library's message, which may contain the URL and so the password.

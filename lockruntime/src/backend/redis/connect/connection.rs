@@ -5,11 +5,12 @@
 //! ```
 //!
 //! - **silent**: requests get no reply. The reason may be this process, if it was paused or too busy to read the replies.
-//! - **suspect**: the connection stays silent, or a reply can't be read. The supervisor opens a new connection. Until that one is there,
+//! - **suspect**: the connection stays silent, or needs another user. The supervisor opens a new connection. Until that one is there,
 //!   this one stays in use.
 //! - **closed**: nothing can be sent any more.
 //! - **retired**: another server has become the master. Replies that still arrive are turned into errors, because the new master
-//!   doesn't have what they report.
+//!   doesn't have what they report. The same happens if the connection is out of step: a proxy has lost a request or a reply, so that
+//!   requests get each other's replies. And it happens if the login has expired.
 //!
 //! A connection can skip states, but only a silent one goes back.
 
@@ -26,7 +27,9 @@ use redis::{Cmd, ErrorKind, RedisError, Value};
 use tokio::sync::Notify;
 
 use super::plain_connection::PlainConnection;
+use super::strict_proxy::StrictProxy;
 use super::wait_connection::WaitConnection;
+use crate::backend::redis::server_error;
 use crate::clock::{self, Moment, millis_up};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Finding;
@@ -84,6 +87,9 @@ pub(super) struct Liveness {
     silent: AtomicBool,
     suspect: AtomicBool,
     retired: AtomicBool,
+    out_of_step: AtomicBool,
+    /// Notified at a timeout, after which the connection may be out of step.
+    doubt: Notify,
     silence: Silence,
     broken: Notify,
     /// A new connection is in use, to the same server or to another one.
@@ -108,6 +114,7 @@ impl Liveness {
     }
 
     fn timed_out(&self) {
+        self.doubt.notify_one();
         if self.silence.timed_out(LEAST_SILENCE) {
             self.mark_silent();
         }
@@ -200,6 +207,11 @@ pub(in crate::backend::redis) struct Connection {
     scripts: AtomicU64,
     /// Whether handoff messages arrive. If not, waiters depend on heartbeats.
     subscribed: Arc<AtomicBool>,
+    /// Notified when the server refuses a write, on this connection or a sibling.
+    refused: Arc<Notify>,
+    pub(super) proxy: StrictProxy,
+    /// Whether a new connection may get other credentials.
+    pub(super) has_supplier: bool,
     /// What was found while connecting.
     pub(in crate::backend::redis) findings: Vec<Finding>,
     /// For a node of a quorum: the server's `run_id`, and when it started if it may have forgotten locks then, by its clock in milliseconds.
@@ -230,6 +242,9 @@ impl Connection {
             round_trip: AtomicU64::new(nanos(round_trip)),
             scripts: AtomicU64::new(0),
             subscribed,
+            refused: Arc::default(),
+            proxy: StrictProxy::new(None),
+            has_supplier: false,
             findings,
             run: (String::new(), 0),
         }
@@ -243,7 +258,7 @@ impl Connection {
 
     /// Wraps another connection to the same server, which one runtime uses alone.
     pub(super) fn open_sibling(&self, transport: Transport, liveness: Arc<Liveness>) -> Self {
-        let sibling = Self::new(
+        let mut sibling = Self::new(
             Arc::clone(&self.address),
             transport,
             None,
@@ -252,6 +267,8 @@ impl Connection {
             self.round_trip(),
             Vec::new(),
         );
+        sibling.refused = Arc::clone(&self.refused);
+        sibling.has_supplier = self.has_supplier;
         let offset = self.offset.load(Ordering::Relaxed);
         sibling.offset.store(offset, Ordering::Relaxed);
         sibling
@@ -262,15 +279,32 @@ impl Connection {
         self.liveness.is_unusable() || self.liveness.silent.load(Ordering::Relaxed)
     }
 
-    /// The error for a reply that can't be read. The connection is replaced: if an earlier reply was lost on the way, each request gets the
-    /// reply to the one before it.
+    /// The error for a reply that doesn't fit its request. Usually a proxy has lost a message, and each request gets the reply to the next
+    /// one. So the connection is replaced, and its requests count as unanswered: they may have been executed, and can be repeated.
+    #[cold]
     pub(in crate::backend::redis) fn unreadable_reply(&self) -> BackendError {
-        self.liveness.suspect();
+        self.liveness.out_of_step.store(true, Ordering::Relaxed);
+        self.liveness.retire();
         let message = format!(
-            "Redis at {} gave a reply that this version doesn't know; update lockruntime, or check the proxy in between",
+            "Redis at {} gave a reply that doesn't fit the request, so the connection is replaced; check the proxy in between",
             self.address
         );
-        BackendError::new(BackendErrorKind::Protocol, message)
+        BackendError::new(BackendErrorKind::Timeout, message)
+    }
+
+    /// Completes after a timeout.
+    pub(super) async fn doubted(&self) {
+        self.liveness.doubt.notified().await;
+    }
+
+    /// Completes after the server has refused a write because of its own state.
+    pub(super) async fn write_refused(&self) {
+        self.refused.notified().await;
+    }
+
+    /// Whether commands other than scripts would close the connection. `None` if that couldn't be found out.
+    pub(in crate::backend::redis) async fn has_strict_proxy(&self) -> Option<bool> {
+        self.proxy.find().await
     }
 
     /// Reports that a request got no reply in time.
@@ -358,15 +392,36 @@ impl Connection {
 
     /// Rejects replies of a retired connection: a master that was frozen during a failover still believes that it is the master.
     fn check(&self, reply: Result<Value, RedisError>) -> Result<Value, RedisError> {
-        if reply.is_ok() && self.is_retired() {
-            let too_late = "it replied after another server had become the master";
-            return Err((ErrorKind::Io, too_late).into());
+        if reply.is_err() || self.is_retired() {
+            return self.check_closely(reply);
         }
+        self.liveness.replied();
+        reply
+    }
+
+    #[cold]
+    fn check_closely(&self, reply: Result<Value, RedisError>) -> Result<Value, RedisError> {
+        let void = |why| Err((ErrorKind::Io, why).into());
         match &reply {
+            _ if self.liveness.out_of_step.load(Ordering::Relaxed) => {
+                return void("its replies were out of step with the requests");
+            }
+            Ok(_) => return void("it replied after another server had become the master"),
             Err(error) if error.is_connection_dropped() || error.is_io_error() => {
                 self.liveness.close();
             }
-            _ => self.liveness.replied(),
+            // some services keep the connection open when its token expires
+            Err(error) if self.has_supplier && server_error::is_logged_out(error) => {
+                self.liveness.retire();
+                return void("the login had expired");
+            }
+            Err(error) => {
+                self.liveness.replied();
+                if server_error::message(error).is_some_and(|it| server_error::refuses_writes(&it))
+                {
+                    self.refused.notify_one();
+                }
+            }
         }
         reply
     }

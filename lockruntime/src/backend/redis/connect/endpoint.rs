@@ -1,25 +1,35 @@
 //! A server's address, and the user and settings to connect with.
 
+use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future};
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ErrorKind, ProtocolVersion,
     RedisConnectionInfo, RedisError,
 };
-use socket2::TcpKeepalive;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::{TcpStream, lookup_host};
 
+use super::connection::Transport;
 use super::failure::Failure;
+use super::framing::Limited;
+use super::login::{self, Login, Session};
 use super::plain_connection::PlainConnection;
+use super::supplier::Supplier;
 #[cfg(feature = "tls")]
 use super::tls::{Tls, Trust};
+use crate::backend::BackendErrorKind;
+use crate::backend::redis::server_error;
+use crate::health::Finding;
 
 /// The TCP keep-alive of every connection. It finds a dead connection before a call needs it, and stops NAT gateways and load
 /// balancers from dropping an idle one, which they do after a minute or more.
-pub(super) fn keep_alive() -> TcpKeepalive {
+fn keep_alive() -> TcpKeepalive {
     TcpKeepalive::new()
         .with_time(Duration::from_secs(15))
         .with_interval(Duration::from_secs(5))
@@ -32,10 +42,16 @@ pub(super) fn without_timeouts() -> AsyncConnectionConfig {
         .set_response_timeout(None)
 }
 
+/// A socket of any kind.
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
 /// One server, and how to connect to it.
 #[derive(Clone)]
 pub(in crate::backend::redis) struct Endpoint {
-    client: Client,
+    server: ConnectionInfo,
+    login: Login,
     pub(in crate::backend::redis) address: Arc<str>,
     /// Whether the server pushes messages on the connection that carries requests (RESP3).
     pub(super) pushes: bool,
@@ -48,22 +64,27 @@ pub(in crate::backend::redis) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(in crate::backend::redis) fn new(server: ConnectionInfo) -> Result<Self, RedisError> {
-        let address = server.addr().to_string().into();
-        let settings = server.redis_settings().clone().set_skip_set_lib_name();
-        let pushes = settings.protocol() != ProtocolVersion::RESP2;
+    /// With `supplier`, the password of `server` isn't used.
+    pub(in crate::backend::redis) fn new(
+        server: ConnectionInfo,
+        supplier: Option<Arc<Supplier>>,
+    ) -> Self {
+        let mut settings = server.redis_settings().clone().set_skip_set_lib_name();
+        // without a password, the client library would send no login, and the connection would have the rights of `default`
+        if settings.password().is_none() && settings.username().is_some_and(|it| it != "default") {
+            settings = settings.set_password("");
+        }
         let tcp = server.tcp_settings().clone();
-        let tcp = tcp.set_nodelay(true).set_keepalive(keep_alive());
-        let client = Client::open(server.set_redis_settings(settings).set_tcp_settings(tcp))?;
-        Ok(Self {
-            client,
-            address,
-            pushes,
+        Self {
+            address: server.addr().to_string().into(),
+            pushes: settings.protocol() != ProtocolVersion::RESP2,
+            server: server.set_tcp_settings(tcp.set_nodelay(true).set_keepalive(keep_alive())),
+            login: Login { settings, supplier },
             subscribes: true,
             confirms_replicas: false,
             #[cfg(feature = "tls")]
             tls: None,
-        })
+        }
     }
 
     /// The same server over TLS.
@@ -72,145 +93,240 @@ impl Endpoint {
         mut self,
         trust: &Trust,
     ) -> Result<Self, crate::error::ConfigError> {
-        if let ConnectionAddr::Tcp(host, port) = self.client.get_connection_info().addr() {
-            self.tls = Some(trust.server(host, *port)?);
+        if let ConnectionAddr::Tcp(host, _) = self.server.addr() {
+            self.tls = Some(trust.server(host)?);
         }
         Ok(self)
     }
 
-    /// Another server, with the same user and settings.
+    /// A server that this one or its group announces, with the same user and settings.
     #[cfg(any(feature = "cluster", feature = "sentinel"))]
     pub(super) fn at(&self, host: &str, port: u16) -> Result<Self, Failure> {
         let address = ConnectionAddr::Tcp(host.to_owned(), port);
-        let server = self.client.get_connection_info().clone().set_addr(address);
-        let mut endpoint = Self::new(server)?;
-        endpoint.subscribes = self.subscribes;
-        endpoint.confirms_replicas = self.confirms_replicas;
-        #[cfg(feature = "tls")]
-        if let Some(tls) = &self.tls {
-            let endpoint = endpoint.over_tls(&tls.trust);
-            return endpoint.map_err(|error| Failure::Tls(error.to_string()));
-        }
-        Ok(endpoint)
+        Ok(Self {
+            address: address.to_string().into(),
+            server: self.server.clone().set_addr(address),
+            #[cfg(feature = "tls")]
+            tls: (self.tls.as_ref().map(|tls| tls.announced(host)).transpose())
+                .map_err(|error| Failure::Tls(error.to_string()))?,
+            ..self.clone()
+        })
     }
 
-    /// The failure that the server gave no reply in time.
+    /// The failure that a connection isn't open in time.
     pub(super) fn no_reply(&self) -> Failure {
+        let tls = self.has_tls();
+        self.awaits_credentials()
+            .unwrap_or(Failure::NoReply { tls })
+    }
+
+    fn has_tls(&self) -> bool {
         #[cfg(feature = "tls")]
-        let tls = self.tls.is_some();
+        return self.tls.is_some();
         #[cfg(not(feature = "tls"))]
-        let tls = false;
-        Failure::NoReply { tls }
+        false
+    }
+
+    /// The failure of connections that wait for credentials, if any do.
+    pub(super) fn awaits_credentials(&self) -> Option<Failure> {
+        self.login.supplier.as_ref()?.awaited()
+    }
+
+    /// Whether user and password can change.
+    pub(super) fn has_supplier(&self) -> bool {
+        self.login.supplier.is_some()
+    }
+
+    /// Waits until there are credentials for a new connection.
+    pub(super) async fn prepare(&self) -> Result<(), Failure> {
+        match &self.login.supplier {
+            Some(supplier) => supplier.get().await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Renews the credentials in time, forever. Events have `name` as their address.
+    pub(super) async fn keep_credentials_fresh(&self, name: &str) {
+        match &self.login.supplier {
+            Some(supplier) => supplier.keep_fresh(name).await,
+            None => future::pending().await,
+        }
+    }
+
+    /// The finding that credentials can't be renewed at the moment.
+    pub(super) fn credentials_finding(&self) -> Option<Finding> {
+        self.login.supplier.as_ref()?.finding()
     }
 
     /// Connects and logs in.
     pub(super) async fn connect(
         &self,
         config: AsyncConnectionConfig,
+    ) -> Result<(MultiplexedConnection, Session), Failure> {
+        let open = |settings| self.multiplexed(settings, config.clone());
+        self.login.open(open).await
+    }
+
+    /// Connects and logs in on a runtime of the application, which may have no timer. Over plain TCP, without the client library.
+    pub(super) async fn connect_directly(
+        &self,
+        config: AsyncConnectionConfig,
+    ) -> Result<(Transport, Session), Failure> {
+        let config = &config;
+        let open = |settings| async move {
+            Ok(match self.server.addr() {
+                ConnectionAddr::Tcp(host, port) if !self.has_tls() => {
+                    Transport::Plain(catch_panic(plain(host, *port, &settings)).await?)
+                }
+                ConnectionAddr::Tcp(..) | ConnectionAddr::TcpTls { .. } | _ => {
+                    Transport::Multiplexed(self.multiplexed(settings, config.clone()).await?)
+                }
+            })
+        };
+        self.login.open_now(open).await
+    }
+
+    /// Opens a connection that only receives messages.
+    pub(super) async fn listen(&self) -> Result<(PubSub, Session), Failure> {
+        let open = |settings: RedisConnectionInfo| {
+            catch_panic(async move {
+                Ok(match self.socket().await? {
+                    Some(socket) => PubSub::new(&settings, socket).await?,
+                    None => self.client(settings)?.get_async_pubsub().await?,
+                })
+            })
+        };
+        self.login.open(open).await
+    }
+
+    async fn multiplexed(
+        &self,
+        settings: RedisConnectionInfo,
+        config: AsyncConnectionConfig,
     ) -> Result<MultiplexedConnection, Failure> {
-        match self.open(&self.client, config).await {
+        match self.open(settings.clone(), config).await {
             Err(Failure::Redis(error)) if error.kind() == ErrorKind::AuthenticationFailed => {
-                Err(self.login_failure().await.unwrap_or(error.into()))
+                Err(self.login_failure(&settings).await.unwrap_or(error.into()))
             }
             connected => connected,
         }
     }
 
-    /// Connects and logs in over plain TCP, without the client library. `None` if the server is reached in another way.
-    pub(super) async fn connect_plainly(&self) -> Option<Result<PlainConnection, Failure>> {
-        let info = self.client.get_connection_info();
-        #[cfg(feature = "tls")]
-        if self.tls.is_some() {
-            return None;
-        }
-        let ConnectionAddr::Tcp(host, port) = info.addr() else {
-            return None;
-        };
-        Some(catch_panic(plain_connection(host, *port, info.redis_settings())).await)
-    }
-
     /// Why the server refused the login. Over RESP2 the client library hides the server's message, and a server that has reached
     /// `maxclients` looks like a wrong password. So this connects without a login, and sends `AUTH` itself.
-    async fn login_failure(&self) -> Option<Failure> {
-        let info = self.client.get_connection_info();
-        let login = info.redis_settings();
-        let mut auth = redis::cmd("AUTH");
-        auth.arg(login.username()).arg(login.password()?);
-        let no_login = redis::RedisConnectionInfo::default()
-            .set_protocol(login.protocol())
-            .set_skip_set_lib_name();
-        let client = Client::open(info.clone().set_redis_settings(no_login)).ok()?;
-        let mut connection = match self.open(&client, without_timeouts()).await {
-            Ok(connection) => connection,
+    async fn login_failure(&self, settings: &RedisConnectionInfo) -> Option<Failure> {
+        let auth = login::auth(settings)?.get_packed_command();
+        let mut socket = match self.socket().await {
+            Ok(socket) => BufReader::new(socket?),
             Err(failure) => return Some(failure),
         };
-        let reply = connection.send_packed_command(&auth).await;
-        let error = reply.and_then(redis::Value::extract_error).err();
-        error.map(Failure::Redis)
+        // a server without room writes its error and closes, so the write may fail
+        drop(socket.write_all(&auth).await.and(socket.flush().await));
+        let mut line = Vec::new();
+        if let Err(error) = socket.read_until(b'\n', &mut line).await {
+            return Some(error.into());
+        }
+        let reply = redis::parse_redis_value(&line).and_then(redis::Value::extract_error);
+        reply.err().map(Failure::Redis)
     }
 
-    /// Opens a connection with the login of `client`, over TLS if the endpoint uses it.
     async fn open(
         &self,
-        client: &Client,
+        settings: RedisConnectionInfo,
         config: AsyncConnectionConfig,
     ) -> Result<MultiplexedConnection, Failure> {
-        #[cfg(feature = "tls")]
-        if let Some(tls) = &self.tls {
-            let stream = tls.connect().await?;
-            let settings = client.get_connection_info().redis_settings();
-            let (connection, driver) =
-                MultiplexedConnection::new_with_config(settings, stream, config).await?;
+        catch_panic(async {
+            let Some(socket) = self.socket().await? else {
+                let client = self.client(settings)?;
+                let connecting = client.get_multiplexed_async_connection_with_config(&config);
+                return Ok(connecting.await?);
+            };
+            let opened = MultiplexedConnection::new_with_config(&settings, socket, config).await;
+            let (connection, driver) = opened.map_err(|error| self.handshake_failure(error))?;
             #[expect(
                 clippy::disallowed_methods,
                 reason = "the client library leaves this connection's driver to us; it ends with its connection"
             )]
             drop(tokio::spawn(driver));
-            return Ok(connection);
-        }
-        catch_panic(client.get_multiplexed_async_connection_with_config(&config)).await
+            Ok(connection)
+        })
+        .await
     }
 
-    /// Opens a connection that only receives messages.
-    pub(super) async fn listen(&self) -> Result<PubSub, Failure> {
-        #[cfg(feature = "tls")]
-        if let Some(tls) = &self.tls {
-            let stream = tls.connect().await?;
-            let settings = self.client.get_connection_info().redis_settings();
-            return Ok(PubSub::new(settings, stream).await?);
+    /// Recognizes a server or proxy that doesn't know `HELLO`.
+    fn handshake_failure(&self, error: RedisError) -> Failure {
+        let kind = server_error::kind_of(&error);
+        if self.pushes && kind == BackendErrorKind::Unsupported {
+            Failure::NoHello { closed: false }
+        } else if self.pushes && kind == BackendErrorKind::Unreachable {
+            Failure::NoHello { closed: true }
+        } else {
+            error.into()
         }
-        catch_panic(self.client.get_async_pubsub()).await
+    }
+
+    /// `None` if only the client library can connect: an application's own client has TLS.
+    async fn socket(&self) -> Result<Option<Limited<Box<dyn Socket>>>, Failure> {
+        let socket: Box<dyn Socket> = match self.server.addr() {
+            ConnectionAddr::Tcp(host, port) => {
+                let stream = tcp(host, *port).await?;
+                #[cfg(feature = "tls")]
+                if let Some(tls) = &self.tls {
+                    return Ok(Some(Limited::new(Box::new(tls.secure(stream).await?))));
+                }
+                Box::new(stream)
+            }
+            #[cfg(unix)]
+            ConnectionAddr::Unix(path) => Box::new(tokio::net::UnixStream::connect(path).await?),
+            ConnectionAddr::TcpTls { .. } | _ => return Ok(None),
+        };
+        Ok(Some(Limited::new(socket)))
+    }
+
+    fn client(&self, settings: RedisConnectionInfo) -> Result<Client, RedisError> {
+        Client::open(self.server.clone().set_redis_settings(settings))
     }
 }
 
-async fn plain_connection(
+async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    let addresses = lookup_host((host, port)).await?;
+    let attempts: Vec<_> = addresses
+        .map(|address| Box::pin(TcpStream::connect(address)))
+        .collect();
+    if attempts.is_empty() {
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+    // all at once, because an address without a route takes minutes to fail
+    let (stream, _) = future::select_ok(attempts).await?;
+    stream.set_nodelay(true)?;
+    SockRef::from(&stream).set_tcp_keepalive(&keep_alive())?;
+    Ok(stream)
+}
+
+async fn plain(
     host: &str,
     port: u16,
-    login: &RedisConnectionInfo,
-) -> Result<PlainConnection, RedisError> {
-    let connection = PlainConnection::open(host, port).await?;
-    if let Some(password) = login.password() {
-        // like HELLO of RESP3, which logs in as `default` even if that user has no password
-        let default = (login.protocol() != ProtocolVersion::RESP2).then_some("default");
-        let mut auth = redis::cmd("AUTH");
-        auth.arg(login.username().or(default)).arg(password);
+    settings: &RedisConnectionInfo,
+) -> Result<PlainConnection, Failure> {
+    let connection = PlainConnection::new(tcp(host, port).await?);
+    if let Some(auth) = login::auth(settings) {
         connection.send(&auth).await?.extract_error()?;
     }
-    if login.db() != 0 {
+    if settings.db() != 0 {
         let mut select = redis::cmd("SELECT");
-        select.arg(login.db());
+        select.arg(settings.db());
         connection.send(&select).await?.extract_error()?;
     }
     Ok(connection)
 }
 
-/// Turns a panic of the client library into an error, so that it doesn't end the watchdog. The library panics if an application's own
-/// client uses TLS without a crypto provider.
+/// Turns a panic into an error, so that it doesn't end the watchdog. Tokio panics on a runtime without I/O. The client library panics if
+/// an application's own client uses TLS without a crypto provider.
 async fn catch_panic<T>(
-    connecting: impl Future<Output = Result<T, RedisError>>,
+    connecting: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     match AssertUnwindSafe(connecting).catch_unwind().await {
-        Ok(result) => Ok(result?),
+        Ok(result) => result,
         Err(_) => Err(Failure::Redis(RedisError::from((
             ErrorKind::InvalidClientConfig,
             "the client library panicked while it connected; does TLS have a crypto provider?",

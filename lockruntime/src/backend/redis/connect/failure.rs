@@ -14,6 +14,10 @@ pub(in crate::backend::redis) enum Failure {
     NoReply { tls: bool },
     /// An error of the client library or the server.
     Redis(RedisError),
+    /// The server or a proxy refused `HELLO`, or `closed` the connection at it.
+    NoHello { closed: bool },
+    /// There are no credentials from their source, or the server refused them. The text names the source.
+    Credentials(BackendErrorKind, String),
     /// The TLS handshake failed.
     #[cfg(feature = "tls")]
     Tls(String),
@@ -48,6 +52,22 @@ impl Failure {
                 )
             }
             Self::Redis(error) => server_error::failed(address, error),
+            Self::NoHello { closed: true } => BackendError::new(
+                BackendErrorKind::Unreachable,
+                format!(
+                    "Redis at {address} can't be reached: it closed the connection at the first command, HELLO; check that it is running \
+                     and whether it needs rediss://; for a proxy without RESP3, such as twemproxy, add ?protocol=2 to the URL"
+                ),
+            ),
+            Self::NoHello { closed: false } => BackendError::new(
+                BackendErrorKind::Unsupported,
+                format!(
+                    "Redis at {address}, or a proxy before it, doesn't support HELLO and RESP3; add ?protocol=2 to the URL"
+                ),
+            ),
+            Self::Credentials(kind, reason) => {
+                BackendError::new(kind, format!("no login to Redis at {address}: {reason}"))
+            }
             #[cfg(feature = "tls")]
             Self::Tls(error) => server_error::tls(address, &error),
             Self::Replica(_) => server_error::replica(address),
@@ -93,5 +113,11 @@ impl Failure {
 impl From<RedisError> for Failure {
     fn from(error: RedisError) -> Self {
         Self::Redis(error)
+    }
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self::Redis(error.into())
     }
 }

@@ -26,28 +26,39 @@ pub(super) async fn run(supervisor: &Supervisor, limit: Duration) -> Result<Heal
         Err(Failure::Replica(health)) => return Ok(*health),
         Err(failure) => return Err(failure.into_error(supervisor.name())),
     };
-    query(&connection).await.ok_or_else(|| {
+    let mut health = query(&connection).await.ok_or_else(|| {
         let message = format!(
             "Redis at {} gave no reply to INFO in time; it may be overloaded or cut off",
             connection.address()
         );
         BackendError::new(BackendErrorKind::Timeout, message)
-    })
+    })?;
+    health.findings.extend(supervisor.credentials_findings());
+    Ok(health)
 }
 
 /// Reads `INFO`, and adds what was found while connecting. `None` if there is no reply.
 pub(super) async fn query(connection: &Connection) -> Option<Health> {
-    let info = redis::cmd("INFO");
-    let mut health = match connection.within(LIMIT, connection.send(&info)).await? {
-        Ok(text) => info::read(&String::from_redis_value(text).ok()?),
-        Err(error) if server_error::is_withheld(&error) => {
-            let right = "+info".to_owned();
-            let mut health = Health::new();
-            health.findings.push(Finding::Unchecked { right });
-            health
+    let mut health = Health::new();
+    if connection.has_strict_proxy().await == Some(false) {
+        let info = redis::cmd("INFO");
+        match connection.within(LIMIT, connection.send(&info)).await? {
+            Ok(text) => health = info::read(&String::from_redis_value(text).ok()?),
+            Err(error) if server_error::kind_of(&error) == BackendErrorKind::Permission => {
+                let right = "+info".to_owned();
+                health.findings.push(Finding::Unchecked { right });
+            }
+            Err(error) if server_error::is_withheld(&error) => {
+                health
+                    .findings
+                    .push(info::missing("the server has no INFO"));
+            }
+            Err(_) => return None,
         }
-        Err(_) => return None,
-    };
+    } else {
+        let reason = "a second connection got no reply to INFO; some proxies don't support it";
+        health.findings.push(info::missing(reason));
+    }
     for finding in &connection.findings {
         if !health.findings.contains(finding) {
             health.findings.push(finding.clone());

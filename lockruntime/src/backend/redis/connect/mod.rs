@@ -8,7 +8,9 @@ mod cluster;
 mod connection;
 mod endpoint;
 mod failure;
+mod framing;
 pub(super) mod health_check;
+mod login;
 mod plain_connection;
 #[cfg(any(feature = "cluster", feature = "sentinel"))]
 mod queries;
@@ -16,11 +18,14 @@ mod route;
 mod runtime_connections;
 #[cfg(feature = "sentinel")]
 mod sentinel;
+mod strict_proxy;
 mod subscriber;
 mod supervisor;
+mod supplier;
 #[cfg(feature = "tls")]
 mod tls;
 mod topology;
+mod upkeep;
 mod wait_connection;
 mod watchers;
 
@@ -28,11 +33,13 @@ mod watchers;
 pub(super) use cluster::Cluster;
 pub(super) use connection::Connection;
 pub(super) use endpoint::Endpoint;
+pub(super) use framing::BadReply;
 pub(super) use route::Route;
 pub(super) use runtime_connections::{RuntimeConnections, is_same};
 #[cfg(feature = "sentinel")]
 pub(super) use sentinel::Sentinels;
 pub(super) use supervisor::{Source, Supervisor};
+pub(super) use supplier::Supplier;
 #[cfg(feature = "tls")]
 pub(super) use tls::Trust;
 pub(super) use topology::Topology;

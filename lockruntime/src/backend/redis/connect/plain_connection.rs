@@ -20,13 +20,12 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::future;
 use redis::{Cmd, RedisError, Value};
-use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::oneshot;
 
-use super::endpoint::keep_alive;
+use super::framing::Framing;
 use crate::mutex::lock;
 
 /// Room for the replies that usually arrive together.
@@ -49,19 +48,8 @@ struct Pipeline {
 }
 
 impl PlainConnection {
-    /// Connects, and starts the driver on the current runtime.
-    pub(super) async fn open(host: &str, port: u16) -> io::Result<Self> {
-        let addresses = lookup_host((host, port)).await?;
-        let attempts: Vec<_> = addresses
-            .map(|address| Box::pin(TcpStream::connect(address)))
-            .collect();
-        if attempts.is_empty() {
-            return Err(io::ErrorKind::AddrNotAvailable.into());
-        }
-        // all at once, because an address without a route takes minutes to fail
-        let (stream, _) = future::select_ok(attempts).await?;
-        stream.set_nodelay(true)?;
-        SockRef::from(&stream).set_tcp_keepalive(&keep_alive())?;
+    /// Starts the driver on the current runtime.
+    pub(super) fn new(stream: TcpStream) -> Self {
         let (reader, writer) = stream.into_split();
         let pipeline = Arc::new(Mutex::new(Pipeline {
             writer: Some(writer),
@@ -75,7 +63,7 @@ impl PlainConnection {
             reason = "it ends with its connection, or with the runtime"
         )]
         drop(tokio::spawn(driver.run(reader)));
-        Ok(Self(pipeline))
+        Self(pipeline)
     }
 
     /// Sends a command, and waits for its reply. An error of the server is a [`Value::ServerError`].
@@ -153,8 +141,9 @@ impl Driver {
     async fn run(self, mut reader: OwnedReadHalf) {
         let receiving = pin!(async {
             let mut input = Vec::with_capacity(INPUT);
-            while reader.read_buf(&mut input).await.is_ok_and(|read| read > 0) {
-                if self.deliver(&mut input).is_none() {
+            let mut framing = Framing::default();
+            while let Ok(read @ 1..) = reader.read_buf(&mut input).await {
+                if self.deliver(&mut framing, &mut input, read).is_none() {
                     return;
                 }
             }
@@ -193,19 +182,20 @@ impl Driver {
         Poll::Pending
     }
 
-    /// Gives all complete replies to their callers. `None` if the input isn't what a Redis sends.
-    fn deliver(&self, input: &mut Vec<u8>) -> Option<()> {
-        let mut rest = input.as_slice();
-        while let Some((reply, after)) =
-            length_of_reply(rest)?.and_then(|length| rest.split_at_checked(length))
+    /// Gives all complete replies to their callers. The last `new` bytes of `input` have just arrived. `None` if the input isn't what a
+    /// Redis sends, or beyond the limits.
+    fn deliver(&self, framing: &mut Framing, input: &mut Vec<u8>, new: usize) -> Option<()> {
+        let (mut start, mut end) = (0, input.len() - new);
+        while end < input.len()
+            && let Some(length) = framing.advance(input.get(end..)?).ok()?
         {
+            end += length;
             let caller = lock(&self.0).waiting.pop_front()?;
             // fails if the caller has gone
-            drop(caller.send(read_reply(reply)));
-            rest = after;
+            drop(caller.send(read_reply(input.get(start..end)?)));
+            start = end;
         }
-        let read = input.len() - rest.len();
-        input.drain(..read);
+        input.drain(..start);
         Some(())
     }
 }
@@ -222,64 +212,15 @@ fn read_reply(reply: &[u8]) -> Result<Value, RedisError> {
     redis::parse_redis_value(reply)
 }
 
-/// The length of the first reply (RESP2). The inner `None` means that it isn't complete.
-fn length_of_reply(input: &[u8]) -> Option<Option<usize>> {
-    let Some(line) = input.iter().position(|byte| *byte == b'\n') else {
-        return Some(None);
-    };
-    let (kind, number) = input.get(..line)?.split_first()?;
-    let number = || {
-        std::str::from_utf8(number)
-            .ok()?
-            .trim_end()
-            .parse::<i64>()
-            .ok()
-    };
-    let mut length = line + 1;
-    match kind {
-        b'+' | b'-' | b':' => {}
-        b'$' => length += usize::try_from(number()?).map_or(0, |bytes| bytes + 2),
-        b'*' => {
-            for _ in 0..number()? {
-                match length_of_reply(input.get(length..).unwrap_or_default())? {
-                    Some(element) => length += element,
-                    None => return Some(None),
-                }
-            }
-        }
-        _ => return None,
-    }
-    Some((length <= input.len()).then_some(length))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn replies_are_split_where_they_end() {
-        for reply in [
-            "+OK\r\n",
-            "-ERR no\r\n",
-            ":-5\r\n",
-            "$-1\r\n",
-            "$0\r\n\r\n",
-            "$5\r\na\r\nb\n\r\n",
-            "*0\r\n",
-            "*3\r\n:1\r\n*1\r\n$1\r\nx\r\n$-1\r\n",
-        ] {
-            let whole = format!("{reply}+next\r\n");
-            let length = length_of_reply(whole.as_bytes());
-            assert_eq!(length, Some(Some(reply.len())), "{reply:?}");
+    fn replies_are_read_like_the_client_library_does() {
+        for reply in ["+OK\r\n", "$-1\r\n", "$0\r\n\r\n", "$5\r\na\r\nb\n\r\n"] {
             let read = redis::parse_redis_value(reply.as_bytes());
             assert_eq!(read_reply(reply.as_bytes()).unwrap(), read.unwrap());
-            for part in 0..reply.len() {
-                let length = length_of_reply(&reply.as_bytes()[..part]);
-                assert_eq!(length, Some(None), "{part} bytes of {reply:?}");
-            }
-        }
-        for odd in ["x\r\n", "$x\r\n", "*y\r\n", "\r\n", "\n"] {
-            assert_eq!(length_of_reply(odd.as_bytes()), None, "{odd:?}");
         }
     }
 }

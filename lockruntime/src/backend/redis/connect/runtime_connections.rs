@@ -9,7 +9,7 @@
 //!   none ───────────────────► connecting ──────────► open
 //!    ▲                            │                   │
 //!    └────────────────────────────┴───────────────────┘
-//!      it failed, the runtime ended, or the watchdog has a new connection
+//!      it failed, the runtime ended, the credentials changed, or the watchdog has a new connection
 //! ```
 //!
 //! 1. The connection leads to the same server as the watchdog's: both report the same `run_id`. A name can resolve to another server
@@ -28,9 +28,10 @@ use redis::{AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, PushKind, Red
 use tokio::runtime::{Handle, Id};
 use tokio::sync::Notify;
 
-use super::connection::{Connection, Liveness, Transport};
+use super::connection::{Connection, Liveness};
 use super::endpoint::{self, Endpoint};
 use super::failure::Failure;
+use super::login::Session;
 use super::supervisor::LONGEST_ATTEMPT;
 use crate::backend::redis::server_error;
 use crate::clock::{self, Moment};
@@ -43,6 +44,8 @@ const CALLS: u32 = 3;
 /// Pauses between attempts to connect, doubling.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LAST_PAUSE: Duration = Duration::from_secs(60);
+/// The least time between two attempts that succeed, in case the server closes each connection at once.
+const LEAST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The connections of all runtimes that lock often. `D` is what the caller makes of each.
 pub(in crate::backend::redis) struct RuntimeConnections<D> {
@@ -200,7 +203,7 @@ impl<D: Clone + Send + Sync + 'static> KeepOpen<D> {
         let end = Arc::clone(&self.end);
         let this = &self;
         let work = async move {
-            let (connection, liveness) = match connect(server.as_ref(), &main).await {
+            let (connection, liveness, session) = match connect(server.as_ref(), &main).await {
                 Ok(connected) => connected,
                 Err(Failed::Later) => return,
                 Err(Failed::Always) => return this.disable(),
@@ -209,7 +212,7 @@ impl<D: Clone + Send + Sync + 'static> KeepOpen<D> {
             let made = make(&server, Arc::clone(&connection), main);
             drop(server);
             this.enter(connection, made);
-            liveness.broken().await;
+            future::select(pin!(liveness.broken()), pin!(session.outdated())).await;
         };
         future::select(pin!(end.notified()), pin!(work)).await;
         self.completed = true;
@@ -231,7 +234,7 @@ impl<D: Clone + Send + Sync + 'static> KeepOpen<D> {
         {
             own.open = Some((connection, made));
             entry.pause = FIRST_PAUSE;
-            entry.next_attempt = Moment::ZERO;
+            entry.next_attempt = own.since + LEAST_PAUSE;
         }
     }
 }
@@ -309,12 +312,15 @@ fn config(endpoint: &Endpoint, liveness: &Arc<Liveness>) -> AsyncConnectionConfi
 async fn connect(
     endpoint: &Endpoint,
     main: &Weak<Connection>,
-) -> Result<(Connection, Arc<Liveness>), Failed> {
+) -> Result<(Connection, Arc<Liveness>, Session), Failed> {
+    match main.upgrade().and_then(|main| main.proxy.known()) {
+        Some(false) => {}
+        // invariant 1 needs INFO
+        Some(true) => return Err(Failed::Always),
+        None => return Err(Failed::Later),
+    }
     let liveness = Arc::new(Liveness::default());
-    let transport = match endpoint.connect_plainly().await {
-        Some(connected) => Transport::Plain(connected?),
-        None => Transport::Multiplexed(endpoint.connect(config(endpoint, &liveness)).await?),
-    };
+    let (transport, session) = (endpoint.connect_directly(config(endpoint, &liveness))).await?;
     // only now, so that a replaced connection isn't kept open meanwhile
     let main = main.upgrade().ok_or(Failed::Later)?;
     let connection = main.open_sibling(transport, Arc::clone(&liveness));
@@ -322,7 +328,7 @@ async fn connect(
     info.arg("server");
     // invariant 1
     match future::try_join(run_id(&main, &info), run_id(&connection, &info)).await? {
-        (Some(one), Some(other)) if one == other => Ok((connection, liveness)),
+        (Some(one), Some(other)) if one == other => Ok((connection, liveness, session)),
         (Some(_), Some(_)) => Err(Failed::Later),
         _ => Err(Failed::Always),
     }

@@ -12,7 +12,9 @@
 //! Each failover increases the master's epoch, and the highest epoch wins:
 //!
 //! 1. A master with a lower epoch than the known one is never connected to, whatever it says about itself.
-//! 2. Only if most sentinels agree on a lower epoch in [`AGREED`] checks in a row, they were redeployed and count from 0.
+//! 2. Only if most sentinels agree on a lower epoch in [`AGREED`] checks in a row, they were redeployed and count from 0. "Most" refers
+//!    to the group that the replying sentinels know, so those of earlier deployments don't count.
+//! 3. A sentinel that was found is forgotten when it doesn't reply and no other one names it any more.
 
 use std::collections::HashSet;
 use std::pin::pin;
@@ -52,7 +54,9 @@ pub(in crate::backend::redis) struct Sentinels {
     name: String,
     /// Those in the URL, and those that were found and have replied.
     sentinels: Mutex<Vec<Arc<Endpoint>>>,
-    /// Sentinels that others named. Each is tried once.
+    /// An endpoint with the user and settings of the sentinels.
+    sentinel: Endpoint,
+    /// Sentinels that others name.
     found: Mutex<HashSet<Address>>,
     /// Another sentinel was found.
     more: Notify,
@@ -150,18 +154,39 @@ struct Master {
     epoch: u64,
 }
 
+/// The reply of one sentinel.
+struct Reply {
+    master: Master,
+    /// The same for all addresses of this sentinel.
+    id: String,
+    others: Vec<Address>,
+    /// How many sentinels its group has, at least.
+    group: usize,
+}
+
+/// The masters that different sentinels name, and how many sentinels there are (invariant 2). `addresses`: how many were queried.
+fn votes(replies: &[Reply], addresses: usize) -> (Vec<Master>, usize) {
+    let mut ids = HashSet::new();
+    let different = replies.iter().filter(|reply| ids.insert(&reply.id));
+    let masters: Vec<_> = different.map(|reply| reply.master.clone()).collect();
+    let known = addresses.saturating_sub(replies.len() - masters.len());
+    let group = replies.iter().map(|reply| reply.group).max();
+    (masters, known.min(group.unwrap_or(known)))
+}
+
 impl Sentinels {
-    /// `server` has the user and settings of the servers, at any address.
+    /// `sentinel` and `server` have the users and settings of the sentinels and of the servers, at any address.
     pub(in crate::backend::redis) fn new(
         master: &str,
         sentinels: Vec<Endpoint>,
-        server: Endpoint,
+        [sentinel, server]: [Endpoint; 2],
     ) -> Self {
         let addresses: Vec<_> = sentinels.iter().map(|one| &*one.address).collect();
         Self {
             master: master.to_owned(),
             name: format!("{master}@{}", addresses.join(",")),
             sentinels: Mutex::new(sentinels.into_iter().map(Arc::new).collect()),
+            sentinel,
             found: Mutex::default(),
             more: Notify::new(),
             server,
@@ -173,6 +198,11 @@ impl Sentinels {
 
     pub(super) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The endpoints with the users of the sentinels and of the servers.
+    pub(super) fn logins(&self) -> [&Endpoint; 2] {
+        [&self.sentinel, &self.server]
     }
 
     fn sentinels(&self) -> Vec<Arc<Endpoint>> {
@@ -261,11 +291,12 @@ impl Sentinels {
             Err(_) if remembered.is_some() => Vec::new(),
             Err(failure) => return Err(failure),
         };
-        Ok(newest(remembered.into_iter().chain(replies)))
+        let named = replies.into_iter().map(|reply| reply.master);
+        Ok(newest(remembered.into_iter().chain(named)))
     }
 
     /// Queries all sentinels at once.
-    async fn query_all(&self) -> Result<Vec<Master>, Failure> {
+    async fn query_all(&self) -> Result<Vec<Reply>, Failure> {
         let sentinels = self.sentinels();
         let queries = sentinels.iter().map(|one| self.query(one)).collect();
         let (replies, failure) = self.queries.run(queries, STRAGGLERS).await;
@@ -276,14 +307,15 @@ impl Sentinels {
                 _ if replied > 0 => Failure::UnknownMaster,
                 Some(Failure::Redis(error)) => Failure::NoSentinel(Some(error)),
                 Some(failure) => failure,
-                None => Failure::NoSentinel(None),
+                None => (self.sentinel.awaits_credentials()).unwrap_or(Failure::NoSentinel(None)),
             });
         }
+        self.find(&masters);
         Ok(masters)
     }
 
-    async fn query(&self, sentinel: &Endpoint) -> Result<Option<Master>, Failure> {
-        let mut connection = sentinel.connect(endpoint::without_timeouts()).await?;
+    async fn query(&self, sentinel: &Endpoint) -> Result<Option<Reply>, Failure> {
+        let (mut connection, _) = sentinel.connect(endpoint::without_timeouts()).await?;
         let mut all = Pipeline::new();
         // during a failover, the leading sentinel already names the new master
         all.cmd("SENTINEL")
@@ -291,12 +323,12 @@ impl Sentinels {
             .arg(&self.master);
         all.cmd("SENTINEL").arg("MASTER").arg(&self.master);
         all.cmd("SENTINEL").arg("SENTINELS").arg(&self.master);
+        all.cmd("SENTINEL").arg("MYID");
         all.ignore_errors();
-        let replies = connection.send_packed_commands(&all, 0, 3).await?;
-        let [master, fields, others] = replies.as_slice() else {
+        let replies = connection.send_packed_commands(&all, 0, 4).await?;
+        let [master, fields, others, id] = replies.as_slice() else {
             return Ok(None);
         };
-        self.find(others);
         if let Value::ServerError(error) = master {
             return Err(RedisError::from(error.clone()).into());
         }
@@ -304,28 +336,33 @@ impl Sentinels {
             [host, port] => address(reply::text(host)?, reply::text(port)?),
             _ => None,
         });
-        Ok(master.map(|address| Master {
-            address,
-            epoch: field(fields, "config-epoch")
-                .and_then(reply::number)
-                .unwrap_or(0),
+        let number = |name| field(fields, name).and_then(reply::number).unwrap_or(0);
+        let others = reply::sequence(others).map(|others| {
+            let addresses = others.iter().filter_map(|other| {
+                let text = |name| field(other, name).and_then(reply::text);
+                address(text("ip")?, text("port")?)
+            });
+            addresses.collect::<Vec<_>>()
+        });
+        // a sentinel that has just started knows no others, but its quorum shows that there are some
+        let quorum = usize::try_from(number("quorum")).unwrap_or(usize::MAX);
+        let group = (others.as_ref()).map_or(usize::MAX, |others| quorum.max(others.len() + 1));
+        Ok(master.map(|address| Reply {
+            master: Master {
+                address,
+                epoch: number("config-epoch"),
+            },
+            id: reply::text(id).unwrap_or(&sentinel.address).to_owned(),
+            others: others.unwrap_or_default(),
+            group,
         }))
     }
 
-    /// Takes the sentinels that another one names.
-    fn find(&self, others: &Value) {
-        let known = self.sentinels();
-        let mut found = lock(&self.found);
-        for other in reply::sequence(others).unwrap_or_default() {
-            let text = |name| field(other, name).and_then(reply::text).unwrap_or_default();
-            let Some((host, port)) = address(text("ip"), text("port")) else {
-                continue;
-            };
-            let name = format!("{host}:{port}");
-            if known.iter().all(|one| *one.address != *name) && found.insert((host, port)) {
-                self.more.notify_one();
-            }
-        }
+    /// Takes the sentinels that others name now.
+    fn find(&self, replies: &[Reply]) {
+        let named = replies.iter().flat_map(|reply| &reply.others);
+        *lock(&self.found) = named.cloned().collect();
+        self.more.notify_one();
     }
 
     /// Completes when the server at `address` is no longer the master.
@@ -337,27 +374,35 @@ impl Sentinels {
         }
     }
 
-    /// Listens to all sentinels, forever.
+    /// Listens to all sentinels and renews the credentials, forever.
     pub(super) async fn watch(&self) {
-        let mut listening: FuturesUnordered<_> = (self.sentinels().into_iter())
-            .map(|one| self.listen(one).boxed())
-            .collect();
+        let mut heard = HashSet::new();
+        let mut listening = FuturesUnordered::new();
+        for sentinel in self.sentinels() {
+            heard.insert(Arc::clone(&sentinel.address));
+            listening.push(self.listen(sentinel, None).boxed());
+        }
         let listening = async {
-            let mut tried = HashSet::new();
             loop {
                 let more = pin!(self.more.notified());
-                future::select(more, listening.next()).await;
-                let new: Vec<_> = lock(&self.found).difference(&tried).cloned().collect();
-                for (host, port) in &new {
-                    let endpoint = self.sentinels().first().map(|one| one.at(host, *port));
-                    if let Some(Ok(endpoint)) = endpoint {
-                        listening.push(self.listen(Arc::new(endpoint)).boxed());
+                if let Either::Right((Some(gone), _)) = future::select(more, listening.next()).await
+                {
+                    heard.remove(&gone);
+                }
+                for found in lock(&self.found).iter() {
+                    if let Ok(sentinel) = self.sentinel.at(&found.0, found.1)
+                        && heard.insert(Arc::clone(&sentinel.address))
+                    {
+                        listening
+                            .push(self.listen(Arc::new(sentinel), Some(found.clone())).boxed());
                     }
                 }
-                tried.extend(new);
             }
         };
-        future::join(listening, self.verify()).await;
+        let [sentinels, servers] = self
+            .logins()
+            .map(|it| it.keep_credentials_fresh(&self.name));
+        future::join4(listening, self.verify(), sentinels, servers).await;
     }
 
     /// Adds a sentinel that was found, once it has replied: the address that the others use may not be reachable from here.
@@ -368,22 +413,32 @@ impl Sentinels {
         }
     }
 
-    async fn listen(&self, sentinel: Arc<Endpoint>) {
-        loop {
+    /// Listens to a sentinel of the URL forever, and to one that was `found` until it is forgotten. Returns its address.
+    async fn listen(&self, sentinel: Arc<Endpoint>, found: Option<Address>) -> Arc<str> {
+        while (found.as_ref()).is_none_or(|found| lock(&self.found).contains(found)) {
             let connecting = async {
-                let mut connection = sentinel.listen().await?;
+                let (mut connection, session) = sentinel.listen().await?;
                 connection
                     .subscribe(&["+switch-master", "+selected-slave"])
                     .await?;
-                Ok::<_, Failure>(connection)
+                Ok::<_, Failure>((connection, session))
             };
             let limit = CONNECT_TIMEOUT.max(self.queries.timeout());
-            if let Some(Ok(connection)) = clock::within(limit, connecting).await {
+            if let Some(Ok((connection, session))) = clock::within(limit, connecting).await {
                 self.add(&sentinel);
-                subscriber::listen(connection, Some(CHECK), |message| self.receive(message)).await;
+                let each = |message: &Msg| self.receive(message);
+                let listening = pin!(subscriber::listen(connection, Some(CHECK), each));
+                // RESP2 allows no AUTH after SUBSCRIBE, so other credentials need a new connection
+                if let Either::Right(_) = future::select(listening, pin!(session.outdated())).await
+                {
+                    continue;
+                }
             }
             clock::sleep(PAUSE).await;
         }
+        // invariant 3
+        lock(&self.sentinels).retain(|one| one.address != sentinel.address);
+        Arc::clone(&sentinel.address)
     }
 
     fn receive(&self, message: &Msg) {
@@ -423,8 +478,9 @@ impl Sentinels {
             let Ok(replies) = self.query_all().await else {
                 continue;
             };
+            let (masters, sentinels) = votes(&replies, self.sentinels().len());
             self.known
-                .send_if_modified(|known| known.learn(replies, self.sentinels().len()));
+                .send_if_modified(|known| known.learn(masters, sentinels));
         }
     }
 }
@@ -432,8 +488,8 @@ impl Sentinels {
 /// The failure that helps more to find the cause.
 fn more_specific(known: Failure, new: Failure) -> Failure {
     match (&known, &new) {
-        (Failure::Rights(_), _) => known,
-        (_, Failure::Rights(_)) => new,
+        (Failure::Rights(_) | Failure::Credentials(..), _) => known,
+        (_, Failure::Rights(_) | Failure::Credentials(..)) => new,
         (Failure::Redis(error), _)
             if server_error::kind_of(error) == BackendErrorKind::Permission =>
         {
@@ -480,6 +536,26 @@ mod tests {
         assert!(known.learn(replies(), 3));
         assert!(known.is_over("old:6379"));
         assert!(!known.is_over("new:6379"));
+    }
+
+    #[test]
+    fn most_sentinels_are_most_of_the_group_that_replies() {
+        let reply = |id: &str| Reply {
+            master: master("new", 0),
+            id: id.to_owned(),
+            others: Vec::new(),
+            group: 3,
+        };
+        let count = |replies: &[Reply], addresses| {
+            let (masters, sentinels) = votes(replies, addresses);
+            (masters.len(), sentinels)
+        };
+        // four addresses of earlier deployments
+        assert_eq!(count(&["a", "b", "c"].map(reply), 7), (3, 3));
+        // one sentinel with two addresses, which is cut off from its group
+        assert_eq!(count(&["a", "a"].map(reply), 6), (1, 3));
+        // only the URL's address can be reached from here
+        assert_eq!(count(&["a"].map(reply), 1), (1, 1));
     }
 
     #[test]

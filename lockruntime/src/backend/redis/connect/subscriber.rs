@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{self, BoxFuture, FutureExt};
+use futures_util::future::{self, BoxFuture, Either, FutureExt};
 use futures_util::stream::StreamExt;
 use redis::aio::{MultiplexedConnection, PubSub, SendError};
 use redis::{Msg, PushInfo, PushKind, RedisError, Value};
@@ -16,6 +16,7 @@ use redis::{Msg, PushInfo, PushKind, RedisError, Value};
 use super::connection::Liveness;
 use super::endpoint::Endpoint;
 use super::failure::Failure;
+use super::login::Session;
 use crate::backend::Notifier;
 use crate::backend::redis::{reply, rights, server_error};
 use crate::clock;
@@ -95,6 +96,8 @@ fn refused(
 /// Subscribes on a second connection (RESP2). If that fails, the next attempt begins after 1 s, then less often, up to once a minute.
 ///
 /// A connection that may not subscribe stays open too: when it ends, the server may be gone.
+///
+/// RESP2 allows no `AUTH` after `SUBSCRIBE`. So with other credentials, a new connection subscribes before the old one is closed.
 pub(super) async fn subscribe_separately(
     endpoint: &Endpoint,
     channel: &str,
@@ -105,26 +108,35 @@ pub(super) async fn subscribe_separately(
     let first = first.and_then(Result::ok);
     let refused = first.as_ref().map_or_else(
         || Some("+subscribe".to_owned()),
-        |(_, refused)| refused.clone(),
+        |second| second.refused.clone(),
     );
     let active = Arc::new(AtomicBool::new(refused.is_none()));
     let (endpoint, channel) = (endpoint.clone(), channel.to_owned());
     let (notifier, liveness, is_active) =
         (notifier.clone(), Arc::clone(liveness), Arc::clone(&active));
     let task = async move {
-        let (mut connected, mut pause) = (first, FIRST_PAUSE);
-        let (connection, refused) = loop {
-            if let Some(connected) = connected {
-                break connected;
+        let mut second = match first {
+            Some(first) => first,
+            None => {
+                clock::sleep(FIRST_PAUSE).await;
+                keep_trying(&endpoint, &channel).await
             }
-            clock::sleep(pause).await;
-            pause = (pause * 2).min(LAST_PAUSE);
-            connected = open_second(&endpoint, &channel).await.ok();
         };
-        let checked = refused.is_none();
-        is_active.store(checked, Ordering::Relaxed);
-        let each = |message: &Msg| receive(&notifier, message.get_payload_bytes());
-        listen(connection, checked.then_some(CHECK), each).await;
+        loop {
+            let checked = second.refused.is_none();
+            is_active.store(checked, Ordering::Relaxed);
+            let each = |message: &Msg| receive(&notifier, message.get_payload_bytes());
+            let listening = listen(second.connection, checked.then_some(CHECK), each);
+            let (session, endpoint, channel) = (second.session, &endpoint, &channel);
+            let next = async move {
+                session.outdated().await;
+                keep_trying(endpoint, channel).await
+            };
+            second = match future::select(pin!(listening), pin!(next)).await {
+                Either::Left(_) => break,
+                Either::Right((next, _)) => next,
+            };
+        }
         // whatever ended this connection may have ended the other one too
         liveness.suspect();
     };
@@ -135,13 +147,32 @@ pub(super) async fn subscribe_separately(
     }
 }
 
-async fn open_second(
-    endpoint: &Endpoint,
-    channel: &str,
-) -> Result<(PubSub, Option<String>), Failure> {
-    let mut connection = endpoint.listen().await?;
+/// The second connection of RESP2.
+struct Second {
+    connection: PubSub,
+    session: Session,
+    refused: Option<String>,
+}
+
+async fn keep_trying(endpoint: &Endpoint, channel: &str) -> Second {
+    let mut pause = FIRST_PAUSE;
+    loop {
+        if let Some(Ok(second)) = clock::within(CHECK, open_second(endpoint, channel)).await {
+            return second;
+        }
+        pause = (pause * 2).min(LAST_PAUSE);
+        clock::sleep(pause).await;
+    }
+}
+
+async fn open_second(endpoint: &Endpoint, channel: &str) -> Result<Second, Failure> {
+    let (mut connection, session) = endpoint.listen().await?;
     let refused = refused(channel, connection.subscribe(channel).await)?;
-    Ok((connection, refused))
+    Ok(Second {
+        connection,
+        session,
+        refused,
+    })
 }
 
 /// Calls `each` for every message, until the connection ends. With `check`, also until it doesn't reply to a `PING`.

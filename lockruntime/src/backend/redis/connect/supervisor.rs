@@ -16,15 +16,16 @@
 //! 2. A connection to a former master is retired before its successor is published. Otherwise two servers could grant the same lock.
 //! 3. An attempt that takes longer than [`CONNECT_TIMEOUT`] continues while the next one begins: over a slow network the first one
 //!    succeeds. The others are dropped then.
+//! 4. If connections end soon after they were opened, the pauses between them double like those between failed attempts.
 //!
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::{self, BoxFuture, Either};
+use futures_util::future::{self, BoxFuture, Either, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, FromRedisValue, RedisError, Value};
@@ -33,11 +34,13 @@ use tokio::sync::{Notify, watch};
 use super::connection::{Connection, Liveness, Transport};
 use super::endpoint::{self, Endpoint};
 use super::failure::Failure;
-use super::health_check;
+use super::login::Session;
 #[cfg(feature = "sentinel")]
 use super::sentinel::Sentinels;
+use super::strict_proxy::StrictProxy;
 use super::subscriber::{self, Subscriber};
 use super::watchers::Watchers;
+use super::{health_check, upkeep};
 use crate::backend::redis::{info, reply, rights, server_error};
 use crate::backend::{BackendError, Notifier};
 use crate::clock::{self, Moment, millis_up};
@@ -51,6 +54,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
+/// Invariant 4: a connection that lasts this long has worked.
+const SHORT_LIFE: Duration = Duration::from_secs(1);
 /// The first and the longest pause before a long round trip is measured again.
 const MEASURING_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
@@ -71,6 +76,12 @@ pub(in crate::backend::redis) struct Supervisor {
     slow: AtomicBool,
     /// A caller waits for a connection, so the next attempt begins early.
     demand: Notify,
+    /// The channel of the manager, once `run` has begun.
+    channel: OnceLock<String>,
+    /// The latest connection got no reply to `INFO`.
+    info_failed: AtomicBool,
+    /// The server refuses scripts with keys of several locks: it is a sharded service behind one address.
+    pub(in crate::backend::redis) is_sharded: AtomicBool,
 }
 
 /// Makes a key from the prefix of all keys.
@@ -90,14 +101,16 @@ impl Source {
         match self {
             Self::Server(endpoint) => endpoint.no_reply(),
             #[cfg(feature = "sentinel")]
-            Self::Master(_) => Failure::NoReply { tls: false },
+            Self::Master(sentinels) => (sentinels.logins().iter())
+                .find_map(|endpoint| endpoint.awaits_credentials())
+                .unwrap_or(Failure::NoReply { tls: false }),
         }
     }
 
-    /// Follows the sentinels, forever.
+    /// Renews the credentials and follows the sentinels, forever.
     async fn watch(&self) {
         match self {
-            Self::Server(_) => future::pending().await,
+            Self::Server(endpoint) => endpoint.keep_credentials_fresh(&endpoint.address).await,
             #[cfg(feature = "sentinel")]
             Self::Master(sentinels) => sentinels.watch().await,
         }
@@ -118,11 +131,11 @@ enum ConnectionState {
     Up(Arc<Connection>),
 }
 
-/// A new connection, and the task of its subscription.
+/// A new connection, and the task that keeps its subscription and its logins.
 struct Connected {
     connection: Connection,
     liveness: Arc<Liveness>,
-    subscription: BoxFuture<'static, ()>,
+    task: BoxFuture<'static, ()>,
 }
 
 /// The latest connection, without keeping it open.
@@ -147,6 +160,9 @@ impl Supervisor {
             is_node: false,
             slow: AtomicBool::new(false),
             demand: Notify::new(),
+            channel: OnceLock::new(),
+            info_failed: AtomicBool::new(false),
+            is_sharded: AtomicBool::new(false),
             probe: None,
             refresh: None,
             source,
@@ -182,6 +198,31 @@ impl Supervisor {
             Source::Server(endpoint) => Some(endpoint),
             #[cfg(feature = "sentinel")]
             Source::Master(_) => None,
+        }
+    }
+
+    /// The findings that credentials can't be renewed at the moment.
+    pub(super) fn credentials_findings(&self) -> Vec<Finding> {
+        match &self.source {
+            Source::Server(endpoint) => endpoint.credentials_finding().into_iter().collect(),
+            #[cfg(feature = "sentinel")]
+            Source::Master(sentinels) => (sentinels.logins().iter())
+                .filter_map(|endpoint| endpoint.credentials_finding())
+                .collect(),
+        }
+    }
+
+    /// The record of a lock on this server whose key contains `name`. No call can have that key: keys contain `%` only before two
+    /// hexadecimal digits.
+    pub(in crate::backend::redis) fn unused_record(&self, name: &str) -> Option<String> {
+        let prefix = rights::prefix_of(self.channel.get()?);
+        Some(self.probe_key(format!("{prefix}%!{name}")))
+    }
+
+    fn probe_key(&self, prefix: String) -> String {
+        match &self.probe {
+            Some(probe) => probe(&prefix),
+            None => prefix,
         }
     }
 
@@ -225,12 +266,15 @@ impl Supervisor {
 
     /// Keeps a connection open, forever.
     pub(in crate::backend::redis) async fn run(&self, channel: &str, notifier: &Notifier) {
+        self.channel.get_or_init(|| channel.to_owned());
         let supervising = self.supervise(channel, notifier);
         future::select(pin!(supervising), pin!(self.source.watch())).await;
     }
 
     async fn supervise(&self, channel: &str, notifier: &Notifier) {
         let mut pause = FIRST_PAUSE;
+        // `None` if the last connection has worked
+        let mut pause_after_short_life = None;
         let mut current: Option<Current> = None;
         let mut reported = Vec::new();
         let mut attempts = FuturesUnordered::new();
@@ -274,9 +318,13 @@ impl Supervisor {
                 notifier.reconnected();
             }
             let new = current.insert(new);
-            let background = async {
+            let opened = clock::now();
+            let checking = async {
                 let sent = clock::now();
+                self.info_failed.store(true, Ordering::Relaxed);
                 if let Some(health) = health_check::query(&connection).await {
+                    let is_strict = connection.proxy.known() != Some(false);
+                    self.info_failed.store(is_strict, Ordering::Relaxed);
                     // measured again, because a busy machine makes a connection look slow
                     if connection.is_slow() {
                         let round_trip = connection.add_round_trip(clock::now().since(sent));
@@ -284,16 +332,42 @@ impl Supervisor {
                     }
                     self.emit_findings(&mut reported, health.findings);
                 }
-                let measuring = self.measure_while_slow(connection, channel, notifier);
-                future::join(measuring, connected.subscription).await;
+                self.measure_while_slow(&connection, channel, notifier)
+                    .await;
             };
+            let upkeep = self.upkeep(&connection, channel);
+            let background = future::join3(checking, upkeep, connected.task).map(drop);
             let unusable = until_unusable(&new.liveness, background);
             self.while_following(Some(new), unusable).await;
             self.drop_closed(new);
             if let Some(refresh) = &self.refresh {
                 refresh.notify_one();
             }
+            drop(connection);
+            // invariant 4
+            match &mut pause_after_short_life {
+                _ if clock::now().since(opened) >= SHORT_LIFE => pause_after_short_life = None,
+                None => pause_after_short_life = Some(FIRST_PAUSE),
+                Some(pause) => {
+                    let pausing = self.pause(pause, future::pending::<()>());
+                    self.while_following(Some(new), pausing).await;
+                }
+            }
         }
+    }
+
+    /// Runs the checks of [`upkeep`], forever.
+    async fn upkeep(&self, connection: &Connection, channel: &str) {
+        let in_step = upkeep::keep_in_step(connection, || {
+            let [unknown_script, _] = self.rights_requests(channel);
+            unknown_script
+        });
+        let script = || {
+            let [_, script] = self.rights_requests(channel);
+            script
+        };
+        let report = |failure: Option<&BackendError>, outage| self.emit(failure, outage);
+        future::join(in_step, upkeep::watch_writes(connection, script, report)).await;
     }
 
     /// An attempt failed, or takes long.
@@ -389,15 +463,13 @@ impl Supervisor {
 
     /// The requests that check the user's rights, with keys of this server.
     fn rights_requests(&self, channel: &str) -> [Cmd; 2] {
-        let prefix = rights::prefix_of(channel);
-        let probe = (self.probe.as_ref()).map_or_else(|| prefix.clone(), |of| of(&prefix));
-        rights::requests(&probe, channel)
+        rights::requests(&self.probe_key(rights::prefix_of(channel)), channel)
     }
 
     /// Measures the round trip until it is short. Otherwise a slow moment would lengthen all timeouts for as long as the connection lives.
     async fn measure_while_slow(
         &self,
-        connection: Arc<Connection>,
+        connection: &Connection,
         channel: &str,
         notifier: &Notifier,
     ) {
@@ -474,8 +546,14 @@ impl Supervisor {
             let receiver = subscriber::pushes(notifier.clone(), Arc::clone(&liveness));
             config = config.set_push_sender(receiver);
         }
+        // first, because the time that this takes says nothing about the network
+        endpoint.prepare().await?;
         let begun = clock::now();
-        let inner = endpoint.connect(config).await?;
+        let (inner, session) = endpoint.connect(config).await?;
+        // servers that others announce have no proxy of that kind, and the known ones speak only RESP2
+        let is_in_url = self.refresh.is_none() && !self.source.must_be_master();
+        let suspected = is_in_url && (!endpoint.pushes || self.info_failed.load(Ordering::Relaxed));
+        let proxy = StrictProxy::new(suspected.then_some(endpoint));
         // more than one round trip, but callers need an estimate before they time out
         let connecting = clock::now().since(begun);
         if connecting >= CONNECT_TIMEOUT {
@@ -496,7 +574,7 @@ impl Supervisor {
             rights,
             self.is_master(&inner),
             Self::open_wait(endpoint),
-            self.run_of(&inner),
+            self.run_of(&inner, &proxy),
         );
         let subscribing = async {
             match (endpoint.subscribes, endpoint.pushes) {
@@ -522,7 +600,7 @@ impl Supervisor {
         let mut rights = rights::evaluate(channel, by_hash, script)?;
         // not before the errors: a server that loads its data replies late, whatever the network
         self.report_round_trip(round_trip, notifier);
-        if let Some((_, Some(refused))) = &wait {
+        if let Some((_, _, Some(refused))) = &wait {
             rights.add_missing("wait", refused, channel);
         }
         if let Some(missing) = rights.missing {
@@ -531,15 +609,20 @@ impl Supervisor {
         if self.source.must_be_master() && (rights.replica || !is_master?) {
             return Err(Failure::NoMaster);
         }
+        let wait_connection = wait.as_ref().map(|(connection, ..)| connection.clone());
+        let logins = wait.map(|(connection, session, _)| (connection, session));
+        let logins = logins.into_iter().chain([(inner.clone(), session)]);
+        let logins = keep_logins(logins.collect(), Arc::clone(&liveness));
         let mut connection = Connection::new(
             Arc::clone(&endpoint.address),
             Transport::Multiplexed(inner),
-            wait.map(|(connection, _)| connection),
+            wait_connection,
             Arc::clone(&liveness),
             subscription.active,
             round_trip,
             no_handoff_messages(rights.unpublished, subscription.refused),
         );
+        (connection.proxy, connection.has_supplier) = (proxy, endpoint.has_supplier());
         connection.set_server_time(rights.now.unwrap_or(0), received);
         #[cfg(feature = "quorum")]
         connection.bound_server_time(rights.now.unwrap_or(0), sent);
@@ -553,7 +636,7 @@ impl Supervisor {
         Ok(Connected {
             connection,
             liveness,
-            subscription: subscription.task,
+            task: future::join(subscription.task, logins).map(drop).boxed(),
         })
     }
 
@@ -575,8 +658,9 @@ impl Supervisor {
     async fn run_of(
         &self,
         connection: &MultiplexedConnection,
+        proxy: &StrictProxy,
     ) -> Result<(String, Option<Duration>), Failure> {
-        if !self.is_node {
+        if !self.is_node || proxy.find().await.ok_or_else(|| self.source.no_reply())? {
             return Ok(Default::default());
         }
         match send(connection, &redis::cmd("INFO")).await {
@@ -592,17 +676,23 @@ impl Supervisor {
     /// Opens the connection for `WAIT` if one is needed. Returns the server's message with it if `WAIT` is refused.
     async fn open_wait(
         endpoint: &Endpoint,
-    ) -> Result<Option<(MultiplexedConnection, Option<String>)>, Failure> {
+    ) -> Result<Option<(MultiplexedConnection, Session, Option<String>)>, Failure> {
         if !endpoint.confirms_replicas {
             return Ok(None);
         }
-        let connection = endpoint.connect(endpoint::without_timeouts()).await?;
+        let (connection, session) = endpoint.connect(endpoint::without_timeouts()).await?;
         // for 0 replicas; a replica refuses this too, but with an error that isn't about rights
         let reply = send(&connection, redis::cmd("WAIT").arg(0).arg(1)).await;
         let refused = reply.err().filter(server_error::is_withheld);
         let refused = refused.and_then(|error| server_error::message(&error));
-        Ok(Some((connection, refused)))
+        Ok(Some((connection, session, refused)))
     }
+}
+
+/// Logs these connections in again whenever there are other credentials.
+async fn keep_logins(logins: Vec<(MultiplexedConnection, Session)>, liveness: Arc<Liveness>) {
+    let each = logins.into_iter();
+    future::join_all(each.map(|(connection, session)| session.keep(connection, &liveness))).await;
 }
 
 /// The first connection of the attempts that still run. Their failures add nothing to the one that was reported.

@@ -1,11 +1,10 @@
 //! TLS connections by rustls, with a crypto provider of their own: the application's choice for its process stays as it is.
+//!
+//! Files with certificates are read again for each connection. While they don't fit together, the ones before stay in use: a certificate
+//! and its key are rarely replaced in one step.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use futures_util::future::select_ok;
-use redis::RedisError;
-use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -20,47 +19,70 @@ use tokio_rustls::rustls::{
     crypto,
 };
 
-use super::endpoint::keep_alive;
 use super::failure::Failure;
 use crate::error::ConfigError;
-use crate::tls::TlsSettings;
+use crate::mutex::lock;
+use crate::tls::{TlsFiles, TlsSettings};
 
 /// The trusted certificates and our own, for any server.
 #[derive(Clone)]
-pub(in crate::backend::redis) struct Trust(TlsConnector);
+pub(in crate::backend::redis) struct Trust {
+    loaded: Arc<Mutex<Loaded>>,
+    files: Option<Arc<TlsFiles>>,
+    /// The host names in the URL.
+    #[cfg_attr(
+        not(any(feature = "cluster", feature = "sentinel")),
+        expect(dead_code, reason = "nobody else announces servers")
+    )]
+    names: Arc<[ServerName<'static>]>,
+}
+
+/// Certificates, and what rustls made of them.
+#[derive(Clone)]
+struct Loaded {
+    settings: Arc<TlsSettings>,
+    config: Arc<ClientConfig>,
+    verifier: Arc<Verifier>,
+}
 
 /// One server that speaks TLS.
 #[derive(Clone)]
 pub(in crate::backend::redis) struct Tls {
-    host: String,
-    port: u16,
+    /// The name that the handshake asks for.
     name: ServerName<'static>,
-    pub(super) trust: Trust,
+    /// Other names for which its certificate may be.
+    others: Vec<ServerName<'static>>,
+    trust: Trust,
 }
 
-impl Trust {
-    pub(in crate::backend::redis) fn new(settings: &TlsSettings) -> Result<Self, ConfigError> {
+impl Loaded {
+    fn new(settings: TlsSettings) -> Result<Self, ConfigError> {
         let unusable = |error: &dyn std::fmt::Display| {
             ConfigError::new(format!("TLS can't be set up: {error}"))
         };
         let provider = Arc::new(crypto::ring::default_provider());
-        let (roots, given) = roots(settings)?;
+        let (roots, given) = roots(&settings)?;
         let authorities =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
                 .build()
                 .map_err(|error| unusable(&error))?;
+        let verifier = Arc::new(Verifier {
+            authorities,
+            given,
+            others: Vec::new(),
+        });
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&error))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Verifier { authorities, given }));
+            .with_custom_certificate_verifier(Arc::clone(&verifier) as _);
         let config = match &settings.client {
             None => builder.with_no_client_auth(),
             Some((certificates, key)) => {
-                let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| {
-                    ConfigError::new(format!(
-                        "the TLS client key can't be read: {error}; give it as PEM, unencrypted"
-                    ))
+                let key = PrivateKeyDer::from_pem_slice(&tidy(key)).map_err(|_may_show_the_key| {
+                    ConfigError::new(
+                        "the TLS client key can't be read; give it as PEM, unencrypted, from -----BEGIN to the end of the -----END line",
+                    )
                 })?;
                 builder
                     .with_client_auth_cert(read("client certificate", certificates)?, key)
@@ -71,37 +93,99 @@ impl Trust {
                     })?
             }
         };
-        Ok(Self(TlsConnector::from(Arc::new(config))))
-    }
-
-    pub(super) fn server(&self, host: &str, port: u16) -> Result<Tls, ConfigError> {
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| {
-            ConfigError::new(format!(
-                "the host {host:?} can't be in a certificate: {error}"
-            ))
-        })?;
-        Ok(Tls {
-            host: host.to_owned(),
-            port,
-            name,
-            trust: self.clone(),
+        Ok(Self {
+            settings: Arc::new(settings),
+            config: Arc::new(config),
+            verifier,
         })
     }
 }
 
-impl Tls {
-    pub(super) async fn connect(&self) -> Result<TlsStream<TcpStream>, Failure> {
-        let io = |error: std::io::Error| Failure::Redis(RedisError::from(error));
-        let addresses = tokio::net::lookup_host((self.host.as_str(), self.port))
-            .await
-            .map_err(io)?;
-        let tries: Vec<_> = addresses.map(|address| Box::pin(open(address))).collect();
-        if tries.is_empty() {
-            return Err(io(std::io::ErrorKind::NotFound.into()));
+impl Trust {
+    /// `files`: where `settings` came from, if they can change. `hosts` are those of the URL.
+    pub(in crate::backend::redis) fn new<'a>(
+        settings: TlsSettings,
+        files: Option<TlsFiles>,
+        hosts: impl Iterator<Item = &'a str>,
+    ) -> Result<Self, ConfigError> {
+        let names = hosts.filter_map(|host| name_of(host).ok());
+        Ok(Self {
+            loaded: Arc::new(Mutex::new(Loaded::new(settings)?)),
+            files: files.map(Arc::new),
+            names: names.filter(is_host_name).collect(),
+        })
+    }
+
+    /// A server of the URL.
+    pub(super) fn server(&self, host: &str) -> Result<Tls, ConfigError> {
+        Ok(Tls {
+            name: name_of(host)?,
+            others: Vec::new(),
+            trust: self.clone(),
+        })
+    }
+
+    /// The certificates that the files have now.
+    async fn current(&self) -> Loaded {
+        if let Some(files) = self.files.clone() {
+            let loaded = Arc::clone(&self.loaded);
+            let read = move || {
+                let settings = files.read().ok()?;
+                let before = Arc::clone(&lock(&loaded).settings);
+                if (&settings.ca, &settings.client) != (&before.ca, &before.client) {
+                    let new = Loaded::new(settings).ok()?;
+                    *lock(&loaded) = new;
+                }
+                Some(())
+            };
+            // on another thread, because a mounted volume can be slow
+            drop(tokio::task::spawn_blocking(read).await);
         }
-        // all at once, because the first address of a name may be unreachable
-        let (stream, _) = select_ok(tries).await.map_err(io)?;
-        (self.trust.0)
+        lock(&self.loaded).clone()
+    }
+}
+
+fn name_of(host: &str) -> Result<ServerName<'static>, ConfigError> {
+    ServerName::try_from(host.to_owned()).map_err(|error| {
+        ConfigError::new(format!(
+            "the host {host:?} can't be in a certificate: {error}"
+        ))
+    })
+}
+
+fn is_host_name(name: &ServerName<'_>) -> bool {
+    matches!(name, ServerName::DnsName(_))
+}
+
+impl Tls {
+    /// A server that a cluster or a sentinel announces. Its certificate may be for `host`, or for a host name in the URL: services announce
+    /// IP addresses, and have certificates only for their names.
+    #[cfg(any(feature = "cluster", feature = "sentinel"))]
+    pub(super) fn announced(&self, host: &str) -> Result<Self, ConfigError> {
+        let mut tls = self.trust.server(host)?;
+        let others = self.trust.names.iter().filter(|name| **name != tls.name);
+        tls.others = others.cloned().collect();
+        // the handshake can only ask for a host name, and some services choose their certificate by it
+        if let Some(first) = tls.others.first_mut().filter(|_| !is_host_name(&tls.name)) {
+            std::mem::swap(first, &mut tls.name);
+        }
+        Ok(tls)
+    }
+
+    pub(super) async fn secure(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, Failure> {
+        let Loaded {
+            mut config,
+            verifier,
+            ..
+        } = self.trust.current().await;
+        if !self.others.is_empty() {
+            let verifier = Verifier {
+                others: self.others.clone(),
+                ..Verifier::clone(&verifier)
+            };
+            (Arc::make_mut(&mut config).dangerous()).set_certificate_verifier(Arc::new(verifier));
+        }
+        TlsConnector::from(config)
             .connect(self.name.clone(), stream)
             .await
             .map_err(|error| {
@@ -110,28 +194,23 @@ impl Tls {
                     .and_then(|inner| inner.downcast_ref::<rustls::Error>())
                 {
                     Some(refused) => Failure::Tls(refused.to_string()),
-                    None => io(error),
+                    None => error.into(),
                 }
             })
     }
-}
-
-async fn open(address: SocketAddr) -> std::io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    SockRef::from(&stream).set_tcp_keepalive(&keep_alive())?;
-    Ok(stream)
 }
 
 /// Accepts certificates from the authorities, and any certificate that is itself in `tls_ca`.
 ///
 /// `openssl req -x509` makes self-signed certificates that are authorities and often lack the server's name. Rustls rejects those as
 /// server certificates. If the user trusts exactly this certificate, neither matters: the handshake proves that the server has its key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Verifier {
     authorities: Arc<WebPkiServerVerifier>,
     /// The certificates in `tls_ca`.
     given: Vec<CertificateDer<'static>>,
+    /// See [`Tls::others`].
+    others: Vec<ServerName<'static>>,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -143,8 +222,13 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let verified =
-            (self.authorities).verify_server_cert(server, intermediates, name, ocsp, now);
+        let verify = |name: &ServerName<'_>| {
+            (self.authorities).verify_server_cert(server, intermediates, name, ocsp, now)
+        };
+        let verified = verify(name).or_else(|error| {
+            let mut others = self.others.iter();
+            others.find_map(|other| verify(other).ok()).ok_or(error)
+        });
         match verified {
             // rustls checks the dates first, so they are wrong even if the certificate is in `tls_ca`
             Err(rustls::Error::InvalidCertificate(
@@ -213,13 +297,36 @@ fn roots(
 }
 
 fn read(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem)
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(&tidy(pem))
         .collect::<Result<_, _>>()
-        .map_err(|error| ConfigError::new(format!("the TLS {what} isn't PEM: {error}")))?;
+        .map_err(|_shows_bytes| {
+            ConfigError::new(format!(
+                "the TLS {what} isn't PEM, or is cut off; give it from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----"
+            ))
+        })?;
     if certificates.is_empty() {
         return Err(ConfigError::new(format!(
             "the TLS {what} has no certificate; give PEM that begins with -----BEGIN CERTIFICATE-----"
         )));
     }
     Ok(certificates)
+}
+
+/// PEM with its line breaks. An environment variable often has `\n` written out instead, or spaces, and quotes around it.
+fn tidy(pem: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(pem).replace('\\', "\n\\");
+    let text = text.replace("\\n", "").replace("\\r", "").replace('\\', "");
+    let mut tidy = String::new();
+    let mut rest = text.as_str();
+    while let Some((_, section)) = rest.split_once("-----BEGIN ")
+        && let Some((label, section)) = section.split_once("-----")
+        && let end = format!("-----END {label}-----")
+        && let Some((content, after)) = section.split_once(&end)
+    {
+        let content: String = content.split_whitespace().collect();
+        tidy.extend(["-----BEGIN ", label, "-----\n", &content, "\n", &end, "\n"]);
+        rest = after;
+    }
+    // what is left may be a section without an end, which is an error
+    (tidy + rest).into_bytes()
 }

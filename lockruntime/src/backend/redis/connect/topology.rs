@@ -71,6 +71,22 @@ impl Topology {
         }
     }
 
+    /// See [`Supervisor::unused_record`]. `address` is that of a server with keys.
+    pub(in crate::backend::redis) fn unused_record(
+        &self,
+        address: &str,
+        name: &str,
+    ) -> Option<String> {
+        match self {
+            Self::Single(supervisor) => {
+                let _ = address;
+                supervisor.unused_record(name)
+            }
+            #[cfg(feature = "cluster")]
+            Self::Cluster(cluster) => cluster.unused_record(address, name),
+        }
+    }
+
     /// Keeps the connections open, forever.
     pub(in crate::backend::redis) async fn run(&self, channel: &str, notifier: &Notifier) {
         match self {

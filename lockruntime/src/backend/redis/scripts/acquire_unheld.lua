@@ -9,7 +9,7 @@ if not more then
     end
     keep_number(number)
     put(ticket, number, rest, lease)
-    return { 'HELD', now, number }
+    return { 'HELD', now, number, ticket }
   end
   if grant(first, arrival, entry, ends)[1] == 'SHARED' then return { 'SHARED', now } end
 end

@@ -165,6 +165,11 @@ impl Cluster {
         Ok(member.supervisor)
     }
 
+    /// See [`Supervisor::unused_record`].
+    pub(super) fn unused_record(&self, address: &str, name: &str) -> Option<String> {
+        self.supervisor(address).ok()?.unused_record(name)
+    }
+
     /// Requests a new map, because the current one may be old.
     pub(super) fn refresh(&self) {
         self.refresh.notify_one();
@@ -177,7 +182,8 @@ impl Cluster {
     }
 
     fn no_master(&self, slot: u16) -> BackendError {
-        if let Some(failure) = lock(&self.failure).clone() {
+        let failure = || lock(&self.failure).clone();
+        if let Some(failure) = self.server.awaits_credentials().or_else(failure) {
             return failure.into_error(&self.name);
         }
         BackendError::new(
@@ -197,7 +203,8 @@ impl Cluster {
                 run_all(made, channel, notifier).await;
             }
         };
-        future::join(members, self.keep_map(notifier)).await;
+        let credentials = self.server.keep_credentials_fresh(&self.name);
+        future::join3(members, self.keep_map(notifier), credentials).await;
     }
 
     async fn keep_map(&self, notifier: &Notifier) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use redis::RedisError;
 use redis::aio::MultiplexedConnection;
 
@@ -11,6 +12,7 @@ use super::endpoint_at;
 use super::slots::Slots;
 use crate::backend::redis::connect::endpoint::{Endpoint, without_timeouts};
 use crate::backend::redis::connect::failure::Failure;
+use crate::backend::redis::connect::login::Session;
 use crate::backend::redis::connect::queries::Queries;
 use crate::mutex::lock;
 
@@ -21,7 +23,7 @@ const STRAGGLERS: Duration = Duration::from_millis(30);
 pub(super) struct TopologyProbe {
     seeds: Vec<Arc<str>>,
     queries: Queries,
-    connections: Mutex<HashMap<Arc<str>, MultiplexedConnection>>,
+    connections: Mutex<HashMap<Arc<str>, (MultiplexedConnection, Session)>>,
 }
 
 impl TopologyProbe {
@@ -47,7 +49,7 @@ impl TopologyProbe {
             .map(|address| self.query_one(address, server))
             .collect();
         let (maps, failure) = self.queries.run(queries, STRAGGLERS).await;
-        Slots::of_most(&maps).ok_or(failure.unwrap_or(Failure::NoReply { tls: false }))
+        Slots::of_most(&maps).ok_or_else(|| failure.unwrap_or_else(|| server.no_reply()))
     }
 
     async fn query_one(
@@ -56,7 +58,8 @@ impl TopologyProbe {
         server: &Endpoint,
     ) -> Result<(Arc<str>, Slots), Failure> {
         let known = lock(&self.connections).remove(address);
-        let mut connection = match known {
+        let known = known.filter(|(_, session)| session.outdated().now_or_never().is_none());
+        let (mut connection, session) = match known {
             Some(connection) => connection,
             None => {
                 let endpoint = endpoint_at(address, server)?;
@@ -68,7 +71,7 @@ impl TopologyProbe {
             .await?
             .extract_error()?;
         // not before the reply, so that a connection without one is dropped
-        lock(&self.connections).insert(Arc::clone(address), connection);
+        lock(&self.connections).insert(Arc::clone(address), (connection, session));
         let slots = Slots::read(&reply, address).ok_or_else(|| {
             Failure::Redis(RedisError::from((
                 redis::ErrorKind::UnexpectedReturnType,

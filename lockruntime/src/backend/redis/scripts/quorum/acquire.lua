@@ -3,7 +3,7 @@
 -- ARGV: 1 to 4 as in ../acquire.lua, 5 the token, 16 digits, 6 arrival number, 7 for how many ms a node that lost its data doesn't count,
 --       8 and 9 run_id and start of the server, see quarantine_left
 -- Returns: {'STALE', now}                         the request came too late; nothing was changed
---          {'HELD', now}                          the ticket has the lock here, under this token
+--          {'HELD', now, token}                   the ticket has the lock here, under this token
 --          {'OLD', now, last}                     the token isn't greater than `last`, the node's last one
 --          {'EMPTY', now, left}                   the node has no data, and may have lost a lock; it counts again after `left` ms
 --          {'TAKEN', now, left, owner, rank}      another ticket has the lock, or waits before this one; owner: '' if the lock is free
@@ -22,7 +22,7 @@ if record then
     if string.sub(record, 60, 75) >= token then return { 'OLD', now, string.sub(record, 60, 75) } end
     keep_number(token)
     put(ticket, token, rest, math.max(left, lease))
-    return { 'HELD', now }
+    return { 'HELD', now, token }
   end
 end
 
@@ -53,4 +53,4 @@ if mode == 'queue' then
 end
 keep_number(token)
 put(ticket, token, rest, lease)
-return { 'HELD', now }
+return { 'HELD', now, token }

@@ -9,13 +9,13 @@ local own_limit = limit_of(rest)
 read_owner()
 if owner == ticket then
   if redis.call('PTTL', L) < tonumber(lease) then redis.call('PEXPIRE', L, lease) end
-  return { 'HELD', now, string.sub(record, 60, 75) }
+  return { 'HELD', now, string.sub(record, 60, 75), ticket }
 end
 if owner == ALL then
   local ends, token = held(ticket)
   if ends then
     if ends < now + lease then move(ticket, now + lease) end
-    return { 'HELD', now, token }
+    return { 'HELD', now, token, ticket }
   end
   if own_limit and own_limit ~= limit then
     drop(own_name)
@@ -34,7 +34,7 @@ if not more and (not first or first == own_name) and fits(own_limit) then
   -- the next tickets may be able to share the lock
   advance()
   forget_presences()
-  return { 'HELD', now, number }
+  return { 'HELD', now, number, ticket }
 end
 
 local left = redis.call('PTTL', L)

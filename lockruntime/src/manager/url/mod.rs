@@ -1,5 +1,7 @@
 //! Parses lock URLs.
 
+pub(super) mod typed;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
@@ -14,9 +16,11 @@ use crate::backend::quorum::QuorumBackend;
 use crate::backend::redis::RedisBackend;
 #[cfg(feature = "redis")]
 use crate::backend::redis::Servers;
+#[cfg(feature = "redis")]
+use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
 #[cfg(feature = "tls")]
-use crate::tls::TlsSettings;
+use crate::tls::{TlsFiles, TlsSettings};
 
 /// A parsed lock URL.
 pub(crate) struct Location {
@@ -30,8 +34,11 @@ pub(crate) struct Location {
     protocol: Protocol,
     /// Whether to subscribe to handoff messages. Otherwise waiters find their lock with the next heartbeat.
     subscribe: bool,
-    tls: TlsFiles,
+    tls: TlsParameters,
+    /// Where the servers' password comes from, if it can change.
+    pub(crate) changing: Changing,
     sentinel: Login,
+    pub(crate) sentinel_changing: Changing,
     confirm_replicas: Option<usize>,
 }
 
@@ -55,6 +62,39 @@ struct Login {
     password: Option<String>,
 }
 
+/// The sources of a password that can change. At most one may be given.
+#[derive(Default)]
+pub(crate) struct Changing {
+    file: Option<String>,
+    #[cfg(feature = "redis")]
+    pub(crate) function: Option<CredentialsSource>,
+}
+
+#[cfg(feature = "redis")]
+impl Changing {
+    /// `parameter` names the file. `is_fixed`: the URL contains a password too.
+    fn source(
+        &self,
+        parameter: &str,
+        is_fixed: bool,
+    ) -> Result<Option<CredentialsSource>, ConfigError> {
+        let twice = |one: &str, other: &str| {
+            Err(ConfigError::new(format!(
+                "the password is given twice, by {one} and by {other}; remove one of them"
+            )))
+        };
+        match (&self.file, &self.function) {
+            (Some(_), Some(function)) => twice(parameter, &function.name),
+            (Some(_), None) if is_fixed => twice("the lock URL", parameter),
+            (None, Some(function)) if is_fixed => twice("the lock URL", &function.name),
+            (Some(path), None) => CredentialsSource::file(parameter, path)
+                .map(Some)
+                .map_err(ConfigError::new),
+            (None, function) => Ok(function.clone()),
+        }
+    }
+}
+
 /// The protocol of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Protocol {
@@ -66,7 +106,7 @@ enum Protocol {
 
 /// Files with certificates and keys.
 #[derive(Debug, Default)]
-struct TlsFiles {
+struct TlsParameters {
     ca: Option<String>,
     certificate: Option<String>,
     key: Option<String>,
@@ -87,14 +127,16 @@ static OF_SEVERAL: [(&str, &str, Kind); 6] = [
 ];
 
 /// All query parameters. Each URL allows some of them.
-const PARAMETERS: [&str; 13] = [
+const PARAMETERS: [&str; 15] = [
     "app",
     "confirm_replicas",
     "db",
     "env",
     "pass",
+    "password_file",
     "protocol",
     "sentinel_password",
+    "sentinel_password_file",
     "sentinel_user",
     "subscribe",
     "tls_ca",
@@ -118,7 +160,8 @@ impl fmt::Debug for Location {
 
 impl Location {
     pub(crate) fn parse(text: &str) -> Result<Self, ConfigError> {
-        let text = &*unambiguous(text)?;
+        let text = typed::clean_url(text)?;
+        let text = &*unambiguous(&text)?;
         let (kind, first, others) = split(text);
         let others = others.iter().map(|url| read(url));
         let mut location = Self {
@@ -129,7 +172,9 @@ impl Location {
             environment: None,
             protocol: Protocol::default(),
             subscribe: true,
-            tls: TlsFiles::default(),
+            tls: TlsParameters::default(),
+            changing: Changing::default(),
+            sentinel_changing: Changing::default(),
             sentinel: Login::default(),
             confirm_replicas: None,
         };
@@ -170,6 +215,10 @@ impl Location {
                 }
                 "sentinel_user" if of_sentinels => self.sentinel.user = Some(value),
                 "sentinel_password" if of_sentinels => self.sentinel.password = Some(value),
+                "sentinel_password_file" if of_sentinels => {
+                    self.sentinel_changing.file = Some(value)
+                }
+                "password_file" if remote => self.changing.file = Some(value),
                 "db" if of_sentinels => database = Some(number(&value, "db")?),
                 "confirm_replicas" if remote && *kind != Kind::Quorum => {
                     self.confirm_replicas = Some(number(&value, "confirm_replicas")?);
@@ -209,13 +258,14 @@ impl Location {
         match self.url.scheme() {
             "memory" => Ok(Arc::new(MemoryBackend::new())),
             #[cfg(feature = "redis")]
-            "redis" | "redis+unix" => {
-                self.of_servers(Servers::new(self.hosts(), self.protocol.into())?)
-            }
+            "redis" | "redis+unix" => self.of_servers(self.servers(self.hosts())?),
             #[cfg(not(feature = "redis"))]
             scheme @ ("redis" | "redis+unix") => Err(without(scheme, "redis")),
             #[cfg(feature = "tls")]
-            "rediss" => self.tls_backend(&self.tls.read()?),
+            "rediss" => {
+                let files = self.tls.files()?;
+                self.tls_backend(files.read()?, Some(files).filter(|_| self.tls.any()))
+            }
             #[cfg(not(feature = "tls"))]
             "rediss" => {
                 // report the missing feature even if a file can't be read
@@ -232,6 +282,19 @@ impl Location {
     #[cfg(feature = "redis")]
     fn hosts(&self) -> impl Iterator<Item = &Url> {
         std::iter::once(&self.url).chain(&self.others)
+    }
+
+    #[cfg(feature = "redis")]
+    fn servers<'a>(&self, urls: impl IntoIterator<Item = &'a Url>) -> Result<Servers, ConfigError> {
+        let mut query = self.url.query_pairs();
+        let is_fixed = self.url.password().is_some() || query.any(|(name, _)| name == "pass");
+        let credentials = self.changing.source("password_file", is_fixed)?;
+        if self.sentinel_changing.function.is_some() && !matches!(self.kind, Kind::Sentinels(_)) {
+            return Err(ConfigError::new(
+                "sentinel_credentials needs a redis+sentinel:// URL",
+            ));
+        }
+        Servers::new(urls, self.protocol.into(), credentials)
     }
 
     /// Creates the backend for these servers.
@@ -256,7 +319,10 @@ impl Location {
             #[cfg(feature = "sentinel")]
             Kind::Sentinels(master) => {
                 let Login { user, password } = &self.sentinel;
-                let backend = servers.master(master, user.as_deref(), password.as_deref())?;
+                let source = (self.sentinel_changing)
+                    .source("sentinel_password_file", password.is_some())?;
+                let backend =
+                    servers.master(master, user.as_deref(), password.as_deref(), source)?;
                 Ok(Arc::new(backend))
             }
             #[cfg(not(feature = "sentinel"))]
@@ -270,7 +336,7 @@ impl Location {
 
     /// Creates the backend with certificates that don't come from the URL's files.
     #[cfg(feature = "tls")]
-    pub(crate) fn backend_with(&self, tls: &TlsSettings) -> Result<Arc<dyn Backend>, ConfigError> {
+    pub(crate) fn backend_with(&self, tls: TlsSettings) -> Result<Arc<dyn Backend>, ConfigError> {
         if self.url.scheme() != "rediss" {
             return Err(ConfigError::new(
                 "certificates for TLS were given, and the URL is without it; write rediss://",
@@ -281,17 +347,21 @@ impl Location {
                 "give certificates in the URL or in the builder, not in both",
             ));
         }
-        self.tls_backend(tls)
+        self.tls_backend(tls, None)
     }
 
     #[cfg(feature = "tls")]
-    fn tls_backend(&self, tls: &TlsSettings) -> Result<Arc<dyn Backend>, ConfigError> {
+    fn tls_backend(
+        &self,
+        tls: TlsSettings,
+        files: Option<TlsFiles>,
+    ) -> Result<Arc<dyn Backend>, ConfigError> {
         // the client library gets `redis://`, because this crate does the TLS handshake itself
         let plain = self
             .hosts()
             .map(|url| read(&url.as_str().replacen("rediss", "redis", 1)));
         let plain = plain.collect::<Result<Vec<_>, _>>()?;
-        self.of_servers(Servers::new(&plain, self.protocol.into())?.over_tls(tls)?)
+        self.of_servers(self.servers(&plain)?.over_tls(tls, files)?)
     }
 }
 
@@ -307,7 +377,7 @@ fn number<T: std::str::FromStr>(value: &str, name: &str) -> Result<T, ConfigErro
     number.ok_or_else(|| ConfigError::new(format!("the lock URL's {name} is a number")))
 }
 
-/// Removes the master's name from the path of sentinel URLs, and checks that cluster URLs have no database.
+/// Removes the master's name from the path of sentinel URLs.
 fn placed<'a>(
     kind: Kind,
     urls: impl Iterator<Item = &'a mut Url>,
@@ -335,23 +405,13 @@ fn placed<'a>(
             }
             Ok(Kind::Sentinels(master))
         }
-        Kind::Cluster => {
-            for url in urls {
-                if !["", "/", "/0"].contains(&url.path()) {
-                    return Err(ConfigError::new("a cluster has no database but 0"));
-                }
-            }
-            Ok(kind)
-        }
-        Kind::One | Kind::Quorum => Ok(kind),
+        Kind::One | Kind::Quorum | Kind::Cluster => Ok(kind),
     }
 }
 
 /// Prepares the text for a URL parser. Rejects a password with an unescaped `#` or `/`, because the parser would cut it there and look up
 /// the first part as the host.
 fn unambiguous(text: &str) -> Result<Cow<'_, str>, ConfigError> {
-    // a URL from a file with secrets ends with a line break
-    let text = text.trim();
     let ambiguous = |what: &str| {
         Err(ConfigError::new(format!(
             "the lock URL has {what}; in a user, a password or a parameter write # as %23, / as %2F, ? as %3F, @ as %40"
@@ -386,6 +446,9 @@ fn unambiguous(text: &str) -> Result<Cow<'_, str>, ConfigError> {
         return ambiguous("an @ behind a / or a ?");
     } else if authority.matches('@').count() > 1 {
         return ambiguous("more than one @ (several hosts share one user and password)");
+    } else {
+        let is_several = OF_SEVERAL.iter().any(|(several, ..)| *several == scheme);
+        typed::check_hosts(authority.rsplit('@').next().unwrap_or_default(), is_several)?;
     }
     // the parser would read a `+` in the query as a space
     Ok(match text.split_once('?') {
@@ -440,32 +503,21 @@ impl From<Protocol> for redis::ProtocolVersion {
 }
 
 #[cfg(feature = "tls")]
-impl TlsFiles {
+impl TlsParameters {
     fn any(&self) -> bool {
         self.ca.is_some() || self.certificate.is_some() || self.key.is_some()
     }
 
-    fn read(&self) -> Result<TlsSettings, ConfigError> {
-        let file = |name: &str, path: &str| {
-            std::fs::read(path).map_err(|error| {
-                ConfigError::new(format!(
-                    "the file of {name}, {path:?}, can't be read: {error}"
-                ))
-            })
-        };
-        let mut settings = TlsSettings::new();
-        if let Some(path) = &self.ca {
-            settings = settings.ca(file("tls_ca", path)?);
-        }
-        match (&self.certificate, &self.key) {
-            (Some(certificate), Some(key)) => {
-                Ok(settings.client(file("tls_cert", certificate)?, file("tls_key", key)?))
-            }
-            (None, None) => Ok(settings),
-            (Some(_), None) | (None, Some(_)) => Err(ConfigError::new(
+    fn files(&self) -> Result<TlsFiles, ConfigError> {
+        if self.certificate.is_some() != self.key.is_some() {
+            return Err(ConfigError::new(
                 "a client certificate needs both tls_cert and tls_key",
-            )),
+            ));
         }
+        Ok(TlsFiles {
+            ca: self.ca.clone(),
+            client: self.certificate.clone().zip(self.key.clone()),
+        })
     }
 }
 
@@ -479,7 +531,7 @@ fn unknown(scheme: &str, kind: &Kind, name: &str, secret: bool) -> ConfigError {
     };
     let mut known = vec!["app", "env"];
     if scheme != "memory" {
-        known.extend(["protocol", "subscribe"]);
+        known.extend(["protocol", "subscribe", "password_file"]);
     }
     match scheme {
         "redis+unix" => known.extend(["user", "pass", "db"]),
@@ -487,7 +539,12 @@ fn unknown(scheme: &str, kind: &Kind, name: &str, secret: bool) -> ConfigError {
         _ => {}
     }
     if let Kind::Sentinels(_) = kind {
-        known.extend(["db", "sentinel_user", "sentinel_password"]);
+        known.extend([
+            "db",
+            "sentinel_user",
+            "sentinel_password",
+            "sentinel_password_file",
+        ]);
     }
     if scheme != "memory" && *kind != Kind::Quorum {
         known.push("confirm_replicas");
@@ -517,6 +574,48 @@ mod tests {
         assert_eq!(location.environment.as_deref(), Some("test"));
         assert_eq!(location.url.as_str(), "redis://localhost/2");
         assert_eq!(location.protocol, Protocol::Resp3);
+    }
+
+    #[test]
+    fn a_url_as_people_type_it_is_the_clean_url() {
+        for (typed, clean) in [
+            ("\"redis://u:p@a:1/2\"", "redis://u:p@a:1/2"),
+            ("\u{feff}'redis://a'\r\n", "redis://a"),
+            (" \u{201c}redis://a\u{201d}\u{200b}", "redis://a"),
+            ("LOCK_URL=\"redis://a\"", "redis://a"),
+            ("export REDIS_URL=redis://a", "redis://a"),
+            ("redis-cli -u redis://a", "redis://a"),
+            ("redis://:it's@a", "redis://:it's@a"),
+            ("valkey://:valkey@a", "redis://:valkey@a"),
+            ("VALKEYS://a", "rediss://a"),
+            ("valkey+unix:///run/a.sock", "redis+unix:///run/a.sock"),
+            ("unix:///run/a.sock", "redis+unix:///run/a.sock"),
+            ("valkeys+cluster://a,b", "rediss+cluster://a,b"),
+            ("Valkey+Sentinel://a, b/m", "redis+sentinel://a,b/m"),
+        ] {
+            let [typed, clean] = [typed, clean].map(|text| Location::parse(text).unwrap());
+            assert_eq!((typed.url, typed.others), (clean.url, clean.others));
+            assert_eq!(typed.kind, clean.kind);
+        }
+    }
+
+    #[test]
+    fn a_url_that_cannot_be_cleaned_is_refused_with_the_cause() {
+        for (typed, cause) in [
+            ("\"redis://:secret@a", "quote"),
+            ("redis://:secret@a\"", "quote"),
+            ("see redis://:secret@a", "before its scheme"),
+            ("redis://:secret@${HOST}:6379", "placeholder"),
+            ("redis://:secret@<host>", "placeholder"),
+            ("redis://:secret@a:1,b:2", "redis+cluster://"),
+            ("redis://:secret@a\u{200b}b", "U+200B"),
+            ("a:6380,password=secret,ssl=True", "connection string"),
+            ("redis-cli --tls -u redis://:secret@a", "rediss://"),
+        ] {
+            let message = wrong(typed);
+            assert!(message.contains(cause), "{typed}: {message}");
+            assert!(!message.contains("secret"), "{message}");
+        }
     }
 
     #[test]
@@ -581,11 +680,12 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_has_one_database() {
+    fn a_cluster_can_have_a_database() {
         let location = Location::parse("rediss+cluster://u:p@a:1,b:2?env=x").unwrap();
         assert_eq!(location.kind, Kind::Cluster);
         assert_eq!(location.url.as_str(), "rediss://u:p@a:1");
-        assert!(wrong("redis+cluster://a,b/1").contains("database"));
+        let location = Location::parse("redis+cluster://a,b/1").unwrap();
+        assert_eq!(location.others[0].as_str(), "redis://b/1");
     }
 
     #[test]

@@ -1,0 +1,50 @@
+//! Finds out whether a proxy closes the connection at a command that it doesn't know, as twemproxy does.
+//!
+//! Locks need only scripts. But `INFO` would close the connection that they use, so it is tried on another connection first.
+
+use std::time::Duration;
+
+use tokio::sync::OnceCell;
+
+use super::endpoint::{Endpoint, without_timeouts};
+use crate::clock;
+
+/// How long the trial may take, with the time to connect.
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// What is known about the proxy before one connection's server.
+pub(super) struct StrictProxy {
+    /// `None` if there is no reason to expect such a proxy.
+    suspected: Option<Box<Endpoint>>,
+    found: OnceCell<bool>,
+}
+
+impl StrictProxy {
+    pub(super) fn new(suspected: Option<&Endpoint>) -> Self {
+        Self {
+            found: OnceCell::new_with(suspected.is_none().then_some(false)),
+            suspected: suspected.cloned().map(Box::new),
+        }
+    }
+
+    /// Whether there is such a proxy, if that is known. Needs no timer.
+    pub(super) fn known(&self) -> Option<bool> {
+        self.found.get().copied()
+    }
+
+    /// Whether there is such a proxy. `None` if the trial got no connection or no reply.
+    pub(super) async fn find(&self) -> Option<bool> {
+        let Some(endpoint) = &self.suspected else {
+            return Some(false);
+        };
+        let trial = || async {
+            let (mut connection, _) = endpoint.connect(without_timeouts()).await.map_err(drop)?;
+            let mut info = redis::cmd("INFO");
+            // an error of the server is a reply too
+            let reply = connection.send_packed_command(info.arg("server")).await;
+            Ok::<_, ()>(reply.is_err())
+        };
+        let found = clock::within(LIMIT, self.found.get_or_try_init(trial)).await;
+        found?.ok().copied()
+    }
+}

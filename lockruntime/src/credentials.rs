@@ -1,0 +1,167 @@
+//! User and password that change while the program runs.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use crate::clock;
+
+/// How often a password file is read for the connections that are open.
+const FILE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// User and password for Redis, and how long they last. The function of
+/// [`LockManagerBuilder::credentials`](crate::LockManagerBuilder::credentials) returns them. `Debug` shows neither.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use lockruntime::Credentials;
+///
+/// # let token = "";
+/// let credentials = Credentials::new("payments", token).valid_for(Duration::from_secs(15 * 60));
+/// ```
+#[derive(Clone)]
+#[must_use = "return them from the function of LockManagerBuilder::credentials"]
+pub struct Credentials {
+    pub(crate) user: Option<String>,
+    pub(crate) password: String,
+    pub(crate) lasts: Option<Duration>,
+}
+
+impl Credentials {
+    /// A user with its password or token. An empty user counts as not given, see [`password`](Self::password).
+    pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
+        Self {
+            user: Some(user.into()).filter(|user| !user.is_empty()),
+            password: password.into(),
+            lasts: None,
+        }
+    }
+
+    /// A password or token for the user in the URL. If the URL names no user, the user is `default`.
+    pub fn password(password: impl Into<String>) -> Self {
+        Self::new("", password)
+    }
+
+    /// The credentials expire after this time. The manager asks for new ones when half of it has passed.
+    pub fn valid_for(mut self, time: Duration) -> Self {
+        self.lasts = Some(time);
+        self
+    }
+
+    /// Like [`valid_for`](Self::valid_for), with the time at which the credentials expire.
+    pub fn valid_until(self, end: SystemTime) -> Self {
+        self.valid_for(end.duration_since(clock::wall_time()).unwrap_or_default())
+    }
+
+    /// Whether both have the same user and password.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.user == other.user && self.password == other.password
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials")
+            .field("valid_for", &self.lasts)
+            .finish_non_exhaustive()
+    }
+}
+
+/// One call of a [`CredentialsSource`]. It stays on its thread.
+type Call<'a> = Pin<Box<dyn Future<Output = Result<Credentials, String>> + 'a>>;
+
+trait Function: Send + Sync {
+    fn call(&self) -> Call<'_>;
+}
+
+impl<F, E> Function for F
+where
+    F: AsyncFn() -> Result<Credentials, E> + Send + Sync,
+    E: fmt::Display,
+{
+    fn call(&self) -> Call<'_> {
+        Box::pin(async { self().await.map_err(|error| format!("{error:#}")) })
+    }
+}
+
+/// Where credentials come from: the application's function, or a file.
+#[derive(Clone)]
+pub(crate) struct CredentialsSource {
+    /// What errors call it.
+    pub(crate) name: String,
+    /// How often to ask although no credentials expire.
+    pub(crate) interval: Option<Duration>,
+    function: Arc<dyn Function>,
+}
+
+impl CredentialsSource {
+    /// `setting`: the builder's method that got the function.
+    pub(crate) fn function<F, E>(setting: &str, function: F) -> Self
+    where
+        F: AsyncFn() -> Result<Credentials, E> + Send + Sync + 'static,
+        E: fmt::Display,
+    {
+        Self {
+            name: format!("the {setting} function {}", std::any::type_name::<F>()),
+            interval: None,
+            function: Arc::new(function),
+        }
+    }
+
+    /// `parameter`: the URL's parameter that names the file. The error says why the file can't be used now.
+    pub(crate) fn file(parameter: &str, path: &str) -> Result<Self, String> {
+        let (name, path) = (format!("the {parameter} {path:?}"), PathBuf::from(path));
+        let read = move || {
+            let text = std::fs::read_to_string(&path);
+            password_in(&text.map_err(|error| format!("it can't be read: {error}"))?)
+        };
+        drop(read().map_err(|reason| format!("{name} failed: {reason}"))?);
+        Ok(Self {
+            name,
+            interval: Some(FILE_INTERVAL),
+            function: Arc::new(async move || read()),
+        })
+    }
+
+    pub(crate) fn call(&self) -> Call<'_> {
+        self.function.call()
+    }
+}
+
+/// The password in a file's text, without what editors and `echo` add.
+fn password_in(text: &str) -> Result<Credentials, String> {
+    let password = text.trim_start_matches('\u{feff}');
+    match password.trim_end_matches(['\r', '\n']) {
+        "" => Err("it is empty".to_owned()),
+        password if password.contains('\n') => {
+            Err("it has several lines; write only the password into it".to_owned())
+        }
+        password => Ok(Credentials::password(password)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_shows_neither_user_nor_password() {
+        let credentials = Credentials::new("SECRET", "SECRET").valid_for(Duration::from_secs(1));
+        assert_eq!(
+            format!("{credentials:?}"),
+            "Credentials { valid_for: Some(1s), .. }"
+        );
+    }
+
+    #[test]
+    fn a_file_holds_one_line_whose_spaces_count() {
+        for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \n\n"] {
+            assert_eq!(password_in(text).unwrap().password, "a b ", "{text:?}");
+        }
+        assert_eq!(password_in("\n").unwrap_err(), "it is empty");
+        assert!(password_in("user\nword").unwrap_err().contains("lines"));
+    }
+}
