@@ -70,10 +70,10 @@ impl Fault {
         self.from <= to && from <= self.to
     }
 
-    /// Whether it concerned this worker.
+    /// Whether it concerned this worker. A rotation concerns nobody, so a call or a lock that is lost to one is a broken promise.
     #[must_use]
     pub fn concerns(&self, worker: usize) -> bool {
-        self.worker.is_none_or(|of| of == worker)
+        self.kind != Kind::PasswordRotated && self.worker.is_none_or(|of| of == worker)
     }
 }
 

@@ -71,6 +71,8 @@ pub enum Kind {
     ServerFull,
     /// The server has reached `maxclients`. All clients have to reconnect, and are refused.
     ClientsRefused,
+    /// The workers' password changes on all servers, and the connections that used the old one are closed. It excuses nothing.
+    PasswordRotated,
     /// `FLUSHALL`.
     DataFlushed,
     /// The server's wall clock is set forward by more than all leases.
@@ -156,6 +158,7 @@ impl Kind {
         !matches!(
             self,
             Self::ClientsKilled
+                | Self::PasswordRotated
                 | Self::SubscribersKilled
                 | Self::ScriptsFlushed
                 | Self::AnnouncementsLost
@@ -185,6 +188,7 @@ impl Kind {
             | Self::ScriptsFlushed
             | Self::DataFlushed
             | Self::ServerClockForward => (0, 1),
+            Self::PasswordRotated => (0, 60),
             Self::WorkerPausedShort => (100, 450),
             Self::WorkerPausedLong => (2_100, 3_000),
             Self::OneReplyLost | Self::OneRequestLost => (1_000, 1_500),

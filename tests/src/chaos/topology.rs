@@ -18,7 +18,7 @@ pub enum Topology {
     Cluster,
 }
 
-const OF_ONE_SERVER: [Kind; 12] = [
+const OF_ONE_SERVER: [Kind; 13] = [
     Kind::ServerRestarted,
     Kind::ServerRestartedEmpty,
     Kind::ServerPaused,
@@ -28,13 +28,14 @@ const OF_ONE_SERVER: [Kind; 12] = [
     Kind::ClientsPaused,
     Kind::ClientsRefused,
     Kind::ServerFull,
+    Kind::PasswordRotated,
     Kind::DataFlushed,
     Kind::ServerClockForward,
     Kind::ServerClockBack,
 ];
 
 /// Faults of a single server affect the master.
-const OF_A_NAME: [Kind; 7] = [
+const OF_A_NAME: [Kind; 8] = [
     Kind::NameMoved,
     Kind::ClientsKilled,
     Kind::SubscribersKilled,
@@ -42,10 +43,11 @@ const OF_A_NAME: [Kind; 7] = [
     Kind::ClientsPaused,
     Kind::ClientsRefused,
     Kind::ServerFull,
+    Kind::PasswordRotated,
 ];
 
 /// Faults of a single server affect one of the masters.
-const OF_A_QUORUM: [Kind; 13] = [
+const OF_A_QUORUM: [Kind; 14] = [
     Kind::ServerRestarted,
     Kind::ServerPaused,
     Kind::ClientsKilled,
@@ -54,6 +56,7 @@ const OF_A_QUORUM: [Kind; 13] = [
     Kind::ClientsPaused,
     Kind::ClientsRefused,
     Kind::ServerFull,
+    Kind::PasswordRotated,
     Kind::ServerClockForward,
     Kind::ServerClockBack,
     Kind::MinorityPaused,
@@ -62,7 +65,7 @@ const OF_A_QUORUM: [Kind; 13] = [
 ];
 
 /// Faults of a single server affect the master.
-const OF_SENTINELS: [Kind; 9] = [
+const OF_SENTINELS: [Kind; 10] = [
     Kind::MasterReplaced,
     Kind::MasterFrozen,
     Kind::MasterSwapped,
@@ -72,10 +75,11 @@ const OF_SENTINELS: [Kind; 9] = [
     Kind::ClientsPaused,
     Kind::ClientsRefused,
     Kind::ServerFull,
+    Kind::PasswordRotated,
 ];
 
 /// Faults of a single server affect any of the masters.
-const OF_A_CLUSTER: [Kind; 10] = [
+const OF_A_CLUSTER: [Kind; 11] = [
     Kind::MasterReplaced,
     Kind::MasterFrozen,
     Kind::MasterSwapped,
@@ -86,6 +90,7 @@ const OF_A_CLUSTER: [Kind; 10] = [
     Kind::ClientsPaused,
     Kind::ClientsRefused,
     Kind::ServerFull,
+    Kind::PasswordRotated,
 ];
 
 impl Topology {

@@ -8,13 +8,14 @@ use tests::chaos::plan::{Kind, OF_PACKETS, QUIET_FROM};
 use tests::chaos::{nanos, now, payments, plan};
 use tests::fault::Firewall;
 use tests::register::Register;
+use tests::server::Passwords;
 use tests::{RedisServer, tidy, timing};
 
 use crate::arguments::Arguments;
 use crate::nemesis::{Record, Worker, disturb, lane, partition};
 use crate::observer::Observer;
-use crate::stage;
 use crate::worker::Setup;
+use crate::{rotation, stage};
 
 const TASKS: u64 = 3;
 
@@ -45,7 +46,8 @@ pub(crate) fn run(arguments: &Arguments) {
         folder.join("plan.txt").display()
     ));
 
-    let mut stage = stage::start(arguments.topology);
+    let passwords = &Passwords::create(folder);
+    let mut stage = stage::start(arguments.topology, &passwords.settings());
     let firewall = Firewall::of_own_network();
     let register = Register::start();
     let record = Arc::new(Record::create(&folder.join("faults.txt")));
@@ -89,7 +91,11 @@ pub(crate) fn run(arguments: &Arguments) {
         let (record, of_servers, stage) = (&*record, &of_servers, &mut stage);
         scope.spawn(move || {
             lane(of_servers, times, record, |planned| {
-                Some(stage.disturb(planned))
+                Some(if planned.kind == Kind::PasswordRotated {
+                    rotation::rotate(passwords, &**stage, planned)
+                } else {
+                    stage.disturb(planned)
+                })
             })
         });
         lane(&of_workers, times, record, |planned| {

@@ -7,6 +7,7 @@ mod driver;
 mod nemesis;
 mod observer;
 mod payer;
+mod rotation;
 mod stage;
 mod worker;
 

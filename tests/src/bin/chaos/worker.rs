@@ -69,7 +69,7 @@ pub(crate) fn main(setup: &str) {
 }
 
 fn manager_of(setup: &Setup) -> LockManager {
-    LockManager::builder()
+    crate::rotation::manager_builder(&setup.journal, setup.seed)
         .url(&setup.url)
         .heartbeat(timing::heartbeat())
         .presence_timeout(timing::presence())

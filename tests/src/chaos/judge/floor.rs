@@ -72,12 +72,12 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
         .iter()
         .filter(|access| !access.accepted)
         .count();
-    if run.seconds >= LONG && refused == 0 {
+    if run.seconds >= LONG && run.only.is_empty() && refused == 0 {
         verdict
             .wrong
             .push("the store had nothing to refuse: no stale holder ever came to it".to_owned());
     }
-    if run.seconds >= LONG && run.topology != Topology::Quorum {
+    if run.seconds >= LONG && run.only.is_empty() && run.topology != Topology::Quorum {
         let steps = || evidence.payments.values().flatten().map(|entry| entry.step);
         for (what, count) in [
             (

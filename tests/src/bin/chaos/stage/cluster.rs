@@ -3,6 +3,7 @@
 use tests::chaos::plan::{Kind, Planned};
 use tests::chaos::{key, now};
 use tests::fault::Proxy;
+use tests::server::Settings;
 use tests::topology::{Topology, is_master};
 use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, timing, topology};
@@ -13,8 +14,8 @@ use super::{Clock, Stage};
 pub(super) struct Cluster(topology::Cluster);
 
 impl Cluster {
-    pub(super) fn start() -> Self {
-        Self(topology::Cluster::start())
+    pub(super) fn start(settings: &Settings) -> Self {
+        Self(topology::Cluster::with(settings))
     }
 
     /// Waits until a replica has replaced a failed master.

@@ -17,8 +17,8 @@ pub(super) struct Managed {
 }
 
 impl Managed {
-    pub(super) fn start() -> Self {
-        let settings = Settings::default().line("repl-diskless-sync-delay 0");
+    pub(super) fn start(settings: &Settings) -> Self {
+        let settings = settings.clone().line("repl-diskless-sync-delay 0");
         let master = RedisServer::with(settings.clone());
         let replica = settings.line(&format!("replicaof 127.0.0.1 {}", master.port()));
         let name = Proxy::before(&master.address());

@@ -11,6 +11,7 @@ use tests::RedisServer;
 use tests::chaos::plan::Planned;
 use tests::chaos::topology::Topology;
 use tests::fault::Proxy;
+use tests::server::Settings;
 
 use crate::clock::Clock;
 use cluster::Cluster;
@@ -51,17 +52,26 @@ pub(crate) trait Stage: Send {
         &[]
     }
 
+    /// The servers that keep data.
+    fn data_servers(&self) -> Vec<&RedisServer> {
+        let sentinels: Vec<_> = self.sentinels().iter().map(RedisServer::port).collect();
+        let servers = self.servers();
+        servers
+            .filter(|server| !sentinels.contains(&server.port()))
+            .collect()
+    }
+
     /// Causes a fault. Returns when it began and ended.
     fn disturb(&mut self, planned: &Planned) -> (u64, u64);
 }
 
-/// Starts the servers.
-pub(crate) fn start(topology: Topology) -> Box<dyn Stage> {
+/// Starts the servers. All that keep data have these settings, and more.
+pub(crate) fn start(topology: Topology, settings: &Settings) -> Box<dyn Stage> {
     match topology {
-        Topology::Standalone => Box::new(Standalone::start()),
-        Topology::Managed => Box::new(Managed::start()),
-        Topology::Quorum => Box::new(Quorum::start()),
-        Topology::Sentinel => Box::new(Sentinel::start()),
-        Topology::Cluster => Box::new(Cluster::start()),
+        Topology::Standalone => Box::new(Standalone::start(settings)),
+        Topology::Managed => Box::new(Managed::start(settings)),
+        Topology::Quorum => Box::new(Quorum::start(settings)),
+        Topology::Sentinel => Box::new(Sentinel::start(settings)),
+        Topology::Cluster => Box::new(Cluster::start(settings)),
     }
 }

@@ -6,6 +6,7 @@ use lockruntime::LockManager;
 use tests::chaos::now;
 use tests::chaos::plan::{CLOCK_FORWARD, Kind, Planned};
 use tests::fault::Proxy;
+use tests::server::Settings;
 use tests::{RedisServer, masters, timing};
 
 use super::{Clock, Node, Stage};
@@ -17,8 +18,8 @@ const MAJORITY: usize = 3;
 pub(super) struct Quorum(Vec<Node>);
 
 impl Quorum {
-    pub(super) fn start() -> Self {
-        let nodes: Vec<_> = (0..MASTERS).map(|_| Node::start()).collect();
+    pub(super) fn start(settings: &Settings) -> Self {
+        let nodes: Vec<_> = (0..MASTERS).map(|_| Node::start(settings)).collect();
         // Use the quorum before the faults begin. If a fault interrupts the first call, the masters may not count for a minute.
         let hosts: Vec<_> = nodes.iter().map(|node| node.server.address()).collect();
         let locks = LockManager::from_url(&masters::redlock("", &hosts)).expect("the URL is valid");

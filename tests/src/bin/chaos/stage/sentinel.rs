@@ -5,6 +5,7 @@ use std::time::Instant;
 use tests::chaos::now;
 use tests::chaos::plan::{Kind, Planned};
 use tests::fault::Proxy;
+use tests::server::Settings;
 use tests::topology::{MASTER, Topology, is_master};
 use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, timing, topology};
@@ -15,8 +16,12 @@ use super::{Clock, Stage};
 pub(super) struct Sentinel(topology::Sentinel);
 
 impl Sentinel {
-    pub(super) fn start() -> Self {
-        Self(topology::Sentinel::start())
+    pub(super) fn start(settings: &Settings) -> Self {
+        Self(topology::Sentinel::with(
+            settings,
+            &Settings::default(),
+            &[],
+        ))
     }
 
     /// Starts a manual failover. If several sentinels start one at the same time, they all give up, so the request is repeated.

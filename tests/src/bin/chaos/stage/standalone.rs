@@ -4,14 +4,15 @@ use tests::RedisServer;
 use tests::chaos::now;
 use tests::chaos::plan::{Kind, Planned};
 use tests::fault::Proxy;
+use tests::server::Settings;
 
 use super::{Clock, Node, Stage};
 
 pub(super) struct Standalone(Node);
 
 impl Standalone {
-    pub(super) fn start() -> Self {
-        Self(Node::start())
+    pub(super) fn start(settings: &Settings) -> Self {
+        Self(Node::start(settings))
     }
 }
 
