@@ -24,6 +24,7 @@
 //! A nested call can be dropped at any point, because it has nothing in the storage: [`WaitingCall`] removes its wait, and
 //! [`NestedPermit`] ends its turn.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -37,6 +38,7 @@ use crate::acquisition::CallSpec;
 use crate::clock::{self, Moment};
 use crate::error::{LockError, LossReason};
 use crate::guard::{HeldLock, KeyHold};
+use crate::key::LockKey;
 use crate::mutex::lock;
 use crate::options::{Mode, Sharing};
 use crate::run_to_end;
@@ -49,7 +51,10 @@ tokio::task_local! {
     static CHAIN: (Option<task::Id>, Arc<ChainEntry>);
 }
 
-/// One key of a running function, and the function that called it. A function of several keys has an entry for each.
+/// How deep locked calls can be nested. Each level takes a part of the stack, and this many fit into the 2 MiB of a thread.
+const DEEPEST: u16 = 256;
+
+/// One key of a running function, and the function that called it. The entry of a function's first key stands for the function.
 pub(crate) struct ChainEntry {
     /// All keys that the function holds.
     lock: HeldLock,
@@ -60,12 +65,16 @@ pub(crate) struct ChainEntry {
     pub(crate) sharing: Sharing,
     /// Locked by the nested call that runs under this key, or by several readers. Most functions have no nested calls.
     turn: OnceLock<Arc<RwLock<()>>>,
+    /// The entries of the function's other keys, sorted by record. They have no `others` and no `outer`.
+    others: Vec<Arc<Self>>,
     outer: Option<Arc<Self>>,
-    /// Only used in the outermost entry.
+    /// How many functions are around this one.
+    depth: u16,
+    /// The same in all entries of a call chain. A single function only gets it with its first nested call.
     turns: OnceLock<Arc<Turns>>,
     /// The permit under which this function runs, if it is a nested one.
     permit: Option<u64>,
-    /// The address of the waker with which the function was last polled (invariant 4). Only set in a function's last entry.
+    /// The address of the waker with which the function was last polled (invariant 4).
     waker: AtomicUsize,
 }
 
@@ -76,27 +85,52 @@ pub(crate) struct NewEntry {
 }
 
 impl ChainEntry {
-    /// Adds entries for a function that starts with these keys.
+    /// The entry for a function that starts with these keys, which are sorted by record.
     pub(crate) fn begin(
         lock: &HeldLock,
         keys: impl IntoIterator<Item = NewEntry>,
         watchdog: &Watchdog,
         sharing: Sharing,
     ) -> Option<Arc<Self>> {
-        let begin = |outer: Option<Arc<Self>>, new: NewEntry| {
-            Some(Arc::new(Self {
-                lock: lock.clone(),
-                key: new.key,
-                watchdog: watchdog.clone(),
-                sharing,
-                turn: OnceLock::new(),
-                outer,
-                turns: OnceLock::new(),
-                permit: new.permit,
-                waker: AtomicUsize::new(0),
-            }))
+        let entry = |new: NewEntry| Self {
+            lock: lock.clone(),
+            key: new.key,
+            watchdog: watchdog.clone(),
+            sharing,
+            turn: OnceLock::new(),
+            others: Vec::new(),
+            outer: None,
+            depth: 0,
+            turns: OnceLock::new(),
+            permit: new.permit,
+            waker: AtomicUsize::new(0),
         };
-        keys.into_iter().fold(innermost(), begin)
+        let mut keys = keys.into_iter();
+        let mut first = entry(keys.next()?);
+        if let Some(outer) = innermost() {
+            first.turns = Arc::clone(outer.turns()).into();
+            (first.depth, first.outer) = (outer.depth + 1, Some(outer));
+        }
+        for key in keys {
+            let turns = Arc::clone(first.turns()).into();
+            first.others.push(Arc::new(Self {
+                turns,
+                ..entry(key)
+            }));
+        }
+        Some(Arc::new(first))
+    }
+
+    /// This function's entry for a record of this watchdog, unless it is that of a nested function that has ended.
+    fn holding(self: &Arc<Self>, watchdog: &Watchdog, record: &str) -> Option<&Arc<Self>> {
+        let compare = |entry: &Arc<Self>| (*entry.key.acquisition.spec.record).cmp(record);
+        let entry = match compare(self).is_eq() {
+            true => self,
+            false => self
+                .others
+                .get(self.others.binary_search_by(compare).ok()?)?,
+        };
+        (entry.watchdog.is(watchdog) && !entry.key.function_has_ended()).then_some(entry)
     }
 
     /// All keys that the function holds.
@@ -147,26 +181,18 @@ impl ChainEntry {
     }
 
     /// Whether this entry's function is being polled with this waker. Only called inside of that poll.
-    fn has_waker(self: &Arc<Self>, waker: usize) -> bool {
-        let mut last = 0;
-        for entry in entries() {
-            let own = entry.waker.load(Ordering::Relaxed);
-            last = if own == 0 { last } else { own };
-            if Arc::ptr_eq(&entry, self) {
-                return last == waker;
-            }
-        }
-        false
+    fn has_waker(&self, waker: usize) -> bool {
+        let record = &self.key.acquisition.spec.record;
+        let function = entries().find(|entry| entry.holding(&self.watchdog, record).is_some());
+        function.is_some_and(|function| function.waker.load(Ordering::Relaxed) == waker)
     }
 
     fn turn(&self) -> &Arc<RwLock<()>> {
         self.turn.get_or_init(Arc::default)
     }
 
-    /// The turns of the outermost call.
     fn turns(&self) -> &Arc<Turns> {
-        let outermost = std::iter::successors(Some(self), |entry| entry.outer.as_deref()).last();
-        outermost.unwrap_or(self).turns.get_or_init(Arc::default)
+        self.turns.get_or_init(Arc::default)
     }
 
     fn try_turn(&self, sharing: Sharing) -> Option<TurnGuard> {
@@ -222,14 +248,25 @@ fn innermost() -> Option<Arc<ChainEntry>> {
     (owner == task::try_id()).then_some(entry)
 }
 
-/// The entries of this call chain, from the innermost one.
+/// The functions of this call chain, from the innermost one.
 fn entries() -> impl Iterator<Item = Arc<ChainEntry>> {
     std::iter::successors(innermost(), |entry| entry.outer.clone())
 }
 
-/// Whether a call that is made now is part of work that has begun.
-pub(crate) fn is_inner() -> bool {
-    innermost().is_some() || run_to_end::has_begun()
+/// Whether a call that is made now is part of work that has begun. An error if it would be nested too deep.
+pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
+    match innermost() {
+        None => Ok(run_to_end::has_begun()),
+        Some(outer) if outer.depth + 1 < DEEPEST => Ok(true),
+        Some(_) => Err(LockError::InvalidKey {
+            template: key.shown().to_owned(),
+            mode,
+            reason: format!(
+                "locked calls can be nested {DEEPEST} deep at most; use a loop, or lock all keys in one call"
+            ),
+            misused: true,
+        }),
+    }
 }
 
 /// A call of this call chain ends with this error. Notes in the error whether outer functions have begun, and tells those with `once` if the
@@ -282,13 +319,7 @@ pub fn current() -> Option<HeldLock> {
 /// The innermost function of this call chain that holds this key of this manager. A function that has ended, has released the key, or
 /// runs on after a loss, doesn't hold it.
 pub(crate) fn holder(watchdog: &Watchdog, record: &str) -> Option<Arc<ChainEntry>> {
-    let mut entry = innermost()?;
-    while *entry.key.acquisition.spec.record != *record
-        || !entry.watchdog.is(watchdog)
-        || entry.key.function_has_ended()
-    {
-        entry = Arc::clone(entry.outer.as_ref()?);
-    }
+    let entry = entries().find_map(|function| function.holding(watchdog, record).cloned())?;
     covers(&entry.key, clock::now()).then_some(entry)
 }
 
@@ -321,9 +352,7 @@ impl Drop for NestedPermit {
     fn drop(&mut self) {
         // before the next call gets the turn (invariant 2)
         self.key.end_nested();
-        lock(&self.turns.0)
-            .held
-            .retain(|(permit, _)| *permit != self.id);
+        lock(&self.turns.0).held.remove(&self.id);
     }
 }
 
@@ -335,7 +364,7 @@ struct Turns(Mutex<AllTurns>);
 struct AllTurns {
     last: u64,
     /// The id of each permit, and the address of its turn.
-    held: Vec<(u64, usize)>,
+    held: BTreeMap<u64, usize>,
     /// Calls that wait: their id, the permits under which they run, and the address of the turn that they wait for.
     waiting: Vec<(u64, Vec<u64>, usize)>,
 }
@@ -352,7 +381,7 @@ impl AllTurns {
             return false;
         }
         seen.push(awaited);
-        let holders = self.held.iter().filter(|(_, turn)| *turn == awaited);
+        let holders = self.held.iter().filter(|(_, turn)| **turn == awaited);
         holders.into_iter().any(|(holder, _)| {
             let inside = |(_, permits, _): &&(u64, Vec<u64>, usize)| permits.contains(holder);
             under.contains(holder)
@@ -371,7 +400,7 @@ impl Turns {
     ) -> NestedPermit {
         let mut all = lock(&self.0);
         let id = all.next();
-        all.held.push((id, Arc::as_ptr(mutex).addr()));
+        all.held.insert(id, Arc::as_ptr(mutex).addr());
         NestedPermit {
             id,
             turns: Arc::clone(self),
@@ -387,7 +416,10 @@ impl Turns {
         taken: &[NestedPermit],
     ) -> Option<WaitingCall> {
         let mut under: Vec<_> = taken.iter().map(|permit| permit.id).collect();
-        under.extend(entries().filter_map(|entry| entry.permit));
+        for function in entries() {
+            let others = function.others.iter().filter_map(|entry| entry.permit);
+            under.extend(function.permit.into_iter().chain(others));
+        }
         let awaited = Arc::as_ptr(mutex).addr();
         let mut all = lock(&self.0);
         // invariant 3
@@ -422,7 +454,7 @@ mod tests {
     fn a_circle_of_any_length_is_found() {
         // three functions, each with a turn of its own (1, 2, 3), of which two wait for the next one's
         let all = AllTurns {
-            held: vec![(1, 10), (2, 20), (3, 30)],
+            held: [(1, 10), (2, 20), (3, 30)].into(),
             waiting: vec![(4, vec![1], 20), (5, vec![2], 30)],
             ..AllTurns::default()
         };

@@ -6,6 +6,7 @@ mod drop_order;
 mod exclusion;
 mod guard;
 mod holding;
+mod limits;
 mod manager;
 mod or_else;
 mod outcomes;

@@ -18,6 +18,7 @@ mod field;
 mod first;
 mod floor;
 mod handoff;
+mod limits;
 mod memory;
 mod passing;
 mod peers;
@@ -40,7 +41,7 @@ use report::Report;
 /// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
 
-const SECTIONS: [Section; 13] = [
+const SECTIONS: [Section; 14] = [
     Section("uncontended", true, uncontended::run),
     Section("handoff", true, handoff::run),
     Section("processes", true, processes::run),
@@ -48,6 +49,7 @@ const SECTIONS: [Section; 13] = [
     Section("safety", true, safety::run),
     Section("crowd", false, crowd::run),
     Section("memory", false, memory::run),
+    Section("limits", false, limits::run),
     Section("first", false, first::run),
     Section("counts", false, counts::run),
     Section("quorum", false, quorum::run),

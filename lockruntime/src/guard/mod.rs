@@ -52,10 +52,18 @@ impl LockGuard {
         }
     }
 
-    /// Adds a key to the guard.
-    pub(crate) fn add(&mut self, key: KeyHold) {
-        let keys = self.lock.keys().cloned().chain([key]);
-        self.lock = HeldLock::of_keys(keys.collect(), self.watchdog.downgrade());
+    /// One guard in place of several. `None` if there is none.
+    pub(crate) fn joined(mut guards: Vec<Self>) -> Option<Self> {
+        let keys = guards
+            .iter()
+            .flat_map(|guard| guard.lock.keys().cloned())
+            .collect();
+        let last = guards.pop()?;
+        for guard in &mut guards {
+            guard.released = true;
+        }
+        let lock = HeldLock::of_keys(keys, last.watchdog.downgrade());
+        Some(last.arranged(lock))
     }
 
     /// The same lock with its keys in another order.

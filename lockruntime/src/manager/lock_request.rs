@@ -365,6 +365,13 @@ impl<'a> LockRequest<'a> {
             Keys::Several(texts) if texts.is_empty() => {
                 Err(invalid("", &"there is no key; give one at least"))
             }
+            Keys::Several(texts) if texts.len() > several::MOST_KEYS => {
+                let reason = format_args!(
+                    "a call can lock {} keys at most; lock one key that stands for all of them, or work in parts",
+                    several::MOST_KEYS
+                );
+                Err(invalid(texts.first().unwrap_or(&""), &reason))
+            }
             Keys::Several(texts) => {
                 let keys = texts.iter().map(key).collect::<Result<_, _>>()?;
                 self.manager.specs_of_several(keys, options, name_of())

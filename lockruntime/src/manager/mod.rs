@@ -214,7 +214,7 @@ impl LockManager {
     /// one function holds A and then locks B, while another function holds B and then locks A. Set `wait` in that case.
     ///
     /// Each key has its own fencing token, see [`HeldLock::each`](crate::HeldLock::each). A key that is given twice is locked once. Without
-    /// any key, the call returns [`LockError::InvalidKey`].
+    /// any key, or with more than 10,000, the call returns [`LockError::InvalidKey`] at once.
     ///
     /// The keys are locked one after the other. While the call waits for a key, it already holds the earlier keys.
     ///
@@ -230,7 +230,10 @@ impl LockManager {
     /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
     /// ```
     pub fn lock_all<'a>(&'a self, keys: impl IntoIterator<Item = &'a str>) -> LockRequest<'a> {
-        LockRequest::new(self, Keys::Several(keys.into_iter().collect()))
+        LockRequest::new(
+            self,
+            Keys::Several(keys.into_iter().take(several::MOST_KEYS + 1).collect()),
+        )
     }
 
     /// Checks whether the storage can hold locks, and whether it will keep them. The manager also runs this check when it first connects,
@@ -403,6 +406,7 @@ impl LockManager {
         if sharing == Sharing::Permits(0) {
             return Err(LockError::InvalidPermits { key, mode });
         }
+        let inner = nesting::is_inner(&key, mode)?;
         // only queue calls wait
         let waits = |_: &Duration| mode == Mode::Queue;
         Ok(CallSpec {
@@ -416,7 +420,7 @@ impl LockManager {
             watchdog: options.watchdog,
             stoppable: false,
             reentrant: options.reentrant,
-            inner: nesting::is_inner(),
+            inner,
             on_lost: options.on_lost,
             wait: options.wait.or(defaults.wait).filter(waits),
             max_waiters: options.max_waiters.or(defaults.max_waiters),

@@ -6,14 +6,18 @@
 //! If a key can't be locked, the call releases the keys that it has. The function only runs with all keys. With `watchdog = false` the
 //! leases are renewed until the function starts, but not after that.
 //!
-//! A call can be dropped at any point: [`Taken`] has the guard of the keys so far, and dropping that guard releases them.
+//! A call can be dropped at any point: [`Taken`] has a guard for each key so far, and dropping those releases the keys.
 
+use std::collections::{HashMap, HashSet};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
+
 use crate::acquisition::{CallSpec, Input};
+use crate::backend::BoxFuture;
 use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold, LockGuard};
@@ -23,6 +27,8 @@ use crate::manager::run::Entered;
 use crate::nesting::{self, ChainEntry, NestedPermit, NewEntry};
 use crate::options::{Mode, Sharing};
 
+/// How many keys one call can name.
+pub(super) const MOST_KEYS: usize = 10_000;
 /// A shorter rest of the wait counts as none.
 const ONE_TRY: Duration = Duration::from_millis(20);
 
@@ -38,12 +44,9 @@ pub(crate) struct Several {
 impl Several {
     /// `keys` has at least one key. A key that is named twice is locked once.
     pub(crate) fn new(mut specs: Vec<CallSpec>, sharing: Sharing) -> Self {
-        let mut named: Vec<LockKey> = Vec::with_capacity(specs.len());
-        for spec in &specs {
-            if !named.contains(&spec.key) {
-                named.push(spec.key.clone());
-            }
-        }
+        let mut seen = HashSet::new();
+        let keys = specs.iter().map(|spec| &spec.key);
+        let named = keys.filter(|key| seen.insert(*key)).cloned().collect();
         specs.sort_by(|a, b| a.record.cmp(&b.record));
         specs.dedup_by(|a, b| a.record == b.record);
         Self {
@@ -68,7 +71,9 @@ impl Several {
 /// The keys that a call has so far.
 #[derive(Default)]
 struct Taken {
-    own: Option<LockGuard>,
+    own: Vec<LockGuard>,
+    /// For each of those, completes when its lock is lost.
+    losses: FuturesUnordered<BoxFuture<LockError>>,
     /// The turns of keys that the call chain already holds.
     permits: Vec<NestedPermit>,
     keys: Vec<NewEntry>,
@@ -84,11 +89,13 @@ struct Unrenewed {
 /// Locks all keys for a function.
 pub(crate) async fn enter(manager: &LockManager, several: Several) -> Result<Entered, LockError> {
     let (named, sharing) = (several.named.clone(), several.sharing);
-    let Taken { own, permits, keys } = take(manager, several, true).await?;
+    let Taken {
+        own, permits, keys, ..
+    } = take(manager, several, true).await?;
     let lock = arrange(&named, &keys, manager);
     Ok(Entered {
         chain: ChainEntry::begin(&lock, keys, manager.watchdog(), sharing),
-        guard: own,
+        guard: LockGuard::joined(own),
         permits,
     })
 }
@@ -101,7 +108,8 @@ pub(crate) async fn acquire(
     let named = several.named.clone();
     let Taken { own, keys, .. } = take(manager, several, false).await?;
     let lock = arrange(&named, &keys, manager);
-    let guard = own.expect("a guard takes all its keys itself, and there is one at least");
+    let guard = LockGuard::joined(own)
+        .expect("a guard takes all its keys itself, and there is one at least");
     Ok(guard.arranged(lock))
 }
 
@@ -131,7 +139,13 @@ async fn take(
         if let Some(outer) = outer {
             let entered = if runs_function {
                 let turn = outer.enter(&spec, &taken.permits);
-                next(manager, turn, taken.own.as_ref(), unrenewed.as_mut()).await
+                next(
+                    manager,
+                    turn,
+                    (&taken.own, &mut taken.losses),
+                    unrenewed.as_mut(),
+                )
+                .await
             } else {
                 Err(spec.self_deadlock(outer.sharing))
             };
@@ -150,22 +164,29 @@ async fn take(
         }
         spec.stoppable = runs_function;
         let acquiring = manager.watchdog().acquire(Box::new(spec));
-        match next(manager, acquiring, taken.own.as_ref(), unrenewed.as_mut()).await {
+        match next(
+            manager,
+            acquiring,
+            (&taken.own, &mut taken.losses),
+            unrenewed.as_mut(),
+        )
+        .await
+        {
             Ok((acquisition, token)) => {
                 let key = KeyHold::new(acquisition, token);
                 taken.keys.push(NewEntry {
                     key: key.clone(),
                     permit: None,
                 });
-                match &mut taken.own {
-                    Some(guard) => guard.add(key),
-                    none => *none = Some(LockGuard::new(key, manager.watchdog().clone())),
-                }
+                (taken.own).push(LockGuard::new(key.clone(), manager.watchdog().clone()));
+                (taken.losses).push(Box::pin(async move { key.ended(key.lost().await) }));
             }
             Err(error) => return Err(give_up(taken, error, begin).await),
         }
     }
-    if let Some(guard) = &taken.own {
+    taken.losses.clear();
+    taken.own = LockGuard::joined(taken.own).into_iter().collect();
+    if let Some(guard) = taken.own.first() {
         // so that the function starts with a full lease for each key
         if let Some(Unrenewed { lease, .. }) = unrenewed
             && clock::now().since(begin) > lease / 10
@@ -182,40 +203,35 @@ async fn take(
 async fn next<T>(
     manager: &LockManager,
     acquiring: impl Future<Output = Result<T, LockError>>,
-    held: Option<&LockGuard>,
+    (held, losses): (&[LockGuard], &mut FuturesUnordered<BoxFuture<LockError>>),
     unrenewed: Option<&mut Unrenewed>,
 ) -> Result<T, LockError> {
     let watchdog = manager.watchdog();
     let mut acquiring = pin!(acquiring);
-    let lock = held.map(LockGuard::held_lock);
-    let mut lost = pin!(async {
-        match &lock {
-            Some(lock) => lock.lost().await,
-            None => std::future::pending().await,
-        }
-    });
     let mut renewing = pin!(async {
-        if let (Some(lock), Some(Unrenewed { lease, since })) = (&lock, unrenewed) {
-            while lock.is_held() {
+        if let Some(Unrenewed { lease, since }) = unrenewed.filter(|_| !held.is_empty()) {
+            loop {
                 let pause = (*since + *lease / 3).since(clock::now());
                 if !pause.is_zero() {
                     watchdog.sleep(pause).await;
                 }
                 *since = clock::now();
-                for key in lock.keys() {
-                    watchdog.step(&key.acquisition, Input::Extended(*lease));
+                if !held.iter().all(LockGuard::is_held) {
+                    break;
+                }
+                for guard in held {
+                    watchdog.step(
+                        &guard.held_lock().first().acquisition,
+                        Input::Extended(*lease),
+                    );
                 }
             }
         }
         std::future::pending::<()>().await;
     });
     poll_fn(|context| {
-        if let Poll::Ready(reason) = lost.as_mut().poll(context) {
-            let now = clock::now();
-            // a late reply may have renewed it after all
-            let keys = lock.iter().flat_map(HeldLock::keys);
-            let ended = keys.max_by_key(|key| key.acquisition.ended(now).is_some());
-            return Poll::Ready(Err(ended.expect("there is a key").ended(reason)));
+        if let Poll::Ready(Some(error)) = losses.poll_next_unpin(context) {
+            return Poll::Ready(Err(error));
         }
         // this never completes
         let _ = renewing.as_mut().poll(context);
@@ -229,7 +245,7 @@ async fn give_up(taken: Taken, mut error: LockError, begin: Moment) -> LockError
     if let LockError::WaitTimedOut { waited, .. } = &mut error {
         *waited = clock::now().since(begin);
     }
-    if let Some(guard) = taken.own
+    if let Some(guard) = LockGuard::joined(taken.own)
         && error.is_busy()
     {
         drop(guard.release().await);
@@ -239,10 +255,10 @@ async fn give_up(taken: Taken, mut error: LockError, begin: Moment) -> LockError
 
 /// One lock for all keys, in the order in which the call names them.
 fn arrange(named: &[LockKey], keys: &[NewEntry], manager: &LockManager) -> HeldLock {
-    let find = |key: &LockKey| {
-        let entry = keys.iter().find(|new| new.key.acquisition.spec.key == *key);
-        entry.map(|new| new.key.clone())
-    };
+    let by_key: HashMap<&str, &KeyHold> = (keys.iter())
+        .map(|new| (new.key.acquisition.spec.key.as_str(), &new.key))
+        .collect();
+    let find = |key: &LockKey| by_key.get(key.as_str()).copied().cloned();
     HeldLock::of_keys(
         named.iter().filter_map(find).collect(),
         manager.watchdog().downgrade(),
