@@ -43,6 +43,8 @@ fn no_module_imports_one_that_imports_it() {
             let mut found = BTreeSet::new();
             imports(&path, &mut found);
             found.remove(&name);
+            // modules only export their old names from there
+            found.remove("deprecated");
             modules.insert(name, found);
         }
     }

@@ -103,6 +103,7 @@ pub mod cli;
 mod clock;
 #[cfg(feature = "redis")]
 mod credentials;
+mod deprecated;
 mod error;
 mod guard;
 pub mod guide;
@@ -143,6 +144,7 @@ pub use __private::KeyValue;
 pub use argument::{AsManager, OrElse};
 #[cfg(feature = "redis")]
 pub use credentials::Credentials;
+pub use deprecated::root::*;
 pub use error::{BackendError, BackendErrorKind, ConfigError, LockError, LossReason};
 pub use guard::{HeldLock, LockGuard};
 pub use health::{Finding, Health};

@@ -1,5 +1,6 @@
 //! What was released keeps working: its stored data, its processes, and the names of its API. See README.md.
 
+mod old_names;
 mod process;
 mod side_by_side;
 mod stored_data;

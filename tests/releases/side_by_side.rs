@@ -97,7 +97,8 @@ fn neither_version_runs_a_function_whose_result_the_other_has_stored() {
             second.assert_replays(&command, &first.ask(&command));
         }
         for (peer, ran) in [(first, true), (second, false)] {
-            assert_eq!(peer.ask("once ambiguous 1 0")["ran"], ran);
+            let answer = peer.ask("once ambiguous 1 0");
+            assert_eq!(answer, serde_json::json!({ "ran": ran, "value": null }));
         }
     });
 }

@@ -98,6 +98,7 @@ pub use request::{
 pub(crate) use snapshot::RECORD_VERSION;
 pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
+pub use crate::deprecated::backend::*;
 pub use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Health;
 pub use crate::stored::{AttemptEnd, StoredResult};

@@ -67,6 +67,7 @@ pub use idempotency::IdempotencyService;
 pub use run_to_end::{RunToEnd, RunToEndService};
 pub use scope::{ScopedService, WithManager};
 
+pub use crate::deprecated::web::*;
 use crate::error::LockError;
 use crate::key::LockKey;
 
