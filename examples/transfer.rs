@@ -7,15 +7,18 @@
 //!
 //! Anna sends money to Bruno while Bruno sends money to Anna. Each transfer locks both accounts. `lock_all` always takes the keys in the
 //! same order, so the two don't wait for each other forever.
+//!
+//! A transfer can lose its lock between its reads and its writes, so the database checks fencing tokens. The end of the example shows that.
+//! With PostgreSQL, `transaction` does this for you: see the example `payments`.
 
 use std::collections::HashMap;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lockruntime::{FencingToken, LockError, LockManager};
+use lockruntime::{FencingToken, HeldLock, LockError, LockManager};
 
-/// A database that rejects writes with an older fencing token than the last one.
+/// A database that rejects reads and writes with an older fencing token than the last one.
 #[derive(Default)]
 struct Bank {
     accounts: Mutex<HashMap<&'static str, Account>>,
@@ -45,7 +48,7 @@ impl std::fmt::Display for TransferError {
         match self {
             Self::Lock(error) => error.fmt(f),
             Self::TooLittle { account, balance } => write!(f, "{account} has only {balance}"),
-            Self::LateWriter(account) => write!(f, "{account} was written by a later holder"),
+            Self::LateWriter(account) => write!(f, "{account} was used by a later holder"),
         }
     }
 }
@@ -53,59 +56,104 @@ impl std::fmt::Display for TransferError {
 impl std::error::Error for TransferError {}
 
 impl Bank {
-    fn read(&self, name: &'static str) -> Account {
-        let accounts = self.accounts.lock().expect("nobody panics under it");
-        accounts.get(name).copied().unwrap_or_default()
-    }
-
-    fn write(
-        &self,
-        name: &'static str,
-        balance: i64,
-        token: FencingToken,
-    ) -> Result<(), TransferError> {
+    /// Reading stores the token, so that the account refuses earlier holders from now on. Otherwise one of them could still write, and
+    /// the balance that was read would be old.
+    fn read(&self, name: &'static str, token: FencingToken) -> Result<i64, TransferError> {
         let mut accounts = self.accounts.lock().expect("nobody panics under it");
         let account = accounts.entry(name).or_default();
         if account.token > token.as_i64() {
             return Err(TransferError::LateWriter(name));
         }
-        let token = token.as_i64();
-        *account = Account { balance, token };
+        account.token = token.as_i64();
+        Ok(account.balance)
+    }
+
+    /// One transaction: it writes all balances, or none.
+    fn write(&self, writes: &[Write]) -> Result<(), TransferError> {
+        let mut accounts = self.accounts.lock().expect("nobody panics under it");
+        for &(name, _, token) in writes {
+            if accounts.entry(name).or_default().token > token.as_i64() {
+                return Err(TransferError::LateWriter(name));
+            }
+        }
+        for &(name, balance, token) in writes {
+            let token = token.as_i64();
+            accounts.insert(name, Account { balance, token });
+        }
         Ok(())
     }
+
+    fn total(&self) -> i64 {
+        let accounts = self.accounts.lock().expect("nobody panics under it");
+        accounts.values().map(|account| account.balance).sum()
+    }
+}
+
+/// An account, its new balance, and the token of its lock.
+type Write = (&'static str, i64, FencingToken);
+
+/// Reads both balances, and returns the writes of the transfer.
+fn plan(
+    bank: &Bank,
+    lock: &HeldLock,
+    [from, to]: [&'static str; 2],
+    amount: i64,
+) -> Result<[Write; 2], TransferError> {
+    // each key has its own token
+    let [of_payer, of_payee] = [from, to].map(|name| {
+        let lock = lock.of(&format!("account:{name}"));
+        lock.expect("both accounts are locked").fencing_token()
+    });
+    let (payer, payee) = (bank.read(from, of_payer)?, bank.read(to, of_payee)?);
+    if payer < amount {
+        return Err(TransferError::TooLittle {
+            account: from,
+            balance: payer,
+        });
+    }
+    Ok([
+        (from, payer - amount, of_payer),
+        (to, payee + amount, of_payee),
+    ])
 }
 
 async fn transfer(
     locks: &LockManager,
     bank: &Bank,
-    [from, to]: [&'static str; 2],
+    accounts: [&'static str; 2],
     amount: i64,
 ) -> Result<(), TransferError> {
-    let keys = [from, to].map(|name| format!("account:{name}"));
+    let keys = accounts.map(|name| format!("account:{name}"));
     let body = async {
         let lock = lockruntime::current().expect("this function holds both locks");
-        // one token for each key, in the order of the keys
-        let tokens: Vec<_> = lock.each().map(|lock| lock.fencing_token()).collect();
-        let (payer, payee) = (bank.read(from), bank.read(to));
-        if payer.balance < amount {
-            let balance = payer.balance;
-            return Err(TransferError::TooLittle {
-                account: from,
-                balance,
-            });
-        }
+        let writes = plan(bank, &lock, accounts, amount)?;
         // without the locks, another transfer would read the same balances now
         tokio::time::sleep(Duration::from_millis(2)).await;
-        for (name, balance, token) in [
-            (from, payer.balance - amount, tokens.first()),
-            (to, payee.balance + amount, tokens.get(1)),
-        ] {
-            bank.write(name, balance, *token.expect("a token for each key"))?;
-        }
-        Ok(())
+        bank.write(&writes)
     };
     let both = locks.lock_all(keys.iter().map(String::as_str));
     both.wait(Duration::from_secs(10)).run(body).await?
+}
+
+/// A transfer reads, and its lock ends. The next transfer reads. Then both write. Returns what the first one gets.
+async fn overlap(
+    locks: &LockManager,
+    bank: &Bank,
+) -> Result<TransferError, Box<dyn std::error::Error>> {
+    let first = locks
+        .lock_all(["account:bruno", "account:anna"])
+        .acquire()
+        .await?;
+    let late = plan(bank, &first.held_lock(), ["bruno", "anna"], 10)?;
+    drop(first);
+    let second = locks
+        .lock_all(["account:bruno", "account:carla"])
+        .acquire()
+        .await?;
+    let writes = plan(bank, &second.held_lock(), ["bruno", "carla"], 10)?;
+    let refused = bank.write(&late).err();
+    bank.write(&writes)?;
+    Ok(refused.ok_or("the late write was accepted")?)
 }
 
 #[tokio::main]
@@ -130,7 +178,7 @@ async fn run() -> Result<(), Box<dyn std::error::Error>> {
     let bank = Bank::default();
     let opening = locks.lock("account:anna").run(async {
         let lock = lockruntime::current().expect("this function runs under a lock");
-        bank.write("anna", 100, lock.fencing_token())
+        bank.write(&[("anna", 100, lock.fencing_token())])
     });
     opening.await??;
 
@@ -154,10 +202,12 @@ async fn run() -> Result<(), Box<dyn std::error::Error>> {
     };
     tokio::try_join!(there, back)?;
 
-    let (anna, bruno) = (bank.read("anna").balance, bank.read("bruno").balance);
-    println!("anna {anna}, bruno {bruno}, together {}", anna + bruno);
+    let refusal = overlap(&locks, &bank).await?;
+    println!("a transfer without its lock is refused: {refusal}");
+
+    println!("all accounts together have {}", bank.total());
     locks.shutdown(Duration::from_secs(5)).await;
-    if anna + bruno == 100 {
+    if bank.total() == 100 {
         Ok(())
     } else {
         Err("money was lost or created".into())
