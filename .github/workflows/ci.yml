@@ -38,7 +38,8 @@ jobs:
       - uses: dtolnay/rust-toolchain@master
         with:
           toolchain: ${{ steps.msrv.outputs.version }}
-      - run: cargo check -p lockruntime --all-features
+      # every feature but sqlx-0_9, because sqlx needs a newer compiler
+      - run: cargo check -p lockruntime --features actix,cli,dashboard,metrics,serde,testing,tracing
 
   features:
     needs: basics

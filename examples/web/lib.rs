@@ -5,8 +5,12 @@
 mod bank;
 mod client;
 mod demo;
+#[cfg(all(unix, feature = "postgres"))]
+mod servers;
 mod start;
 
 pub use bank::{Bank, Charge};
 pub use client::{Call, Response};
+#[cfg(all(unix, feature = "postgres"))]
+pub use servers::Server;
 pub use start::{Start, budget, charge_time, locks};

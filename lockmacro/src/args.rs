@@ -27,6 +27,9 @@ pub(crate) struct Args {
     pub(crate) refuses_if_interrupted: bool,
     /// The name under which results are stored, if it isn't the function's.
     pub(crate) result_name: Option<LitStr>,
+    /// The variable for the transaction's connection.
+    pub(crate) transaction: Option<Ident>,
+    pub(crate) pool: Option<Expr>,
     /// An expression of type `u32`.
     pub(crate) max_waiters: Option<Expr>,
     /// How many calls can hold the lock at the same time, an expression of type `u32`.
@@ -84,6 +87,7 @@ impl Args {
         }
         for other in [
             &self.manager,
+            &self.pool,
             &self.when,
             &self.or_else,
             &self.max_waiters,
@@ -135,6 +139,8 @@ impl Args {
             "fingerprint" => self.fingerprint = Some(value::fingerprint(&value)?),
             "on_interrupted" => self.refuses_if_interrupted = value::on_interrupted(&value)?,
             "result_name" => self.result_name = Some(value::result_name(&value)?),
+            "transaction" => self.transaction = Some(value::transaction(&value)?),
+            "pool" => self.pool = Some(value::pool(value)?),
             "max_waiters" => self.max_waiters = Some(value::count(known, value)?),
             "permits" => self.permits = Some(value::permits(value)?),
             "access" => self.access = Some(value::access(&value)?),
@@ -209,12 +215,62 @@ impl Args {
             errors.push(Error::new(span, message));
         }
         self.check_once(errors);
+        self.check_transaction(errors);
         if let (Some(Length::Millis(most)), Some(Length::Millis(least)), Some(span)) =
             (&self.max_hold, &self.min_hold, self.span("min_hold"))
             && least > most
         {
             let message = "`min_hold` is longer than `max_hold`; make it shorter";
             errors.push(Error::new(span, message));
+        }
+    }
+
+    /// Reports what a function with `transaction` needs, and what it can't have.
+    fn check_transaction(&self, errors: &mut Vec<Error>) {
+        let Some(transaction) = self.span("transaction") else {
+            let message = "`pool` is for a transaction, so it needs a name for its connection: `transaction = tx`";
+            errors.extend(self.span("pool").map(|span| Error::new(span, message)));
+            return;
+        };
+        if !self.has("pool") {
+            let message =
+                "`transaction` needs the pool from which it takes its connection: `pool = db`";
+            errors.push(Error::new(transaction, message));
+        }
+        // `once` has reported the same
+        let is_new = !self.has("once");
+        let shared = "only one transaction of a key runs at a time";
+        for (name, forbidden, why) in [
+            ("permits", is_new, shared),
+            (
+                "access",
+                is_new && matches!(self.access, Some(Access::Read)),
+                shared,
+            ),
+            (
+                "on_lost",
+                is_new && self.continues_if_lost,
+                "a transaction that loses its lock is rolled back",
+            ),
+            ("when", true, "a call without a lock has no fencing token"),
+        ] {
+            let message = format!(
+                "`{name}` and `transaction` exclude each other: {why}; remove `{name}`, or begin a transaction of your own in the function"
+            );
+            errors.extend(
+                self.span(name)
+                    .filter(|_| forbidden)
+                    .map(|span| Error::new(span, message)),
+            );
+        }
+        if let Some(guard) = self
+            .guard
+            .as_ref()
+            .filter(|_| self.guard == self.transaction)
+        {
+            let message =
+                "`guard` and `transaction` need different names: `guard = lock, transaction = tx`";
+            errors.push(Error::new(guard.span(), message));
         }
     }
 
@@ -330,7 +386,7 @@ mod tests {
             ("resource = \"a\"", "called `key`"),
             (
                 "colour = 3",
-                "the lock takes `key`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
+                "the lock takes `key`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
                  `reentrant`, `release`, `manager`, `or_else`, `when`, `guard` and `crate`",
             ),
             ("fingerprint = \"<a>\"", "needs `once`"),

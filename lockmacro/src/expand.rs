@@ -16,6 +16,7 @@ use crate::parameter::{Parameters, mentions, quiet};
 use crate::response::OpaqueResponse;
 use crate::signature::{Body, ErrorReturn, Function};
 use crate::value::{Access, Length, Mode};
+use crate::words;
 
 /// Returns the locked function. If something is wrong, returns the unchanged item and one error for each mistake.
 pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
@@ -71,7 +72,23 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
             !names.is_empty() && (macros_below || names.iter().any(in_expression))
         }),
     };
-    errors.extend(hiding(args.guard.as_ref(), &parameters));
+    errors.extend(hiding("guard", args.guard.as_ref(), &parameters));
+    errors.extend(hiding(
+        "transaction",
+        args.transaction.as_ref(),
+        &parameters,
+    ));
+    if let Some(name) = args.transaction.as_ref().filter(|_| errors.is_empty()) {
+        if !cfg!(feature = "transaction") {
+            let message = "`transaction` needs a feature of lockruntime; in Cargo.toml, add `features = [\"sqlx-0_9\"]`";
+            errors.push(Error::new(name.span(), message));
+        } else if args.once.is_none()
+            && (function.returns_opaque_response() || function.never_returns())
+        {
+            let message = "with `transaction`, a function returns a `Result<T, E>`: `Ok` commits, and `Err` rolls back";
+            errors.push(Error::new_spanned(&function.signature.output, message));
+        }
+    }
     let constants = function.signature.generics.const_params();
     let mut readable = parameters.bound.clone();
     readable.extend(constants.map(|constant| constant.ident.clone()));
@@ -98,14 +115,14 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
     Some(quote(&function, &body, &args, &call, &moved))
 }
 
-/// The error for a guard's name that is also an argument's.
-fn hiding(guard: Option<&Ident>, parameters: &Parameters) -> Option<Error> {
-    let guard = guard?;
-    let hidden = parameters.bound.iter().any(|name| name == guard);
+/// The error for the name of a guard or a transaction that is also an argument's.
+fn hiding(what: &str, variable: Option<&Ident>, parameters: &Parameters) -> Option<Error> {
+    let (variable, example) = (variable?, words::example(what));
+    let hidden = parameters.bound.iter().any(|name| name == variable);
     hidden.then(|| {
         Error::new(
-            guard.span(),
-            format!("`guard = {guard}` hides the argument `{guard}` from the function; choose another name, as in `guard = lock`"),
+            variable.span(),
+            format!("`{what} = {variable}` hides the argument `{variable}` from the function; choose another name, as in `{example}`"),
         )
     })
 }
@@ -180,10 +197,17 @@ fn quote(
             .map(|response| response.body(&inner))
             .unwrap_or(inner);
         let inner = quote_spanned!(mixed=> __lockruntime_private::complete(__lockruntime_format, __lockruntime_kind, #inner));
-        quote_spanned!(mixed=> __lockruntime_private::stored(__lockruntime_result, __lockruntime_format, #inner))
+        match args.transaction {
+            Some(_) => inner,
+            None => {
+                quote_spanned!(mixed=> __lockruntime_private::stored(__lockruntime_result, __lockruntime_format, #inner))
+            }
+        }
     } else {
         inner
     };
+    let transaction =
+        (args.transaction.as_ref()).map(|name| transacted(args, name, &output, &inner));
     let boxed = quote_spanned!(mixed=> __lockruntime_private::Box::pin(#inner));
     let named = |name: &str, span| {
         let name = if args.in_background {
@@ -217,8 +241,13 @@ fn quote(
         };
         let run_or = named(if once { "run_once" } else { "run_or" }, at_expression);
         let format = once.then(|| quote_spanned!(mixed=> __lockruntime_format,));
-        let run = quote_spanned! {at_expression=>
-            __lockruntime_private::#run_or::<#output, _, _>(#or_else, __lockruntime_call, #format #boxed).await
+        let run = match &transaction {
+            Some(transaction) => quote_spanned! {at_expression=>
+                __lockruntime_private::transact_or::<#output, _, _>(#or_else, #transaction).await
+            },
+            None => quote_spanned! {at_expression=>
+                __lockruntime_private::#run_or::<#output, _, _>(#or_else, __lockruntime_call, #format #boxed).await
+            },
         };
         if never {
             quote_spanned!(at_expression=> match #run {})
@@ -247,10 +276,16 @@ fn quote(
         } else {
             quote_spanned!(mixed=> __lockruntime_call, __lockruntime_body, #refused)
         };
-        quote_spanned! {mixed=>
-            let __lockruntime_body = #boxed;
-            #[allow(clippy::implicit_return)]
-            __lockruntime_private::#run(#arguments).await
+        match &transaction {
+            Some(transaction) => quote_spanned! {mixed=>
+                #[allow(clippy::implicit_return)]
+                __lockruntime_private::transact_or(__lockruntime_private::refusal(#refused), #transaction).await
+            },
+            None => quote_spanned! {mixed=>
+                let __lockruntime_body = #boxed;
+                #[allow(clippy::implicit_return)]
+                __lockruntime_private::#run(#arguments).await
+            },
         }
     };
     let format = once.then(|| {
@@ -283,6 +318,42 @@ fn quote(
     function.signature.to_tokens(&mut tokens);
     regrouped(&body.block, inside).to_tokens(&mut tokens);
     tokens
+}
+
+/// The future of a call with `transaction`. Its output is a `Result` of the function's output and a `LockError`.
+fn transacted(
+    args: &Args,
+    connection: &Ident,
+    output: &TokenStream,
+    body: &TokenStream,
+) -> TokenStream {
+    let mixed = Span::mixed_site();
+    let plan = if args.once.is_some() {
+        quote_spanned!(mixed=> Once(__lockruntime_result, __lockruntime_format))
+    } else {
+        quote_spanned!(output.span().resolved_at(mixed)=> Plain(<#output as __lockruntime_private::TransactionOutput>::commits))
+    };
+    let in_background = args.in_background;
+    quote_spanned! {mixed=>
+        __lockruntime_private::transact(__lockruntime_call, __lockruntime_database, __lockruntime_private::Plan::#plan, #in_background, async move |#connection| #body.await)
+    }
+}
+
+/// The expression is only borrowed, so it can be a field.
+fn pooled(expression: &Expr, once: bool) -> TokenStream {
+    let mixed = Span::mixed_site();
+    // the same span context as the expression, so that an error shows all of it
+    let lent = quote_spanned!(expression.span()=> &#expression);
+    let mut statements = quote_spanned! {expression.span().resolved_at(mixed)=>
+        let __lockruntime_database = __lockruntime_private::AsDatabase::database(#lent);
+    };
+    if once {
+        statements.extend(constant(
+            "stores_in",
+            &quote_spanned!(mixed=> &__lockruntime_database),
+        ));
+    }
+    statements
 }
 
 /// The statements that create `__lockruntime_call` from the attribute's arguments and the filled key. They only borrow the function's arguments.
@@ -362,6 +433,7 @@ fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> Tok
             &quote_spanned!(mixed=> __lockruntime_private::OnLost::Continue),
         ));
     }
+    statements.extend((args.pool.as_ref()).map(|pool| pooled(pool, args.once.is_some())));
     if args.refuses_if_interrupted {
         let refuse = quote_spanned!(mixed=> __lockruntime_private::OnInterrupted::Refuse);
         statements.extend(constant("on_interrupted", &refuse));

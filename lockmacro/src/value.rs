@@ -159,6 +159,15 @@ pub(crate) fn manager(value: Expr) -> Result<Expr, Error> {
     })
 }
 
+pub(crate) fn pool(value: Expr) -> Result<Expr, Error> {
+    expression(value, |_| false, &|quoted| match quoted {
+        Some(text) if !text.contains("://") => {
+            format!("`pool` is an expression without quotes: `pool = {text}`")
+        }
+        _ => "`pool` is an expression that gives a `PgPool`, such as `pool = self.db`".to_owned(),
+    })
+}
+
 pub(crate) fn when(value: Expr) -> Result<Expr, Error> {
     expression(
         value,
@@ -198,6 +207,15 @@ fn expression(
 }
 
 pub(crate) fn guard(value: &Expr) -> Result<Ident, Error> {
+    variable(value, "guard", "the lock", "lock")
+}
+
+pub(crate) fn transaction(value: &Expr) -> Result<Ident, Error> {
+    variable(value, "transaction", "the connection", "tx")
+}
+
+/// The name of the variable that `argument` creates for `what`.
+fn variable(value: &Expr, argument: &str, what: &str, example: &str) -> Result<Ident, Error> {
     if let Expr::Path(path) = value
         && let Some(name) = path.path.get_ident()
         && !["self", "Self", "super", "crate"]
@@ -208,8 +226,10 @@ pub(crate) fn guard(value: &Expr) -> Result<Ident, Error> {
     }
     let quoted = string(value).map(LitStr::value);
     let message = match quoted.filter(|text| syn::parse_str::<Ident>(text).is_ok()) {
-        Some(name) => format!("`guard` is a name without quotes: `guard = {name}`"),
-        None => "`guard` is a name for the lock inside the function: `guard = lock`".to_owned(),
+        Some(name) => format!("`{argument}` is a name without quotes: `{argument} = {name}`"),
+        None => format!(
+            "`{argument}` is a name for {what} inside the function: `{argument} = {example}`"
+        ),
     };
     Err(Error::new_spanned(value, message))
 }

@@ -23,6 +23,8 @@ const KNOWN: &[&str] = &[
     "fingerprint",
     "on_interrupted",
     "result_name",
+    "transaction",
+    "pool",
     "max_waiters",
     "permits",
     "access",
@@ -42,7 +44,7 @@ pub(crate) const ON_INTERRUPTED: &[&str] = &["run", "refuse"];
 pub(crate) const MODES: &[&str] = &["queue", "reject", "skip"];
 
 /// Our names, and what other libraries call the same thing.
-const OTHERS: [(&str, &[&str]); 16] = [
+const OTHERS: [(&str, &[&str]); 18] = [
     (
         "key",
         &[
@@ -99,6 +101,8 @@ const OTHERS: [(&str, &[&str]); 16] = [
         "once",
         &["idempotent", "idempotency", "cache", "result_ttl"],
     ),
+    ("transaction", &["tx", "transactional", "atomic"]),
+    ("pool", &["db", "database"]),
     ("fingerprint", &["payload", "content", "body"]),
     (
         "max_waiters",
@@ -181,6 +185,8 @@ pub(crate) fn example(name: &str) -> &'static str {
         "fingerprint" => "fingerprint = \"<amount>:<payee>\"",
         "on_interrupted" => "on_interrupted = \"refuse\"",
         "result_name" => "result_name = \"pay\"",
+        "transaction" => "transaction = tx",
+        "pool" => "pool = db",
         "max_waiters" => "max_waiters = 100",
         "permits" => "permits = 3",
         "access" => "access = \"read\"",

@@ -25,6 +25,11 @@ pub use crate::once::{
 use crate::once::{Format, replayed};
 pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use crate::refusal::{FromLockError, FromRefusal, FromSkipped};
+#[cfg(feature = "sqlx-0_9")]
+pub use crate::{
+    manager::transaction_request::transact,
+    transaction::{AsDatabase, Plan, TransactionOutput},
+};
 
 /// The value of a placeholder in a key: anything with [`Display`].
 ///
@@ -148,6 +153,15 @@ pub fn run_opaque_in_background<R, F: Future<Output = R>>(
         BackgroundCall::of(call, identity::<Result<R, LockError>>),
         body,
     )
+}
+
+/// Awaits [`transact`], and converts its error with `or_else`.
+#[cfg(feature = "sqlx-0_9")]
+pub async fn transact_or<R, F: Future<Output = Result<R, LockError>>, O: FnOnce(LockError) -> R>(
+    or_else: O,
+    transaction: F,
+) -> R {
+    transaction.await.unwrap_or_else(or_else)
 }
 
 /// The lock of the running function, for the argument `guard`.

@@ -89,7 +89,9 @@ pub enum LockError {
     },
     /// The call is inside a function that already holds the key, and the call can't run under that function's lock. For example, the call
     /// requests a guard, has `reentrant = false`, or wants to write while the outer function only reads. No request was sent.
-    #[error("lock {key:?} is held by {}", outer_call(*.held))]
+    ///
+    /// Also for a transaction inside the function of another one, whatever their keys.
+    #[error("lock {key:?} {}", outer_call(*.held, *.in_transaction))]
     #[non_exhaustive]
     SelfDeadlock {
         /// The key that is held.
@@ -98,6 +100,8 @@ pub enum LockError {
         mode: Mode,
         /// How the outer call holds the key. A reader can't become a writer.
         held: Sharing,
+        /// The call has a transaction, and so has an outer call.
+        in_transaction: bool,
     },
     /// This call wants to share the key in a different way than the key's holders do. All calls with `permits` on one key must use the same
     /// number. You also can't mix `permits` and `access = "read"` on one key.
@@ -303,6 +307,19 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
+    /// A call with `transaction`: the function has returned `Ok`, but the call couldn't find out whether its writes are committed. With
+    /// `once`, repeat the call: it returns the result if they are. Without `once`, or if the error isn't retryable, check the
+    /// database first.
+    #[error("lock {key:?}: the transaction may or may not have committed: {source}")]
+    #[non_exhaustive]
+    CommitUnknown {
+        /// The key of the call.
+        key: LockKey,
+        /// The mode of the call.
+        mode: Mode,
+        /// Why the commit wasn't confirmed.
+        source: BackendError,
+    },
 }
 
 /// Why a lock is no longer held.
@@ -323,6 +340,8 @@ pub enum LossReason {
     CapReached,
     /// The lock wasn't lost. It has already been released.
     Released,
+    /// A call with `transaction` found that a holder with a greater fencing token has committed. Its function didn't run.
+    Fenced,
 }
 
 impl fmt::Display for LossReason {
@@ -334,6 +353,7 @@ impl fmt::Display for LossReason {
             Self::WatchdogEnded => "the thread that renews leases ended, or belongs to the process from which this one was forked",
             Self::CapReached => "it was held for as long as its limit allows",
             Self::Released => "it was already released",
+            Self::Fenced => "a holder with a greater fencing token has committed in the database",
         })
     }
 }
@@ -378,6 +398,7 @@ impl LockError {
             | Self::AlreadyDone { key, mode, .. }
             | Self::OtherRequest { key, mode, .. }
             | Self::NoResult { key, mode, .. }
+            | Self::CommitUnknown { key, mode, .. }
             | Self::Interrupted { key, mode, .. }
             | Self::SharedThread { key, mode, .. }
             | Self::Unsupported { key, mode, .. } => (Some(key), *mode),
@@ -424,6 +445,13 @@ impl LockError {
         }
     }
 
+    /// Whether a function with `transaction` has returned `Ok`, and its writes were rolled back all the same. What it did outside of the
+    /// transaction stays done.
+    #[must_use]
+    pub fn is_rolled_back(&self) -> bool {
+        matches!(self, Self::Backend { source, .. } | Self::Permission { source, .. } if source.0.rolled_back)
+    }
+
     /// Whether the same call may succeed later, without a change of code or configuration.
     ///
     /// This method also returns `true` if the lock was lost or `max_hold` was reached. You have to decide whether the half-done work may be
@@ -433,6 +461,7 @@ impl LockError {
         if let Self::Backend { source, .. }
         | Self::Permission { source, .. }
         | Self::NoQuorum { source, .. }
+        | Self::CommitUnknown { source, .. }
         | Self::NotReplicated { source, .. } = self
         {
             return source.kind().is_transient();
@@ -490,12 +519,15 @@ fn busy_details(waiting: Option<u64>, remaining: Option<Duration>) -> String {
 }
 
 /// The end of the message of [`LockError::SelfDeadlock`].
-fn outer_call(held: Sharing) -> &'static str {
-    if held == Sharing::Read {
-        "an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
+fn outer_call(held: Sharing, in_transaction: bool) -> &'static str {
+    if in_transaction {
+        "can't have a transaction inside another one, because it could wait for that one's connection or rows; pass `tx` down \
+         instead, and name all keys in the outer call"
+    } else if held == Sharing::Read {
+        "is held by an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
          call, or release the lock first"
     } else {
-        "a call that waits for this one, so neither could go on; use an annotated function or LockRequest::run, \
+        "is held by a call that waits for this one, so neither could go on; use an annotated function or LockRequest::run, \
          which run under the same lock, or release it first"
     }
 }
@@ -525,7 +557,8 @@ pub enum BackendErrorKind {
     NoQuorum,
     /// Too few replicas confirmed the lock.
     NotReplicated,
-    /// The server is loading its data, runs a long script, has no master or too few replicas, or can't save its data.
+    /// The server is loading its data, runs a long script, has no master or too few replicas, or can't save its data. Or PostgreSQL has
+    /// rolled a transaction back because of another one: a serialization failure, or a deadlock.
     NotReady,
     /// The server is a replica and refuses writes.
     ReadOnly,
@@ -537,9 +570,9 @@ pub enum BackendErrorKind {
     Tls,
     /// A Redis key that this lock needs already contains other data. That data isn't changed.
     Foreign,
-    /// The server's reply couldn't be understood.
+    /// The server's reply couldn't be understood, or the server refused the request for another reason.
     Protocol,
-    /// The storage doesn't support the request.
+    /// The storage doesn't support the request, or the database lacks the library's [schema](crate::schema).
     Unsupported,
 }
 
@@ -575,6 +608,8 @@ struct BackendErrorInner {
     source: Option<Box<dyn Error + Send + Sync>>,
     /// No request was sent, so nothing was executed.
     unsent: bool,
+    /// A transaction's function has run, and its writes are undone.
+    rolled_back: bool,
 }
 
 impl BackendError {
@@ -595,12 +630,20 @@ impl BackendError {
             message: message.into(),
             source: None,
             unsent: false,
+            rolled_back: false,
         }))
     }
 
     #[cfg(feature = "redis")]
     pub(crate) fn unsent(mut self) -> Self {
         self.0.unsent = true;
+        self
+    }
+
+    #[cfg(feature = "sqlx-0_9")]
+    pub(crate) fn rolled_back(mut self) -> Self {
+        self.0.message = format!("the transaction was rolled back: {}", self.0.message);
+        self.0.rolled_back = true;
         self
     }
 
@@ -630,7 +673,7 @@ impl BackendError {
     }
 
     /// The same error without the parts of the key that must not be shown. The server's message may contain the key.
-    fn about(mut self, key: &LockKey) -> Self {
+    pub(crate) fn about(mut self, key: &LockKey) -> Self {
         if let Some(message) = key.redacted(&self.0.message) {
             self.0.message = message;
             self.0.source = None;

@@ -2,6 +2,7 @@
 //!
 //! - [`choosing`]: how to choose lease, wait, limits, mode and storage.
 //! - [`once`]: how to keep a repeated request or job from doing its work again.
+//! - [`transaction`]: how to write to PostgreSQL exactly once.
 //! - [`fencing`]: how your database rejects late writes.
 //! - [`cancellation`]: what stops a function, what dropping its future does, and why the function must not block.
 //! - [`shutdown`]: how to stop a service without leaving locks behind.
@@ -18,6 +19,9 @@ pub mod choosing {}
 
 #[doc = include_str!("docs/guide/once.md")]
 pub mod once {}
+
+#[doc = include_str!("docs/guide/transaction.md")]
+pub mod transaction {}
 
 #[doc = include_str!("docs/guide/fencing.md")]
 pub mod fencing {}

@@ -71,6 +71,7 @@
 //! | `quorum` | | `redlock://` |
 //! | `axum` | | errors as axum responses, and a layer that gives handlers their manager |
 //! | `actix` | | errors as actix-web responses, and a middleware that gives handlers their manager |
+//! | `sqlx-0_9` | | [`transaction`](guide::transaction): writes in PostgreSQL that happen exactly once, on your pool of sqlx 0.9. Needs Rust 1.94 |
 //! | `serde` | | [`FencingToken`] in JSON and other formats |
 //! | `tracing` | | a span for each locked call, and log events |
 //! | `metrics` | | counters, histograms and a gauge for the crate `metrics` 0.24; your program installs the exporter |
@@ -123,6 +124,7 @@ mod refusal;
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 mod report;
 mod run_to_end;
+pub mod schema;
 mod stored;
 mod telemetry;
 #[cfg(feature = "testing")]
@@ -130,6 +132,8 @@ pub mod testing;
 #[cfg(feature = "tls")]
 mod tls;
 mod token;
+#[cfg(feature = "sqlx-0_9")]
+pub mod transaction;
 mod watchdog;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub mod web;

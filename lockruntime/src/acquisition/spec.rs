@@ -60,7 +60,10 @@ impl CallSpec {
             LossReason::LeaseOver | LossReason::Taken | LossReason::WatchdogEnded => {
                 self.on_lost == OnLost::Continue
             }
-            LossReason::CapReached | LossReason::ShutDown | LossReason::Released => false,
+            LossReason::CapReached
+            | LossReason::ShutDown
+            | LossReason::Released
+            | LossReason::Fenced => false,
         }
     }
 
@@ -119,6 +122,7 @@ impl CallSpec {
             key: self.key.clone(),
             mode: self.mode,
             held,
+            in_transaction: false,
         }
     }
 

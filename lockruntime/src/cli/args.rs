@@ -72,6 +72,8 @@ pub(super) enum Command {
     Show {
         /// The key, without app and environment: boleto:42
         key: String,
+        #[command(flatten)]
+        database: DatabaseArguments,
     },
     /// Like ls, but live, until Ctrl-C
     Watch {
@@ -107,6 +109,17 @@ Example:
     Forget {
         /// The key as logs show it, with its escapes: boleto:42, or boleto:a%3Ab for the value a:b
         key: String,
+        #[command(flatten)]
+        database: DatabaseArguments,
+    },
+    /// Print the SQL that `transaction` needs in PostgreSQL. You can apply it more than once
+    #[command(after_help = "\
+Examples:
+  lockctl schema | psql --single-transaction \"$DATABASE_URL\"
+  lockctl schema 1 > migrations/0007_lockruntime_1.sql")]
+    Schema {
+        /// Only the migration with this number
+        number: Option<u16>,
     },
     /// Check whether the storage is fit for locks: version, memory, persistence, replicas, clock, rights, expiry, round trip
     #[command(after_help = "Exit code 4: there is a problem.")]
@@ -125,6 +138,26 @@ Example:
         /// Which shell
         shell: clap_complete::Shell,
     },
+}
+
+/// Where functions with `transaction` store their results.
+#[derive(Args, Debug)]
+pub(super) struct DatabaseArguments {
+    /// For a function with `transaction`, its PostgreSQL: postgres://user:password@host:5432/database
+    #[arg(
+        long,
+        env = "LOCK_DATABASE_URL",
+        hide_env_values = true,
+        value_name = "URL"
+    )]
+    database: Option<String>,
+}
+
+impl DatabaseArguments {
+    /// An empty URL comes from a variable that isn't set.
+    pub(super) fn url(&self) -> Option<&str> {
+        self.database.as_deref().filter(|url| !url.is_empty())
+    }
 }
 
 /// How to serve the page.

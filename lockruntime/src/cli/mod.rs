@@ -2,12 +2,14 @@
 
 mod args;
 mod bench;
+mod database;
 mod doctor;
 #[cfg(feature = "dashboard")]
 mod hosts;
 mod locks;
 mod release;
 mod render;
+mod schema;
 mod serve;
 mod show;
 
@@ -141,6 +143,9 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         screen.out.write_all(&script)?;
         return Ok(SUCCESS);
     }
+    if let Command::Schema { number } = line.command {
+        return schema::schema(number, screen);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -153,15 +158,19 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
                 every,
                 times,
             } => locks::watch(&locks, all_if_empty(&pattern), every, times, screen).await,
-            Command::Show { key } => show::show(&locks, &key, screen).await,
+            Command::Show { key, database } => {
+                show::show(&locks, &key, database.url(), screen).await
+            }
             Command::Release { key, owner } => release::release(&locks, &key, &owner, screen).await,
-            Command::Forget { key } => release::forget(&locks, &key, screen).await,
+            Command::Forget { key, database } => {
+                release::forget(&locks, &key, database.url(), screen).await
+            }
             Command::Doctor => doctor::doctor(&locks, screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await
             }
             Command::Serve(page) => serve::serve(locks, page, screen).await,
-            Command::Completions { .. } => Ok(SUCCESS),
+            Command::Completions { .. } | Command::Schema { .. } => Ok(SUCCESS),
         }
     })?;
     screen.out.flush()?;

@@ -54,9 +54,19 @@ pub(super) async fn release(
 }
 
 /// `lockctl forget`.
-pub(super) async fn forget(locks: &LockManager, key: &str, screen: &mut Screen<'_>) -> Outcome {
+pub(super) async fn forget(
+    locks: &LockManager,
+    key: &str,
+    database: Option<&str>,
+    screen: &mut Screen<'_>,
+) -> Outcome {
+    // the database first, because a call could copy its result to the lock's storage again
+    let committed = match database {
+        Some(url) => super::database::result(locks, url, key, true).await?,
+        None => None,
+    };
     let mark = locks.listed_mark(key).await?;
-    let result = locks.listed_result(key, true).await?;
+    let result = locks.listed_result(key, true).await?.or(committed);
     let forgotten = result.or(mark).is_some();
     if screen.json {
         let value = serde_json::json!({ "key": key, "forgotten": forgotten });
@@ -78,6 +88,10 @@ pub(super) async fn forget(locks: &LockManager, key: &str, screen: &mut Screen<'
             "lockctl: {} has no stored result, and no mark of an interrupted attempt",
             clean(key)
         )?;
+        if database.is_none() {
+            let hint = "if its function has `transaction`, the result is in PostgreSQL: add --database URL";
+            writeln!(screen.complaints, "lockctl: {hint}")?;
+        }
     }
     Ok(if forgotten { SUCCESS } else { NOT_HELD })
 }

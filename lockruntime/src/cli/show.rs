@@ -9,7 +9,12 @@ use crate::manager::LockManager;
 use crate::report::{self, time};
 
 /// `lockctl show`.
-pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>) -> Outcome {
+pub(super) async fn show(
+    locks: &LockManager,
+    key: &str,
+    database: Option<&str>,
+    screen: &mut Screen<'_>,
+) -> Outcome {
     let snapshot = match locks.snapshot(key).await {
         Ok(snapshot) => snapshot,
         Err(LockError::Backend { source, .. }) if source.kind() == BackendErrorKind::Foreign => {
@@ -33,7 +38,11 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
     } else {
         SUCCESS
     };
-    let result = locks.listed_result(key, false).await?;
+    let committed = match database {
+        Some(url) => super::database::result(locks, url, key, false).await?,
+        None => None,
+    };
+    let result = locks.listed_result(key, false).await?.max(committed);
     let mark = locks.listed_mark(key).await?;
     if screen.json {
         let mut value = report::snapshot(key, &snapshot);
@@ -59,9 +68,11 @@ pub(super) async fn show(locks: &LockManager, key: &str, screen: &mut Screen<'_>
     if let Some(left) = result {
         writeln!(
             screen.out,
-            "\nIts function has succeeded. Calls with `once` get the stored result for another {}.\nTo let it run again: lockctl forget {}",
+            "\nIts function has succeeded. Calls with `once` get the stored result for another {}.\nTo let it run again: lockctl forget {}{}",
             time(left),
-            word(key)
+            word(key),
+            // without the URL, which may have a password
+            committed.map_or("", |_| ", with the same --database")
         )?;
     } else if let Some(left) = mark {
         writeln!(

@@ -4,7 +4,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::LockManager;
+use super::{LockManager, current};
+use crate::error::LockError;
 use crate::key::Filling;
 use crate::once::Format;
 use crate::options::{AcquireOptions, Mode, OnInterrupted, OnLost, Sharing};
@@ -87,7 +88,7 @@ impl Call {
     }
 
     /// Changes the options of `once`. Must come between [`once`](Self::once) and [`result`](Self::result).
-    fn with_once(mut self, change: impl FnOnce(&mut OnceOptions)) -> Self {
+    pub(super) fn with_once(mut self, change: impl FnOnce(&mut OnceOptions)) -> Self {
         let once = self.0.once.as_mut().and_then(Arc::get_mut);
         change(&mut once.expect("the call has `once`").options);
         self
@@ -133,6 +134,15 @@ impl Call {
     pub(crate) fn on(mut self, manager: LockManager) -> Self {
         self.0.manager = Some(manager);
         self
+    }
+
+    /// The manager of the argument, or else the current one.
+    pub(super) fn take_manager(&mut self) -> Result<LockManager, LockError> {
+        let manager = self.0.manager.take().or_else(current::manager);
+        manager.ok_or_else(|| LockError::NotConfigured {
+            template: self.0.key.template.to_owned(),
+            mode: self.0.options.mode,
+        })
     }
 
     /// The `when` argument. Must come before the parts of the key, because a call without a lock doesn't format them.

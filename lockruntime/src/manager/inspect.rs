@@ -93,7 +93,7 @@ impl LockManager {
     }
 
     #[cfg(feature = "cli")]
-    fn key_as_listed(&self, key: &str) -> Result<LockKey, LockError> {
+    pub(crate) fn key_as_listed(&self, key: &str) -> Result<LockKey, LockError> {
         let (key, listed) = self.named(key)?;
         // a longer text isn't from a list, because lists show it shortened
         let listed = listed.filter(|listed| listed.as_str().len() <= self.key_limit());
@@ -262,7 +262,7 @@ impl LockManager {
         Ok((key, listed))
     }
 
-    fn key_by_hand(&self, text: &str) -> Result<LockKey, LockError> {
+    pub(super) fn key_by_hand(&self, text: &str) -> Result<LockKey, LockError> {
         LockKey::from_text(text, self.key_limit())
             .map_err(|reason| LockError::invalid_key(text, Mode::Queue, reason))
     }

@@ -9,6 +9,8 @@ mod naming;
 mod once_request;
 pub(crate) mod run;
 mod several;
+#[cfg(feature = "sqlx-0_9")]
+pub(crate) mod transaction_request;
 #[cfg(not(fuzzing))]
 mod url;
 #[cfg(fuzzing)]

@@ -33,9 +33,9 @@ const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 #[derive(Clone, Debug)]
 #[must_use = "call run or try_run"]
 pub struct OnceRequest<'a> {
-    request: LockRequest<'a>,
-    options: OnceOptions,
-    fingerprint: Option<&'a str>,
+    pub(super) request: LockRequest<'a>,
+    pub(super) options: OnceOptions,
+    pub(super) fingerprint: Option<&'a str>,
 }
 
 /// The value of a function that runs once.
@@ -170,7 +170,7 @@ impl LockManager {
         if !spec.sharing.is_alone() {
             return Err(spec.not_once("others share it"));
         }
-        if !self.inner.capabilities.once {
+        if call.options.stores_with_lock && !self.inner.capabilities.once {
             return Err(LockError::Unsupported {
                 key: spec.key,
                 mode: spec.mode,

@@ -22,7 +22,7 @@ use super::Call;
 use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::guard::{KeyHold, LockGuard};
-use crate::manager::{CallSpecs, LockManager, current, several};
+use crate::manager::{CallSpecs, LockManager, several};
 use crate::nesting::{self, ChainEntry, NestedPermit, NewEntry};
 use crate::telemetry::CallSpan;
 
@@ -388,12 +388,7 @@ fn enter_call(mut call: Call) -> Entering {
                 permits: Vec::new(),
             });
         }
-        let Some(manager) = call.0.manager.take().or_else(current::manager) else {
-            return Err(LockError::NotConfigured {
-                template: call.0.key.template.to_owned(),
-                mode: call.0.options.mode,
-            });
-        };
+        let manager = call.take_manager()?;
         let specs = manager.specs_of_call(call)?;
         enter(&manager, specs).await
     })

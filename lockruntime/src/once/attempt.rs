@@ -56,15 +56,31 @@ impl Attempt {
         self.acquisition = None;
         self.call.fail();
     }
+
+    /// The function has succeeded, and its call knows that already.
+    #[cfg(feature = "sqlx-0_9")]
+    pub(crate) fn end(mut self) {
+        self.acquisition = None;
+    }
+
+    /// The function wasn't dropped by its caller, but its work may be half done.
+    #[cfg(feature = "sqlx-0_9")]
+    pub(crate) fn interrupt(mut self) {
+        self.report(false);
+    }
+
+    fn report(&mut self, may_be_dropped: bool) {
+        if let Some(acquisition) = self.acquisition.take_if(|own| !own.is_inherited()) {
+            nesting::interrupted();
+            let dropped = may_be_dropped && acquisition.is_held(clock::now());
+            let lock = acquisition.subject();
+            acquisition.emit(&Event::Interrupted { lock, dropped });
+        }
+    }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        if let Some(acquisition) = self.acquisition.take_if(|own| !own.is_inherited()) {
-            nesting::interrupted();
-            let dropped = !std::thread::panicking() && acquisition.is_held(clock::now());
-            let lock = acquisition.subject();
-            acquisition.emit(&Event::Interrupted { lock, dropped });
-        }
+        self.report(!std::thread::panicking());
     }
 }

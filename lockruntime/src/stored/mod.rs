@@ -32,6 +32,8 @@ pub(crate) struct OnceOptions {
     pub(crate) largest_value: usize,
     /// The function is a middleware's call of a handler. That the middleware has begun says nothing about the handler's work.
     pub(crate) is_middleware: bool,
+    /// The lock's storage gets the result. With `transaction`, usually only the database does.
+    pub(crate) stores_with_lock: bool,
 }
 
 impl OnceOptions {
@@ -42,6 +44,7 @@ impl OnceOptions {
             on_interrupted: OnInterrupted::Run,
             largest_value: LARGEST_VALUE,
             is_middleware: false,
+            stores_with_lock: true,
         }
     }
 }
@@ -60,6 +63,8 @@ pub struct OnceCall {
     /// A call inside the function was interrupted, so an error of the function may leave work half done.
     interrupted_inside: AtomicBool,
     begun: OnceLock<Moment>,
+    /// When the result expires, if it is a copy from another storage.
+    copied_until: OnceLock<Moment>,
     /// Set when the function has succeeded. `None` if another storage has the result.
     result: OnceLock<Option<Arc<[u8]>>>,
 }
@@ -96,6 +101,7 @@ impl OnceCall {
             open: AtomicBool::new(false),
             interrupted_inside: AtomicBool::new(false),
             begun: OnceLock::new(),
+            copied_until: OnceLock::new(),
             result: OnceLock::new(),
         }
     }
@@ -159,10 +165,14 @@ impl OnceCall {
         self.result.get_or_init(|| Some(self.text(json)));
     }
 
-    /// The function has succeeded, now or earlier, and another storage has its result. The release only clears the mark.
-    #[expect(dead_code, reason = "no other storage has results yet")]
-    pub(crate) fn succeed_elsewhere(&self) {
-        self.result.get_or_init(|| None);
+    /// The function has succeeded, now or earlier, and another storage has its result. The release clears the mark, and only stores a
+    /// copy if there is one.
+    #[cfg(feature = "sqlx-0_9")]
+    pub(crate) fn succeed_elsewhere(&self, copy: Option<StoredResult>, now: Moment) {
+        if let Some(copy) = &copy {
+            self.copied_until.get_or_init(|| now + copy.keep);
+        }
+        self.result.get_or_init(|| copy.map(|copy| copy.text));
     }
 
     /// The result for a function with this value.
@@ -194,14 +204,19 @@ impl OnceCall {
 
     /// Until when the result or the mark of this attempt is kept.
     pub(crate) fn kept_until(&self, now: Moment) -> Moment {
-        self.begun.get().copied().unwrap_or(now) + self.options.keep
+        let own = || self.begun.get().copied().unwrap_or(now) + self.options.keep;
+        self.copied_until.get().copied().unwrap_or_else(own)
     }
 
     /// The result for a release at `now`, if there is one.
     pub(crate) fn result(&self, now: Moment) -> Option<StoredResult> {
-        let text = self.result.get()?.clone()?;
+        Some(self.kept(self.result.get()?.clone()?, now))
+    }
+
+    /// This result, for the rest of its time.
+    pub(crate) fn kept(&self, text: Arc<[u8]>, now: Moment) -> StoredResult {
         let keep = (self.kept_until(now).since(now)).max(Duration::from_millis(1));
-        Some(StoredResult { text, keep })
+        StoredResult { text, keep }
     }
 
     /// The value of an earlier call.

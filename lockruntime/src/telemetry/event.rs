@@ -222,6 +222,23 @@ pub enum Event<'a> {
         /// The function doesn't run, because of `on_interrupted = "refuse"`.
         refused: bool,
     },
+    /// A holder has ended a connection to PostgreSQL, because its transaction still blocked the key. That transaction belonged to an
+    /// earlier holder that is paused or disconnected, or to this holder after its connection broke.
+    #[non_exhaustive]
+    TransactionEvicted {
+        /// Which lock.
+        lock: Subject<'a>,
+        /// The id of the connection's server process, as in PostgreSQL's log.
+        process: i32,
+    },
+    /// A transaction couldn't begin, was fenced, or its commit failed or is unknown. Not emitted for the function's own errors.
+    #[non_exhaustive]
+    TransactionFailed {
+        /// Which lock.
+        lock: Subject<'a>,
+        /// Why.
+        error: &'a LockError,
+    },
 }
 
 impl<'a> Event<'a> {

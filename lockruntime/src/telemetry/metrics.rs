@@ -99,6 +99,12 @@ pub(super) fn event(event: &Event<'_>) {
         | Event::Node { address, failure } => {
             is_up(address, failure.is_none());
         }
+        Event::TransactionEvicted { lock, .. } => {
+            count!("lockruntime_transactions_evicted_total", lock);
+        }
+        Event::TransactionFailed { lock, .. } => {
+            count!("lockruntime_transactions_failed_total", lock);
+        }
         Event::Found { .. } => {}
         Event::Interrupted { lock, dropped } => {
             let cause = if dropped { "dropped" } else { "stopped" };
@@ -139,5 +145,6 @@ fn cause(reason: LossReason) -> &'static str {
         LossReason::WatchdogEnded => "watchdog_ended",
         LossReason::CapReached => "cap_reached",
         LossReason::Released => "released",
+        LossReason::Fenced => "fenced",
     }
 }

@@ -120,6 +120,18 @@ pub(super) fn event(event: &Event<'_>) {
                 "waiting for long, the lock's holder may be stuck"
             );
         }
+        Event::TransactionEvicted { lock, process } => {
+            log!(
+                warn,
+                lock,
+                process,
+                "ended the connection of an open transaction that blocked this lock"
+            );
+        }
+        Event::TransactionFailed { lock, error } if error.is_busy() => {
+            log!(debug, lock, %error, "transaction failed");
+        }
+        Event::TransactionFailed { lock, error } => log!(warn, lock, %error, "transaction failed"),
         Event::LongQueue { lock, rank } => {
             log!(warn, lock, rank, "long queue");
         }

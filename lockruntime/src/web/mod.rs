@@ -24,6 +24,8 @@
 //! | [`WaitTimedOut`](LockError::WaitTimedOut), [`ShuttingDown`](LockError::ShuttingDown), [`Backend`](LockError::Backend), [`NoQuorum`](LockError::NoQuorum), [`NotReplicated`](LockError::NotReplicated) | 503 | didn't run |
 //! | [`Lost`](LockError::Lost) | 503 | was stopped half-way: check what it did before you repeat the request |
 //! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was stopped half-way: check what it did before you repeat the request |
+//! | an error with [`is_rolled_back`](LockError::is_rolled_back) | 503, or 500 if it isn't retryable | ran, and its transaction was rolled back |
+//! | [`CommitUnknown`](LockError::CommitUnknown) | 503 | ran, and its transaction may have committed |
 //! | [`InvalidKey`](LockError::InvalidKey), [`OtherRequest`](LockError::OtherRequest) | 422 | didn't run |
 //! | [`Interrupted`](LockError::Interrupted) | 409 | was interrupted in an earlier request, and didn't run again |
 //! | [`NoResult`](LockError::NoResult) | 500 | ran for an earlier request, and didn't run again |
@@ -130,6 +132,20 @@ impl Refusal {
                 name: "lock-shutting-down",
                 title: "Shutting down",
                 detail: "The service is shutting down, so this step didn't start. Try again.",
+            },
+            LockError::Backend { .. } | LockError::Permission { .. } if error.is_rolled_back() => {
+                Self {
+                    status: if error.is_retryable() { 503 } else { 500 },
+                    name: "lock-rolled-back",
+                    title: "Rolled back",
+                    detail: "This step has run, but its writes to the database were undone. Check what else was done before you try again.",
+                }
+            }
+            LockError::CommitUnknown { .. } => Self {
+                status: 503,
+                name: "lock-commit-unknown",
+                title: "Outcome unknown",
+                detail: "This step has run, and may have been saved. Check what was done before you try again.",
             },
             LockError::Backend { .. }
             | LockError::NoQuorum { .. }

@@ -1,0 +1,97 @@
+//! A payments service with axum and PostgreSQL, in which every write happens exactly once.
+//!
+//! ```text
+//! cargo run -p examples --features postgres --example payments
+//! cargo run -p examples --features postgres --example payments -- --demo
+//! ```
+//!
+//! It uses `DATABASE_URL` and `LOCK_URL`. For each that isn't set, it starts a temporary server. `ADDRESS` says where it listens. With
+//! `--demo` it sends itself some requests, and ends.
+//!
+//! To begin your own service, copy this file and `bank.rs`. You need `lockruntime` with the features `axum` and `sqlx-0_9`.
+
+#![expect(clippy::print_stdout, reason = "the program shows what happens")]
+
+mod bank;
+mod demo;
+
+use std::error::Error;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use lockruntime::LockManager;
+use lockruntime::web::RunToEnd;
+use sqlx::PgPool;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// How long running payments may take after the signal to stop.
+const BUDGET: Duration = Duration::from_secs(10);
+
+/// Serves requests until `stop` completes.
+async fn serve(
+    listener: TcpListener,
+    urls: &demo::Urls,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), Box<dyn Error>> {
+    let locks = LockManager::from_url(&urls.locks)?;
+    let db = PgPool::connect(&urls.database).await?;
+    lockruntime::transaction::migrate(&db).await?;
+    locks.scope(bank::create_tables(&db)).await?;
+
+    // every replica has this timer, and one of them runs the job
+    let job = tokio::spawn(locks.scope(bank::close_books_every_minute(db.clone())));
+
+    // `RunToEnd` lets a payment end even if its client leaves
+    let app = bank::routes(db.clone()).layer(RunToEnd::new(locks.clone()));
+    let shutdown = tokio::spawn(async move {
+        stop.await;
+        // waiting calls get status 503, and running functions have their time
+        locks.shutdown(BUDGET).await;
+    });
+    let stopped = async move { drop(shutdown.await) };
+    axum::serve(listener, app)
+        .with_graceful_shutdown(stopped)
+        .await?;
+    job.abort();
+    db.close().await;
+    Ok(())
+}
+
+async fn run() -> Result<(), Box<dyn Error>> {
+    let is_demo = demo::is_requested()?;
+    let urls = demo::Urls::from_env_or_start()?;
+    let default = format!("127.0.0.1:{}", if is_demo { 0 } else { 3000 });
+    let listener = TcpListener::bind(std::env::var("ADDRESS").unwrap_or(default)).await?;
+    let address = listener.local_addr()?;
+    if is_demo {
+        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+        let service = serve(listener, &urls, async { drop(stopped.await) });
+        tokio::try_join!(service, demo::run(address, stop))?;
+    } else {
+        // a container is stopped with SIGTERM
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let stop = async move {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+        };
+        demo::print_commands(address);
+        serve(listener, &urls, stop).await?;
+    }
+    println!("shut down");
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    match run().await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! `schema`: prints the migrations for PostgreSQL.
+
+use super::{Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
+use crate::schema::{MIGRATIONS, Migration};
+
+/// `lockctl schema`. Prints the migration with this number, or all.
+pub(super) fn schema(number: Option<u16>, screen: &mut Screen<'_>) -> Outcome {
+    let is_wanted = |migration: &&Migration| number.is_none_or(|number| number == migration.number);
+    let wanted: Vec<_> = MIGRATIONS.iter().filter(is_wanted).collect();
+    if wanted.is_empty() {
+        let last = MIGRATIONS.len();
+        let message = format!("there is no such migration; the first is 1, and the latest {last}");
+        return Err(Stop::Failed(message, USAGE_ERROR));
+    }
+    if screen.json {
+        let describe = |Migration { number, name, sql }: &Migration| serde_json::json!({ "number": number, "name": name, "sql": sql });
+        let all: Vec<_> = wanted.into_iter().map(describe).collect();
+        writeln!(screen.out, "{}", serde_json::json!({ "migrations": all }))?;
+    } else {
+        let all: Vec<_> = wanted.iter().map(|migration| migration.sql).collect();
+        write!(screen.out, "{}", all.join("\n"))?;
+    }
+    screen.out.flush()?;
+    Ok(SUCCESS)
+}

@@ -1,0 +1,214 @@
+//! Calls that acquire their lock, run a transaction, and release the lock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sqlx::PgConnection;
+
+use super::{Call, CallSpecs, Done, LockManager, LockRequest, OnceRequest, run};
+use crate::error::LockError;
+use crate::key::LockKey;
+use crate::nesting;
+use crate::once::{OnceOutput, Storable, replay};
+use crate::options::Mode;
+use crate::stored::OnceCall;
+use crate::transaction::{self, AsDatabase, Database, Plan, Shield};
+
+impl LockRequest<'_> {
+    /// Waits for the lock, runs `function` in a transaction that the lock fences, and releases the lock. `Ok` commits. See the
+    /// [guide](crate::guide::transaction).
+    ///
+    /// ```no_run
+    /// # async fn example(locks: lockruntime::LockManager, db: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
+    /// let both = locks.lock_all(["account:7", "account:3"]);
+    /// both.transaction(&db, async |tx| {
+    ///     sqlx::query("UPDATE account SET balance = balance - 10 WHERE id = 7").execute(&mut *tx).await?;
+    ///     sqlx::query("UPDATE account SET balance = balance + 10 WHERE id = 3").execute(&mut *tx).await
+    /// })
+    /// .await??;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run) and [`HeldLock::transaction`](crate::HeldLock::transaction).
+    pub async fn transaction<T, E>(
+        self,
+        pool: &impl AsDatabase,
+        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<Result<T, E>, LockError> {
+        let locked = Locked {
+            manager: self.manager.clone(),
+            specs: self.specs(Mode::Queue)?,
+            in_background: self.options.in_background,
+            database: pool.database(),
+        };
+        locked.run(Plan::Plain(Result::is_ok), function).await
+    }
+}
+
+impl OnceRequest<'_> {
+    /// Like [`run`](Self::run), but `function` runs in a transaction, and its value is stored by the same commit. So its writes happen
+    /// exactly once, whatever happens to this process or to the lock. This also works on a quorum. See the
+    /// [guide](crate::guide::transaction).
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run) and [`HeldLock::transaction`](crate::HeldLock::transaction).
+    pub async fn transaction<T: Storable, E>(
+        self,
+        pool: &impl AsDatabase,
+        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<Result<Done<T>, E>, LockError> {
+        (self.transaction_in(Mode::Queue, pool.database(), function)).await
+    }
+
+    /// Like [`transaction`](Self::transaction), but returns [`LockError::Busy`] if somebody holds the lock or waits for it.
+    ///
+    /// # Errors
+    ///
+    /// As [`transaction`](Self::transaction), and [`LockError::Busy`].
+    pub async fn try_transaction<T: Storable, E>(
+        self,
+        pool: &impl AsDatabase,
+        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<Result<Done<T>, E>, LockError> {
+        (self.transaction_in(Mode::Reject, pool.database(), function)).await
+    }
+
+    async fn transaction_in<T: Storable, E>(
+        mut self,
+        mode: Mode,
+        database: Database,
+        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<Result<Done<T>, E>, LockError> {
+        self.options.stores_with_lock = database.copies_results();
+        let call = Arc::new(OnceCall::new(self.options));
+        if let Some(text) = self.fingerprint {
+            call.set_fingerprint(text);
+        }
+        let manager = self.request.manager;
+        let locked = Locked {
+            manager: manager.clone(),
+            specs: manager.with_once(self.request.specs(mode)?, Arc::clone(&call))?,
+            in_background: self.request.options.in_background,
+            database,
+        };
+        let (format, _) = <Result<T, E> as OnceOutput>::format();
+        let done = |replayed| move |value| Done { value, replayed };
+        match locked.run(Plan::Once(call, format), function).await {
+            Ok(output) => Ok(output.map(done(false))),
+            Err(error) => replay(format, error).map(|output| output.map(done(true))),
+        }
+    }
+}
+
+impl LockManager {
+    /// Like [`stored_result`](Self::stored_result), for a function with `once` and `transaction`. It also looks into this database.
+    ///
+    /// # Errors
+    ///
+    /// As [`snapshot`](Self::snapshot), also for the database.
+    pub async fn stored_result_in(
+        &self,
+        pool: &impl AsDatabase,
+        key: &str,
+    ) -> Result<Option<Duration>, LockError> {
+        let kept = self.result_in(pool.database(), self.key_by_hand(key)?, false);
+        Ok(kept.await?.max(self.stored_result(key).await?))
+    }
+
+    /// Like [`forget_result`](Self::forget_result), for a function with `once` and `transaction`. It also deletes the result in this
+    /// database. Earlier holders of the key stay fenced.
+    ///
+    /// # Errors
+    ///
+    /// As [`snapshot`](Self::snapshot), also for the database.
+    pub async fn forget_result_in(
+        &self,
+        pool: &impl AsDatabase,
+        key: &str,
+    ) -> Result<bool, LockError> {
+        // the database first, because a call could copy its result to the lock's storage again
+        let kept = self.result_in(pool.database(), self.key_by_hand(key)?, true);
+        Ok(kept.await?.is_some() | self.forget_result(key).await?)
+    }
+
+    pub(crate) async fn result_in(
+        &self,
+        database: Database,
+        key: LockKey,
+        forget: bool,
+    ) -> Result<Option<Duration>, LockError> {
+        let record = self.inner.naming.record(&key);
+        let result = database.result(&record, forget).await;
+        result.map_err(|source| LockError::from_backend(key, Mode::Queue, source))
+    }
+}
+
+/// Runs an annotated function with `transaction`. Returns the stored value if there is one.
+pub async fn transact<R>(
+    mut call: Call,
+    database: Database,
+    plan: Plan<R>,
+    in_background: bool,
+    function: impl AsyncFnOnce(&mut PgConnection) -> R,
+) -> Result<R, LockError> {
+    let format = match &plan {
+        Plan::Once(_, format) => Some(*format),
+        Plan::Plain(_) => None,
+    };
+    let manager = call.take_manager()?;
+    let locked = Locked {
+        specs: manager.specs_of_call(call)?,
+        manager,
+        in_background,
+        database,
+    };
+    // boxed, which keeps the caller's future small
+    match (Box::pin(locked.run(plan, function)).await, format) {
+        (Err(error), Some(format)) => replay(format, error),
+        (outcome, _) => outcome,
+    }
+}
+
+impl Call {
+    /// The `pool` argument of a call with `once`. Must come before [`result`](Self::result).
+    #[must_use]
+    pub fn stores_in(self, database: &Database) -> Self {
+        self.with_once(|once| once.stores_with_lock = database.copies_results())
+    }
+}
+
+/// A call with a transaction, without its function.
+struct Locked {
+    manager: LockManager,
+    specs: CallSpecs,
+    in_background: bool,
+    database: Database,
+}
+
+impl Locked {
+    async fn run<R>(
+        self,
+        plan: Plan<R>,
+        function: impl AsyncFnOnce(&mut PgConnection) -> R,
+    ) -> Result<R, LockError> {
+        let first = match &self.specs {
+            CallSpecs::One(spec) => Some(&**spec),
+            CallSpecs::Several(several) => several.first().0,
+        };
+        // before the call waits for its lock, because an outer transaction would stay open meanwhile
+        first.map_or(Ok(()), transaction::check)?;
+        let (shield, database) = (Shield::default(), self.database);
+        let transaction = shield.keep(Box::pin(async {
+            let lock = nesting::current().expect("it is first polled under its lock");
+            plan.run(&lock, &database, &shield, function).await
+        }));
+        let lent = Box::pin(transaction.lend());
+        match run::run_under(self.manager, self.specs, lent, self.in_background).await {
+            Ok(output) => output,
+            Err(error) => transaction.after(error).await,
+        }
+    }
+}

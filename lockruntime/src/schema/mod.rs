@@ -1,0 +1,58 @@
+//! The library's tables and functions in PostgreSQL, as numbered migrations.
+//!
+//! The library never changes your database by itself. Apply the migrations in one of these ways:
+//!
+//! - Call `transaction::migrate` when your service starts (feature `sqlx-0_9`).
+//! - Run `lockctl schema | psql --single-transaction "$DATABASE_URL"`.
+//! - Copy each of [`MIGRATIONS`] into your own migrations. `lockctl schema 1` prints the first.
+//!
+//! Everything is in the schema `lockruntime`. A migration only adds, and a function that changes gets a new name. So an older version of
+//! your service runs on a newer schema, and you can apply a migration twice.
+
+/// One step of the schema. It never changes after its release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Migration {
+    /// Its place in the order, from 1. The SQL records this number in the table `lockruntime.migrations`.
+    pub number: u16,
+    /// A word for what it adds.
+    pub name: &'static str,
+    /// Its statements, without `BEGIN` and `COMMIT`.
+    pub sql: &'static str,
+}
+
+/// All migrations, in the order in which they must be applied.
+pub const MIGRATIONS: &[Migration] = &[Migration {
+    number: 1,
+    name: "commits",
+    sql: include_str!("0001_commits.sql"),
+}];
+
+#[cfg(test)]
+mod tests {
+    use sha2::{Digest, Sha256};
+
+    use super::*;
+
+    /// Databases have these, and don't apply them again. To change the schema, add a migration, and its hash here.
+    const PINNED: [&str; 1] = ["683d6aff2f69fb267980315d631df9c7cd9d97285085afeae068b21064c176a2"];
+
+    #[test]
+    fn a_migration_never_changes() {
+        // git may check files out with other line ends
+        let hash = |step: &Migration| const_hex::encode(Sha256::digest(step.sql.replace('\r', "")));
+        assert_eq!(MIGRATIONS.iter().map(hash).collect::<Vec<_>>(), PINNED);
+    }
+
+    #[test]
+    fn migrations_count_from_one_and_record_themselves() {
+        for (step, number) in MIGRATIONS.iter().zip(1..) {
+            assert_eq!(step.number, number);
+            let record = format!(
+                "INSERT INTO lockruntime.migrations (number, name) VALUES ({number}, '{}') ON CONFLICT DO NOTHING;",
+                step.name
+            );
+            assert!(step.sql.trim_end().ends_with(&record), "{number}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Transactions under a lock that is already held.
+
+use sqlx::PgConnection;
+
+use super::{AsDatabase, Plan, Shield};
+use crate::error::LockError;
+use crate::guard::{HeldLock, LockGuard};
+
+impl HeldLock {
+    /// Runs `function` in a transaction that this lock fences. No other transaction of the lock's keys runs at the same time, and it can't
+    /// commit after one of a later holder. See the [guide](crate::guide::transaction).
+    ///
+    /// `Ok` commits. `Err` and a panic roll back. So does the end of the lock, which also stops `function`, whatever `on_lost` says.
+    /// Dropping the future rolls back, unless `COMMIT` was already sent. Several transactions of one lock take turns.
+    ///
+    /// # Errors
+    ///
+    /// An error of `function` is the inner `Err`. The outer one is:
+    ///
+    /// - [`LockError::Lost`] or [`LockError::HoldCapReached`] if the lock has ended, or a later holder has committed.
+    /// - [`LockError::Backend`] or [`LockError::Permission`] if the transaction couldn't begin, or was rolled back.
+    /// - [`LockError::CommitUnknown`] if it may have committed.
+    /// - [`LockError::SelfDeadlock`] inside another transaction's function, and [`LockError::InvalidKey`] if the lock is shared.
+    ///
+    /// # Panics
+    ///
+    /// Outside of a tokio runtime with timers.
+    pub async fn transaction<T, E>(
+        &self,
+        pool: &impl AsDatabase,
+        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<Result<T, E>, LockError> {
+        let (database, shield) = (pool.database(), Shield::default());
+        let plan = Plan::Plain(Result::is_ok);
+        plan.run(self, &database, &shield, function).await
+    }
+}
+
+impl LockGuard {
+    /// Runs `function` in a transaction that this lock fences; see [`HeldLock::transaction`].
+    ///
+    /// ```no_run
+    /// # async fn example(locks: lockruntime::LockManager, db: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = locks.lock("account:7").acquire().await?;
+    /// let withdraw = sqlx::query("UPDATE account SET balance = balance - 10 WHERE id = 7");
+    /// guard.transaction(&db, async |tx| withdraw.execute(tx).await).await??;
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`HeldLock::transaction`].
+    pub async fn transaction<T, E>(
+        &self,
+        pool: &impl AsDatabase,
+        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<Result<T, E>, LockError> {
+        self.held_lock().transaction(pool, function).await
+    }
+}

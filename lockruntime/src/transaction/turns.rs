@@ -1,0 +1,70 @@
+//! Transactions of one holder take turns (invariant 6), and no transaction begins inside another one.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::OwnedMutexGuard;
+use tokio::task;
+
+use crate::guard::HeldLock;
+use crate::mutex::lock;
+use crate::token::OwnerToken;
+
+type Turn = Arc<tokio::sync::Mutex<()>>;
+
+/// The acquisitions for which a transaction runs or waits. They are kept here, so that locks without transactions don't pay for them.
+static TURNS: Mutex<BTreeMap<OwnerToken, Turn>> = Mutex::new(BTreeMap::new());
+
+tokio::task_local! {
+    /// The task whose transaction's function is being polled. That function can poll other tasks, with a `LocalSet`.
+    static INSIDE: Option<task::Id>;
+}
+
+/// The turns of all keys of one transaction. Dropping it ends them.
+pub(super) struct Turns {
+    owners: Vec<OwnerToken>,
+    taken: Vec<OwnedMutexGuard<()>>,
+}
+
+impl Turns {
+    pub(super) async fn wait(held: &HeldLock) -> Self {
+        let mut owners: Vec<_> = held.keys().map(|key| key.acquisition.ticket).collect();
+        // in one order, so that two transactions don't wait for each other
+        owners.sort_unstable();
+        owners.dedup();
+        let mut turns = Self {
+            owners: owners.clone(),
+            taken: Vec::new(),
+        };
+        for owner in owners {
+            let turn = Arc::clone(lock(&TURNS).entry(owner).or_default());
+            turns.taken.push(turn.lock_owned().await);
+        }
+        turns
+    }
+}
+
+impl Drop for Turns {
+    fn drop(&mut self) {
+        self.taken.clear();
+        let mut all = lock(&TURNS);
+        for owner in &self.owners {
+            if (all.get(owner)).is_some_and(|turn| Arc::strong_count(turn) == 1) {
+                all.remove(owner);
+            }
+        }
+    }
+}
+
+/// Runs the function of a transaction.
+pub(super) async fn inside<F: Future>(function: F) -> F::Output {
+    let mut function = pin!(function);
+    poll_fn(|context| INSIDE.sync_scope(task::try_id(), || function.as_mut().poll(context))).await
+}
+
+/// Whether the function of a transaction awaits the caller.
+pub(super) fn is_inside() -> bool {
+    INSIDE.try_with(|owner| *owner == task::try_id()) == Ok(true)
+}

@@ -1,0 +1,12 @@
+//! This package doesn't enable the feature `sqlx-0_9`.
+
+use lockruntime::{LockError, distributed_lock};
+
+#[distributed_lock(key = "a", transaction = tx, pool = db)]
+async fn pay(db: u8) -> Result<u8, LockError> {
+    Ok(db)
+}
+
+fn main() {
+    drop(pay(1));
+}

@@ -1,0 +1,27 @@
+//! One round of faults of the program `ledger`, with and without `transaction`.
+
+use std::process::Command;
+
+/// Whether the run has held, and its report.
+fn ledger(arguments: &[&str]) -> (bool, String) {
+    let minutes = tests::timing::times(0, 5).to_string();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ledger"));
+    let run = command.args(["--minutes", &minutes]).args(arguments);
+    let run = run.output().unwrap();
+    let report = String::from_utf8_lossy(&[run.stdout, run.stderr].concat()).into_owned();
+    (run.status.success(), report)
+}
+
+#[test]
+fn under_all_faults_each_payment_is_in_the_ledger_exactly_once() {
+    let (holds, report) = ledger(&[]);
+    assert!(holds, "{report}");
+    assert!(report.contains("paid more than once: 0\n"), "{report}");
+}
+
+#[test]
+fn the_same_run_without_transaction_finds_doubles() {
+    let (holds, report) = ledger(&["--without-transaction"]);
+    assert!(!holds && report.contains("missing: 0\n"), "{report}");
+    assert!(!report.contains("paid more than once: 0\n"), "{report}");
+}

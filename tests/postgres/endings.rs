@@ -1,0 +1,296 @@
+//! How a function's end decides its transaction's.
+
+use std::future::pending;
+use std::panic::AssertUnwindSafe;
+use std::task::Poll;
+
+use futures_util::FutureExt;
+use lockruntime::{BackendErrorKind, LockError};
+use sqlx::{Connection, PgConnection, raw_sql};
+use tests::timing;
+use tests_postgres::{ROLE, book};
+use tokio::sync::Notify;
+
+use crate::bank::{Bank, Failure};
+
+fn kind(error: &LockError) -> Option<BackendErrorKind> {
+    let LockError::Backend { source, .. } = error else {
+        return None;
+    };
+    Some(source.kind())
+}
+
+everywhere! {
+    async fn ok_commits_the_writes_with_the_token(bank: Bank) {
+        let guard = bank.guard().await;
+        let level = guard.transaction(&bank.db, async |tx| {
+            book(tx, &bank.key).await?;
+            let level = sqlx::query_scalar::<_, String>("SHOW transaction_isolation");
+            level.persistent(false).fetch_one(tx).await
+        });
+        assert_eq!(level.await.unwrap().unwrap(), bank.database.replace('_', " "));
+        assert_eq!(bank.receipts().await.len(), 1);
+        let token = sqlx::query_scalar::<_, i64>("SELECT token FROM lockruntime.commits WHERE key = $1");
+        let token = token.bind(bank.record()).fetch_one(&bank.admin).await.unwrap();
+        assert_eq!(token, guard.fencing_token().as_i64());
+        bank.assert_closed().await;
+    }
+
+    async fn err_rolls_back(bank: Bank) {
+        let guard = bank.guard().await;
+        let declined = guard.transaction(&bank.db, async |tx| {
+            book(tx, &bank.key).await?;
+            Err::<(), _>(Failure::Declined)
+        });
+        assert!(matches!(declined.await, Ok(Err(Failure::Declined))));
+        bank.assert_closed().await;
+        assert_eq!((bank.receipts().await, bank.events("failed")), (vec![], 0));
+    }
+
+    async fn a_panic_rolls_back(bank: Bank) {
+        let guard = bank.guard().await;
+        let panics = guard.transaction(&bank.db, async |tx| -> sqlx::Result<()> {
+            book(tx, &bank.key).await?;
+            std::panic::resume_unwind(Box::new("in the function"))
+        });
+        assert!(AssertUnwindSafe(panics).catch_unwind().await.is_err());
+        bank.assert_closed().await;
+        assert_eq!(vec![bank.pay(&guard).await.unwrap()], bank.receipts().await);
+    }
+
+    /// After each number of polls, until the call is fast enough to end.
+    async fn a_drop_at_any_point_leaves_all_or_nothing_and_no_open_transaction(bank: Bank) {
+        let guard = bank.guard().await;
+        for polls in 1.. {
+            bank.assert_closed().await;
+            let before = bank.receipts().await.len();
+            let (mut call, mut left) = (Box::pin(bank.pay(&guard)), polls);
+            let ended = std::future::poll_fn(|context| {
+                left -= 1;
+                match call.as_mut().poll(context) {
+                    Poll::Pending if left == 0 => None.into(),
+                    polled @ (Poll::Ready(_) | Poll::Pending) => polled.map(Some),
+                }
+            });
+            let ended = ended.await;
+            drop(call);
+            bank.assert_closed().await;
+            let added = bank.receipts().await.len() - before;
+            if let Some(ended) = ended {
+                assert!(ended.is_ok() && added == 1, "{ended:?}");
+                break;
+            }
+            assert!(added <= 1);
+        }
+        assert_eq!(bank.events("evicted"), 0);
+    }
+
+    async fn a_lost_lock_stops_the_function_and_rolls_back(bank: Bank) {
+        let guard = bank.guard().await;
+        let booked = Notify::new();
+        let call = guard.transaction(&bank.db, async |tx| {
+            book(tx, &bank.key).await?;
+            booked.notify_one();
+            pending::<sqlx::Result<()>>().await
+        });
+        let (stopped, ()) = tokio::join!(call, async {
+            booked.notified().await;
+            bank.take_away(&guard.held_lock()).await;
+        });
+        assert!(stopped.unwrap_err().is_lost());
+        bank.assert_closed().await;
+        assert!(bank.pay(&guard).await.unwrap_err().is_lost(), "and no other begins");
+        assert_eq!(bank.receipts().await.len(), 0);
+    }
+
+    async fn a_function_that_ignores_an_sql_error_does_not_succeed(bank: Bank) {
+        let guard = bank.guard().await;
+        let careless = guard.transaction(&bank.db, async |tx| {
+            book(tx, &bank.key).await?;
+            assert!(raw_sql("SELECT 1 / 0").execute(tx).await.is_err());
+            Ok::<_, sqlx::Error>(())
+        });
+        let error = careless.await.unwrap_err();
+        assert_eq!(kind(&error), Some(BackendErrorKind::Protocol));
+        assert!(error.to_string().contains("savepoint") && !error.is_retryable(), "{error}");
+        bank.assert_closed().await;
+        assert_eq!((bank.receipts().await, bank.events("failed")), (vec![], 1));
+    }
+
+    async fn a_savepoint_contains_an_sql_error(bank: Bank) {
+        let guard = bank.guard().await;
+        let careful = guard.transaction(&bank.db, async |tx| {
+            let mut savepoint = tx.begin().await?;
+            assert!(raw_sql("SELECT 1 / 0").execute(&mut *savepoint).await.is_err());
+            drop(savepoint);
+            let mut savepoint = tx.begin().await?;
+            let receipt = book(&mut savepoint, &bank.key).await?;
+            savepoint.commit().await?;
+            assert_eq!(bank.receipts().await.len(), 0, "a savepoint commits nothing");
+            Ok::<_, sqlx::Error>(receipt)
+        });
+        assert_eq!(vec![careful.await.unwrap().unwrap()], bank.receipts().await);
+    }
+
+    async fn a_function_that_ends_its_transaction_does_not_succeed(bank: Bank) {
+        let guard = bank.guard().await;
+        for sql in ["ROLLBACK", "COMMIT", "COMMIT AND CHAIN"] {
+            let ends = guard.transaction(&bank.db, async |tx| raw_sql(sql).execute(tx).await);
+            let error = ends.await.unwrap_err();
+            assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(), "{error}");
+            bank.assert_closed().await;
+        }
+    }
+
+    async fn a_transaction_inside_a_transaction_is_refused(bank: Bank) {
+        let (guard, other) = (bank.guard().await, format!("{}:other", bank.key));
+        let other = bank.locks.lock(&other).acquire().await.unwrap();
+        let outer = guard.transaction(&bank.db, async |tx| {
+            for lock in [&guard, &other] {
+                let error = bank.pay(lock).await.unwrap_err();
+                assert!(matches!(error, LockError::SelfDeadlock { .. }), "{error}");
+            }
+            book(tx, &bank.key).await
+        });
+        assert_eq!(vec![outer.await.unwrap().unwrap()], bank.receipts().await);
+    }
+
+    /// The first transaction stays open for longer than a holder waits before it evicts.
+    async fn transactions_of_one_guard_take_turns(bank: Bank) {
+        let guard = bank.successor(timing::lease()).await;
+        let first = bank.open(&guard, ROLE).await;
+        let (second, first) = tokio::join!(bank.pay(&guard), async {
+            timing::pass(timing::lease() / 2).await;
+            assert_eq!(bank.db.size(), 0, "a call that waits for its turn has no connection");
+            first.end().await
+        });
+        assert_eq!(bank.receipts().await, [first.unwrap(), second.unwrap()]);
+        assert_eq!(bank.events("evicted"), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_leaked_savepoint_is_not_taken_for_a_commit() {
+    let bank = Bank::new();
+    let guard = bank.guard().await;
+    let leaks = guard.transaction(&bank.db, async |tx| {
+        std::mem::forget(tx.begin().await?);
+        book(tx, &bank.key).await
+    });
+    let error = leaks.await.unwrap_err();
+    assert_eq!(kind(&error), Some(BackendErrorKind::Protocol), "{error}");
+    bank.assert_closed().await;
+    assert_eq!(bank.receipts().await.len(), 0);
+}
+
+#[tokio::test]
+async fn a_function_that_returns_ok_after_its_lock_has_ended_rolls_back() {
+    let bank = Bank::new();
+    let guard = bank.guard().await;
+    let lock = guard.held_lock();
+    let late = lock.transaction(&bank.db, async |tx| {
+        let receipt = book(tx, &bank.key).await;
+        // without an `.await`, at which the function would be stopped
+        drop(guard);
+        receipt
+    });
+    assert!(late.await.unwrap_err().is_lost());
+    bank.assert_closed().await;
+    assert_eq!(bank.receipts().await.len(), 0);
+}
+
+#[tokio::test]
+async fn a_commit_that_the_server_refuses_is_an_error() {
+    let bank = Bank::new();
+    let guard = bank.guard().await;
+    let sql = "CREATE TEMPORARY TABLE late (id int UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO late VALUES (1), (1)";
+    let refused = guard.transaction(&bank.db, async |tx| {
+        raw_sql(sql).execute(&mut *tx).await?;
+        book(tx, &bank.key).await
+    });
+    let error = refused.await.unwrap_err();
+    assert_eq!(kind(&error), Some(BackendErrorKind::Protocol), "{error}");
+    assert!(error.to_string().contains("late_id_key"), "{error}");
+    assert_eq!(bank.receipts().await.len(), 0);
+}
+
+/// Two transactions of different keys each read the row that the other one writes.
+#[tokio::test]
+async fn a_serialization_failure_is_retryable_and_the_function_is_not_run_again() {
+    let bank = Bank::at("serializable", false);
+    let [a, b] = ["a", "b"].map(|name| format!("{}:{name}", bank.key));
+    bank.sql(&format!(
+        "INSERT INTO accounts VALUES ('{a}', 0), ('{b}', 0)"
+    ))
+    .await;
+    let (both, runs) = (tokio::sync::Barrier::new(2), std::sync::Mutex::new(0));
+    let skew = async |reads: &str, writes: &str| {
+        let guard = bank.locks.lock(writes).acquire().await.unwrap();
+        let function = async |tx: &mut PgConnection| {
+            *runs.lock().unwrap() += 1;
+            let read = sqlx::query("SELECT balance FROM accounts WHERE name = $1");
+            read.bind(reads).execute(&mut *tx).await?;
+            let write = sqlx::query("UPDATE accounts SET balance = 1 WHERE name = $1");
+            write.bind(writes).execute(tx).await?;
+            both.wait().await;
+            Ok::<_, sqlx::Error>(())
+        };
+        guard.transaction(&bank.pool_of(ROLE), function).await
+    };
+    let outcomes = tokio::join!(skew(&a, &b), skew(&b, &a));
+    let errors: Vec<_> = [outcomes.0.err(), outcomes.1.err()]
+        .into_iter()
+        .flatten()
+        .collect();
+    assert_eq!(errors.len(), 1, "{errors:?}");
+    assert_eq!(kind(&errors[0]), Some(BackendErrorKind::NotReady));
+    assert!(errors[0].is_retryable());
+    assert_eq!(*runs.lock().unwrap(), 2);
+}
+
+#[tokio::test]
+async fn a_shared_lock_has_no_transaction() {
+    let bank = Bank::new();
+    let request = bank.locks.lock(&bank.key);
+    for request in [request.clone().permits(2), request.clone().read()] {
+        let guard = request.acquire().await.unwrap();
+        let error = bank.pay(&guard).await.unwrap_err();
+        assert!(error.to_string().contains("nobody shares"), "{error}");
+        guard.release().await.unwrap();
+    }
+    let writer = request.write().acquire().await.unwrap();
+    assert_eq!(
+        vec![bank.pay(&writer).await.unwrap()],
+        bank.receipts().await
+    );
+}
+
+#[tokio::test]
+async fn every_key_is_text_and_not_sql() {
+    let bank = Bank::new();
+    let long = "long ".repeat(2_000);
+    for key in [
+        "'); DROP TABLE ledger; --",
+        "a\\'\0\n$1 $$",
+        "ação 💸",
+        &long,
+    ] {
+        let guard = bank.locks.lock(key).acquire().await.unwrap();
+        bank.pay(&guard).await.unwrap();
+        let row = "SELECT count(*) FROM lockruntime.commits WHERE key = $1 AND id = sha256(convert_to($1, 'UTF8'))";
+        let row =
+            sqlx::query_scalar::<_, i64>(row).bind(format!("lib_lock:app:prod:{}", guard.key()));
+        assert_eq!(row.fetch_one(&bank.admin).await.unwrap(), 1, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn vacuum_is_not_held_back_before_the_first_statement_of_the_function() {
+    let bank = Bank::new();
+    let guard = bank.guard().await;
+    let holding = "SELECT coalesce(backend_xid, backend_xmin) IS NOT NULL FROM pg_stat_activity JOIN pg_locks USING (pid) \
+        WHERE locktype = 'advisory' AND (classid::bigint << 32 | objid::bigint) = lockruntime.gate(sha256($1))";
+    let holding = sqlx::query_scalar::<_, bool>(holding).bind(bank.record().into_bytes());
+    let holding = guard.transaction(&bank.db, async |_| holding.fetch_one(&bank.admin).await);
+    assert!(!holding.await.unwrap().unwrap());
+}

@@ -1,0 +1,77 @@
+//! Pays boletos under random faults, and then counts the rows of a ledger that has no unique constraint.
+//!
+//! ```text
+//! cargo run -p tests_postgres --bin ledger -- --minutes 10 --seed 1
+//! cargo run -p tests_postgres --bin ledger -- --minutes 1 --seed 1 --without-transaction
+//! ```
+//!
+//! Four processes request the same payments, with their locks in a Redis behind Sentinel. Meanwhile they are killed and paused inside their
+//! transactions, connections break around `COMMIT`, Redis is emptied and fails over, and PostgreSQL crashes. At the end, every payment is
+//! requested once more.
+
+#![expect(clippy::print_stdout, reason = "the program prints its report")]
+
+mod judge;
+mod stage;
+mod worker;
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use clap::Parser;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+
+use stage::{ROUND, Stage};
+
+/// Pays boletos under random faults. Exit code 1: a payment is missing, was made twice, or got different replies.
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// For how long. The run goes on until every kind of fault has happened
+    #[arg(long, default_value = "1", value_parser = minutes)]
+    minutes: Duration,
+    /// Determines the order of the faults, but not how the machine schedules the processes
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The control: `once` with a plain transaction, to show that double payments are found
+    #[arg(long)]
+    without_transaction: bool,
+    /// Run as one of the processes that pay
+    #[arg(long, hide = true)]
+    worker: Option<String>,
+}
+
+fn minutes(text: &str) -> Result<Duration, Box<dyn std::error::Error + Send + Sync>> {
+    Ok(Duration::try_from_secs_f64(text.parse::<f64>()? * 60.0)?)
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    if let Some(order) = &arguments.worker {
+        let order = serde_json::from_str(order).expect("the driver has written it");
+        worker::work(order).await;
+        return ExitCode::SUCCESS;
+    }
+    let mut stage = Stage::start(!arguments.without_transaction, arguments.seed).await;
+    let (began, mut random) = (Instant::now(), StdRng::seed_from_u64(arguments.seed));
+    let mut round = ROUND;
+    loop {
+        round.shuffle(&mut random);
+        for fault in round {
+            stage.strike(fault, &mut random).await;
+        }
+        if began.elapsed() >= arguments.minutes && stage.has_had_all_faults() {
+            break;
+        }
+    }
+    println!("{:.0?} of faults, seed {}", began.elapsed(), arguments.seed);
+    println!("{}", stage.faults());
+    let verdict = stage.end().await.judge();
+    println!("{verdict}");
+    match verdict.holds() {
+        true => ExitCode::SUCCESS,
+        false => ExitCode::FAILURE,
+    }
+}

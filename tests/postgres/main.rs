@@ -1,0 +1,18 @@
+//! `transaction` on a real PostgreSQL, directly and through PgBouncer.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
+
+#[macro_use]
+mod bank;
+
+mod attribute;
+mod chaos;
+mod commits;
+mod endings;
+mod fencing;
+mod guide;
+mod lockctl;
+mod once;
+mod schema;
+mod storages;
+mod upgrade;

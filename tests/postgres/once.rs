@@ -1,0 +1,242 @@
+//! `transaction` with `once`.
+
+use std::future::pending;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lockruntime::{Done, LockError, LockManager, OnInterrupted};
+use sqlx::{PgConnection, PgPool};
+use tests::timing;
+use tests_postgres::{Fault, ROLE, book};
+use tokio::sync::oneshot;
+
+use crate::bank::{Bank, Failure, pay};
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Books the test's payment once, and refuses after an interrupted attempt.
+async fn request(bank: &Bank, locks: &LockManager, db: &PgPool) -> Result<Done<i64>, LockError> {
+    let once = locks.lock(&bank.key).once(DAY);
+    let once = once.on_interrupted(OnInterrupted::Refuse);
+    let done = once.transaction(db, async |tx| book(tx, &bank.key).await);
+    Ok(done.await?.unwrap())
+}
+
+async fn until_marked(bank: &Bank) {
+    let is_marked = || async { bank.locks.interrupted(&bank.key).await.unwrap().is_some() };
+    timing::until_async("the attempt has left its mark", is_marked).await;
+}
+
+everywhere! {
+    async fn many_calls_with_one_connection_pay_once(bank: Bank) {
+        let all = join_all((0..20).map(|_| request(&bank, &bank.locks, &bank.db))).await;
+        let all: Vec<_> = all.into_iter().map(Result::unwrap).collect();
+        let receipts = bank.receipts().await;
+        assert!(all.iter().all(|done| receipts == [done.value]), "{all:?}");
+        assert_eq!(all.iter().filter(|done| done.replayed).count(), 19);
+        assert_eq!(bank.events("replayed"), 19);
+        assert_eq!(bank.locks.stored_result(&bank.key).await.unwrap(), None, "the database has the only copy");
+    }
+
+    async fn holders_that_overlap_pay_once(bank: Bank) {
+        let replicas = [(); 4].map(|()| (bank.forgetful(), bank.pool_of(ROLE)));
+        let all = join_all(replicas.iter().map(|(locks, db)| pay(locks, db, &bank.key))).await;
+        let receipts = bank.receipts().await;
+        assert!(all.iter().all(|paid| receipts == [*paid.as_ref().unwrap()]), "{all:?}");
+    }
+
+    async fn after_the_result_has_expired_a_new_holder_runs_and_an_old_one_is_fenced(bank: Bank) {
+        let old = bank.guard().await;
+        let locks = bank.forgetful();
+        let briefly = async || {
+            let once = locks.lock(&bank.key).once(Duration::from_millis(1));
+            let done = once.transaction(&bank.db, async |tx| book(tx, &bank.key).await).await;
+            let row = format!("lockruntime.commits WHERE key = '{}'", bank.record());
+            bank.until(&format!("result_until < now() FROM {row}")).await;
+            done.unwrap().unwrap()
+        };
+        let first = briefly().await;
+        assert!(bank.pay(&old).await.unwrap_err().is_lost());
+        let second = briefly().await;
+        assert_eq!(bank.receipts().await, [first.value, second.value]);
+    }
+
+    /// The call is dropped after its commit, like a process that dies before its release.
+    async fn a_committed_result_wins_over_the_mark_and_clears_it(bank: Bank) {
+        let (proxy, db) = bank.breaking(Fault::Silence).await;
+        tokio::select! {
+            paid = request(&bank, &bank.locks, &db) => panic!("{paid:?}"),
+            () = proxy.struck() => {}
+        }
+        until_marked(&bank).await;
+        let done = request(&bank, &bank.locks, &bank.db).await.unwrap();
+        assert_eq!((bank.receipts().await, done.replayed), (vec![done.value], true));
+        assert_eq!(bank.locks.interrupted(&bank.key).await.unwrap(), None);
+    }
+
+    async fn an_unknown_commit_returns_the_result_that_is_stored(bank: Bank) {
+        let (proxy, db) = bank.breaking(Fault::RequestLost).await;
+        proxy.hold(true);
+        let (first, second) = tokio::join!(request(&bank, &bank.locks, &db), async {
+            proxy.struck().await;
+            let second = request(&bank, &bank.forgetful(), &bank.db).await;
+            proxy.hold(false);
+            second.unwrap()
+        });
+        assert_eq!(first.unwrap().value, second.value);
+        assert_eq!(bank.receipts().await, [second.value]);
+    }
+
+    async fn a_call_that_loses_its_lock_during_the_commit_returns_its_value(bank: Bank) {
+        let (proxy, db) = bank.breaking(Fault::ReplyLost).await;
+        proxy.hold(true);
+        let (tell, lock) = oneshot::channel();
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&db, async |tx| {
+            tell.send(lockruntime::current().unwrap()).unwrap();
+            book(tx, &bank.key).await
+        });
+        let (done, ()) = tokio::join!(call, async {
+            proxy.struck().await;
+            bank.take_away(&lock.await.unwrap()).await;
+            proxy.hold(false);
+        });
+        assert_eq!(vec![done.unwrap().unwrap().value], bank.receipts().await);
+    }
+
+    async fn a_call_that_loses_its_lock_earlier_rolls_back(bank: Bank) {
+        let (tell, lock) = oneshot::channel();
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+            book(tx, &bank.key).await?;
+            tell.send(lockruntime::current().unwrap()).unwrap();
+            pending::<sqlx::Result<()>>().await
+        });
+        let (stopped, ()) = tokio::join!(call, async { bank.take_away(&lock.await.unwrap()).await });
+        assert!(stopped.unwrap_err().is_lost());
+        bank.assert_closed().await;
+        assert_eq!(bank.receipts().await.len(), 0);
+    }
+
+    /// A plain inner lock is released before the commit, so its key must be in the outer call.
+    async fn only_the_keys_of_the_outer_call_are_protected_until_the_commit(bank: Bank) {
+        let [named, inner] = ["named", "inner"].map(|name| format!("{}:{name}", bank.key));
+        let others = bank.locks.clone();
+        let outer = bank.locks.lock_all([&*bank.key, &*named]).transaction(&bank.db, async |tx| {
+            for (key, is_held) in [(&named, true), (&inner, false)] {
+                bank.locks.lock(key).run(book(tx, &bank.key)).await??;
+                assert_eq!(others.snapshot(key).await?.held.is_some(), is_held);
+                let Err(Failure::Lock(error)) = pay(&bank.locks, &bank.db, key).await else {
+                    panic!("a transaction has begun inside another one");
+                };
+                assert!(error.to_string().contains("pass `tx`"), "{error}");
+            }
+            Ok::<_, Failure>(())
+        });
+        outer.await.unwrap().unwrap();
+        assert_eq!(bank.receipts().await.len(), 2);
+    }
+}
+
+#[tokio::test]
+async fn err_stores_nothing_and_leaves_no_mark() {
+    let bank = Bank::new();
+    let once = bank.locks.lock(&bank.key).once(DAY);
+    let declined = once.transaction(&bank.db, async |tx| {
+        book(tx, &bank.key).await?;
+        Err::<i64, _>(Failure::Declined)
+    });
+    assert!(matches!(declined.await, Ok(Err(Failure::Declined))));
+    let done = request(&bank, &bank.locks, &bank.db).await.unwrap();
+    assert_eq!(bank.receipts().await, [done.value]);
+}
+
+/// The function may have called its bank.
+#[tokio::test]
+async fn a_commit_that_fails_leaves_the_mark() {
+    let bank = Bank::new();
+    let (_proxy, db) = bank.breaking(Fault::RequestLost).await;
+    let error = request(&bank, &bank.locks, &db).await.unwrap_err();
+    assert!(error.is_rolled_back(), "{error}");
+    let error = request(&bank, &bank.locks, &db).await.unwrap_err();
+    assert!(matches!(error, LockError::Interrupted { .. }), "{error}");
+    bank.assert_closed().await;
+    let told = bank
+        .locks
+        .lock(&bank.key)
+        .once(DAY)
+        .transaction(&db, async |_| {
+            Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted())
+        });
+    assert!(told.await.unwrap().unwrap().value);
+}
+
+#[tokio::test]
+async fn a_transaction_that_cannot_begin_leaves_no_mark() {
+    let bank = Bank::new();
+    let closed = bank.pool_of(ROLE);
+    closed.close().await;
+    let error = request(&bank, &bank.locks, &closed).await.unwrap_err();
+    assert!(!error.is_rolled_back(), "{error}");
+    assert!(
+        !request(&bank, &bank.locks, &bank.db)
+            .await
+            .unwrap()
+            .replayed
+    );
+}
+
+#[tokio::test]
+async fn calls_that_wait_get_the_result_of_a_function_that_outlasts_once() {
+    let bank = Bank::new();
+    let function = async |tx: &mut PgConnection| {
+        let all_wait =
+            || async { bank.locks.snapshot(&bank.key).await.unwrap().waiting.len() == 3 };
+        timing::until_async("the others wait", all_wait).await;
+        book(tx, &bank.key).await
+    };
+    let once = bank.locks.lock(&bank.key).once(Duration::from_millis(1));
+    let all = join_all((0..4).map(|_| once.clone().transaction(&bank.db, function))).await;
+    let all: Vec<_> = (all.into_iter().map(|done| done.unwrap().unwrap().value)).collect();
+    assert_eq!(all, bank.receipts().await.repeat(4));
+}
+
+#[tokio::test]
+async fn a_value_that_is_too_large_commits_and_is_not_paid_again() {
+    let bank = Bank::new();
+    let large =
+        async |tx: &mut PgConnection| book(tx, &bank.key).await.map(|_| "x".repeat(300_000));
+    let once = bank.locks.lock(&bank.key).once(DAY * 365);
+    once.clone()
+        .transaction(&bank.db, large)
+        .await
+        .unwrap()
+        .unwrap();
+    let error = once.try_transaction(&bank.db, large).await.unwrap_err();
+    assert!(matches!(error, LockError::NoResult { .. }), "{error}");
+    assert_eq!(bank.receipts().await.len(), 1);
+    let row = format!("lockruntime.commits WHERE key = '{}'", bank.record());
+    bank.until(&format!(
+        "expires > result_until AND result_until > now() + '364 days' FROM {row}"
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn a_forgotten_result_runs_again_and_old_holders_stay_fenced() {
+    let bank = Bank::new();
+    let (old, locks, key) = (bank.guard().await, bank.forgetful(), &bank.key);
+    let first = pay(&locks, &bank.db, key).await.unwrap();
+    let kept = locks
+        .stored_result_in(&bank.db, key)
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(
+        DAY - timing::timeout() < kept && kept <= DAY + Duration::from_secs(1),
+        "{kept:?}"
+    );
+    assert!(locks.forget_result_in(&bank.db, key).await.unwrap());
+    assert!(!locks.forget_result_in(&bank.db, key).await.unwrap());
+    assert!(bank.pay(&old).await.unwrap_err().is_lost());
+    let second = pay(&locks, &bank.db, key).await.unwrap();
+    assert_eq!(bank.receipts().await, [first, second]);
+}

@@ -1,0 +1,104 @@
+//! A deployment adds `transaction` to a function with `once`.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lockruntime::transaction::Database;
+use lockruntime::{LockManager, distributed_lock};
+use sqlx::PgPool;
+use tests::{RedisServer, timing};
+use tests_postgres::book;
+
+use crate::bank::{self, Bank, Failure};
+
+/// The function before the deployment. In a real one, both versions have the same path, and need no `result_name`.
+#[distributed_lock(key = "<key>", once = "24h", result_name = "pay", manager = locks)]
+async fn pay(locks: &LockManager, db: &PgPool, key: &str) -> Result<i64, Failure> {
+    Ok(book(&mut *db.acquire().await?, key).await?)
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Replica {
+    Old,
+    Copies,
+    New,
+}
+
+impl Replica {
+    async fn pay(self, bank: &Bank, redis: &RedisServer) -> i64 {
+        let locks = bank.manager(&redis.url());
+        let db = Database::new(bank.db.clone()).copy_results(matches!(self, Self::Copies));
+        match self {
+            Self::Old => pay(&locks, &bank.db, &bank.key).await.unwrap(),
+            Self::Copies | Self::New => bank::pay(&locks, &db, &bank.key).await.unwrap(),
+        }
+    }
+}
+
+#[tokio::test]
+async fn replicas_that_run_together_in_the_two_deployments_pay_nothing_twice() {
+    use Replica::{Copies, New, Old};
+    let redis = RedisServer::start();
+    // the last pair is a retry that comes after both deployments
+    for pair in [
+        [Old, Copies],
+        [Copies, Old],
+        [Copies, New],
+        [New, Copies],
+        [Old, New],
+    ] {
+        let (in_turn, at_once) = (Bank::new(), Bank::new());
+        let replies = [
+            pair[0].pay(&in_turn, &redis).await,
+            pair[1].pay(&in_turn, &redis).await,
+        ];
+        assert_eq!(in_turn.receipts().await.repeat(2), replies, "{pair:?}");
+        if !matches!(pair, [Old, New]) {
+            let replies = join_all(
+                pair.repeat(3)
+                    .into_iter()
+                    .map(|replica| replica.pay(&at_once, &redis)),
+            )
+            .await;
+            assert_eq!(
+                at_once.receipts().await.repeat(6),
+                replies,
+                "{pair:?} at once"
+            );
+        }
+    }
+}
+
+/// This is why the first deployment is needed.
+#[tokio::test]
+async fn without_copies_an_old_replica_pays_again() {
+    let (bank, redis) = (Bank::new(), RedisServer::start());
+    let replies = [
+        Replica::New.pay(&bank, &redis).await,
+        Replica::Old.pay(&bank, &redis).await,
+    ];
+    assert_eq!(bank.receipts().await, replies);
+}
+
+#[tokio::test]
+async fn a_replay_makes_the_missing_copy_for_the_time_that_is_left() {
+    let (bank, redis) = (Bank::new(), RedisServer::start());
+    let receipt = Replica::New.pay(&bank, &redis).await;
+    let row = format!("key LIKE '%:{}'", bank.key);
+    bank.sql(&format!(
+        "UPDATE lockruntime.commits SET result_until = now() + '1 hour' WHERE {row}"
+    ))
+    .await;
+    assert_eq!(Replica::Copies.pay(&bank, &redis).await, receipt);
+    assert_eq!(Replica::Old.pay(&bank, &redis).await, receipt);
+    let kept = redis
+        .manager()
+        .stored_result(&bank.key)
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(
+        kept.abs_diff(Duration::from_secs(3_600)) < timing::timeout(),
+        "{kept:?}"
+    );
+}
