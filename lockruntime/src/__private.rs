@@ -19,6 +19,8 @@ use crate::error::LockError;
 use crate::guard::HeldLock;
 pub use crate::manager::Call;
 use crate::manager::run::{AwaitedCall, BackgroundCall, Run, RunInBackground};
+#[cfg(feature = "sqlx-0_9")]
+pub use crate::manager::transaction_request::transact;
 pub use crate::once::{
     Actix, Axum, OnceOutput, complete, hidden, responding, responding_or, stored,
 };
@@ -26,10 +28,7 @@ use crate::once::{Format, replayed};
 pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use crate::refusal::{FromLockError, FromRefusal, FromSkipped};
 #[cfg(feature = "sqlx-0_9")]
-pub use crate::{
-    manager::transaction_request::transact,
-    transaction::{AsDatabase, Plan, TransactionOutput},
-};
+pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};
 
 /// The value of a placeholder in a key: anything with [`Display`].
 ///

@@ -136,7 +136,7 @@ impl<F, K> Complete<F> for Value<K> {
     }
 }
 
-/// [`Complete::complete`] for the kind that the compiler has inferred. The format tells it what an `impl Trait` stands for.
+/// `Complete::complete` for the kind that the compiler has inferred. The format tells it what an `impl Trait` stands for.
 pub fn complete<K: Complete<F>, F: Future>(
     _: Format<F::Output>,
     _: PhantomData<K>,
@@ -197,7 +197,7 @@ pub struct Hidden<T>(PhantomData<fn() -> T>);
 #[derive(Debug)]
 pub struct Unstorable;
 
-/// See [`Hidden`].
+/// See `Hidden`.
 #[must_use]
 pub fn hidden<T, E, F: Future<Output = Result<T, E>>>(_: &F) -> Hidden<T> {
     Hidden(PhantomData)
