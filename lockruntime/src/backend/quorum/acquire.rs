@@ -222,11 +222,12 @@ impl Quorum {
 
     /// Waits until a majority is connected.
     async fn connect(self: &Arc<Self>, until: Moment) -> Result<(), BackendError> {
-        let limit = until.since(clock::now());
+        // longer than the round, because a node that is only slow must not look like a wrong address
+        let limit = until.since(clock::now()) * 2;
         let mut round = self.all(|node| async move { node.connected(limit).await });
         let mut tally = Tally::new(self.nodes.len());
         while tally.verdict() == Verdict::Open
-            && let Some((node, reply)) = round.rest().await
+            && let Some((node, reply)) = round.next(until).await
         {
             tally.count(node, reply);
         }

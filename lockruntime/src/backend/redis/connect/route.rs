@@ -188,10 +188,11 @@ impl<'a> Route<'a> {
     }
 }
 
-/// The address in a redirection. A server may leave out the host if it is its own.
+/// The address in a redirection. A server may leave out the host if it is its own, and writes `?` if it knows no name.
 #[cfg(feature = "cluster")]
 fn full_address(to: &str, connection: &Connection) -> String {
-    match (to.strip_prefix(':'), connection.address().rsplit_once(':')) {
+    let port = to.trim_start_matches('?').strip_prefix(':');
+    match (port, connection.address().rsplit_once(':')) {
         (Some(port), Some((host, _))) => format!("{host}:{port}"),
         _ => to.to_owned(),
     }
