@@ -58,19 +58,24 @@ impl Passwords {
         Ok(std::fs::read_to_string(self.file())?.trim().to_owned())
     }
 
-    /// Changes the password. Clients can read the new one `late` after the servers have stopped accepting the old one. Without `late`,
-    /// there is no such gap. Connections stay open.
+    /// Changes the password, and leaves the connections open. With `late`, closes them instead, and clients can read the new password only
+    /// that long after the first server has stopped accepting the old one.
     pub fn rotate(&self, servers: &[&RedisServer], late: Option<Duration>) {
         let (old, new) = (self.current().expect("it was created"), random());
-        if let Some(late) = late {
+        self.tell_servers(servers, &[&old, &new]);
+        let Some(late) = late else {
+            self.tell_clients(&new);
+            return self.tell_servers(servers, &[&new]);
+        };
+        std::thread::scope(|scope| {
+            // on its own thread, so that the gap isn't longer if the servers are slow
+            scope.spawn(|| {
+                timing::block(late);
+                self.tell_clients(&new);
+            });
             self.tell_servers(servers, &[&new]);
             Self::disconnect(servers);
-            timing::block(late);
-            return self.tell_clients(&new);
-        }
-        self.tell_servers(servers, &[&old, &new]);
-        self.tell_clients(&new);
-        self.tell_servers(servers, &[&new]);
+        });
     }
 
     /// Closes all connections of the user.
