@@ -12,6 +12,7 @@ mod killed;
 mod killed_sharing;
 mod long_body;
 mod many_locks;
+mod min_hold;
 mod network;
 mod paused;
 mod quorum;
