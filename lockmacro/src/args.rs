@@ -5,8 +5,9 @@ use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
 use syn::{Error, Expr, Ident, Lit, LitStr, Path, Token};
 
+use crate::computed::Computed;
 use crate::duration::Use;
-use crate::value::{self, Access, Length, Mode};
+use crate::value::{self, Access, Fingerprint, Length, Mode};
 use crate::words::{self, Word};
 
 /// The arguments of the attribute.
@@ -21,8 +22,11 @@ pub(crate) struct Args {
     pub(crate) min_hold: Option<Length>,
     /// For how long the function's value is stored.
     pub(crate) once: Option<Length>,
-    /// What else makes two requests the same. A template like the key.
-    pub(crate) fingerprint: Option<LitStr>,
+    pub(crate) fingerprint: Option<Fingerprint>,
+    /// Computed values for the placeholders.
+    pub(crate) with: Computed,
+    /// Whether it is normal that the lock is held, and waited for, without end.
+    pub(crate) endless: Option<bool>,
     /// The call returns an error after an interrupted attempt.
     pub(crate) refuses_if_interrupted: bool,
     /// The name under which results are stored, if it isn't the function's.
@@ -49,6 +53,8 @@ pub(crate) struct Args {
     pub(crate) guard: Option<Ident>,
     /// The path of the crate `lockruntime`.
     pub(crate) runtime: Option<Path>,
+    /// `with` has a mistake, so placeholders can't be checked.
+    pub(crate) keys_are_unknown: bool,
     /// The arguments that were given, by their right names.
     given: Vec<(&'static str, Span)>,
 }
@@ -79,7 +85,10 @@ impl Args {
 
     /// The expressions that are evaluated at each call.
     pub(crate) fn computed(&self) -> Vec<&Expr> {
-        let mut computed = Vec::new();
+        let mut computed: Vec<_> = self.with.expressions().collect();
+        if let Some(Fingerprint::Value(expression)) = &self.fingerprint {
+            computed.push(expression);
+        }
         for (_, length) in self.lengths() {
             if let Some(Length::Computed(expression)) = length {
                 computed.push(&**expression);
@@ -117,6 +126,17 @@ impl Args {
         let known = self.known(&name)?;
         let wrong =
             |what: &str| Error::new(name.span(), format!("{what}: `{}`", words::example(known)));
+        if known == "with" {
+            self.keys_are_unknown = true;
+            if !input.peek(syn::token::Paren) {
+                return Err(wrong("`with` has its values in parentheses"));
+            }
+            // from a copy, so that a mistake inside is reported once
+            let values: proc_macro2::Group = input.parse()?;
+            self.with = Computed::parse.parse2(values.stream())?;
+            self.keys_are_unknown = false;
+            return Ok(());
+        }
         let needs_value = || wrong(&format!("`{known}` needs a value"));
         if !input.peek(Token![=]) || input.peek(Token![==]) {
             return Err(needs_value());
@@ -136,7 +156,7 @@ impl Args {
             "max_hold" => self.max_hold = Some(value::length(value, Use::MaxHold)?),
             "min_hold" => self.min_hold = Some(value::length(value, Use::MinHold)?),
             "once" => self.once = Some(value::length(value, Use::Once)?),
-            "fingerprint" => self.fingerprint = Some(value::fingerprint(&value)?),
+            "fingerprint" => self.fingerprint = Some(value::fingerprint(value)?),
             "on_interrupted" => self.refuses_if_interrupted = value::on_interrupted(&value)?,
             "result_name" => self.result_name = Some(value::result_name(&value)?),
             "transaction" => self.transaction = Some(value::transaction(&value)?),
@@ -146,6 +166,7 @@ impl Args {
             "access" => self.access = Some(value::access(&value)?),
             "watchdog" => self.watchdog = Some(value::switch(known, &value)?),
             "reentrant" => self.reentrant = Some(value::switch(known, &value)?),
+            "endless" => self.endless = Some(value::switch(known, &value)?),
             "on_lost" => self.continues_if_lost = value::on_lost(&value)?,
             "release" => self.in_background = value::release(&value)?,
             "mode" => self.mode = value::mode(&value)?,
@@ -386,12 +407,12 @@ mod tests {
             ("resource = \"a\"", "called `key`"),
             (
                 "colour = 3",
-                "the lock takes `key`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
-                 `reentrant`, `release`, `manager`, `or_else`, `when`, `guard` and `crate`",
+                "the lock takes `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
+                 `reentrant`, `endless`, `release`, `manager`, `or_else`, `when`, `guard` and `crate`",
             ),
             ("fingerprint = \"<a>\"", "needs `once`"),
             (
-                "fingerprint = amount, once = \"1h\"",
+                "fingerprint = 7, once = \"1h\"",
                 "`fingerprint = \"<amount>:<payee>\"`",
             ),
             (
@@ -423,8 +444,11 @@ mod tests {
                 "without its module",
             ),
             ("once = \"1h\", result_name = \"\"", "without its module"),
-            ("once = \"1d\"", "has no known unit"),
-            ("once = \"9000h\"", "`once = \"8760h\"`"),
+            ("once = \"1M\"", "is ambiguous"),
+            ("with = id", "in parentheses"),
+            ("with(id)", "a name and an expression"),
+            ("with(a = 1, a = 2)", "given twice"),
+            ("once = \"9000h\"", "`once = \"365d\"`"),
             ("idempotent = \"1h\"", "here it is called `once`"),
             ("permits = 0", "`permits = 1`, or more"),
             ("permits = \"3\"", "`permits = 3`"),

@@ -1,5 +1,10 @@
 //! Parses `"30s"` to milliseconds, at compile time.
 
+use humantime::DurationError;
+
+/// Units that `humantime` knows, and that have no one length. `lockctl` refuses the same.
+const AMBIGUOUS: [&str; 8] = ["M", "month", "months", "y", "yr", "yrs", "year", "years"];
+
 /// The argument that the duration is for. Each has its own limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Use {
@@ -10,8 +15,6 @@ pub(crate) enum Use {
     Once,
 }
 
-const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
-
 /// The same limits as in `lockruntime/src/options.rs`, which checks leases from expressions.
 const SHORTEST_LEASE: u64 = 100;
 const LONGEST_LEASE: u64 = 24 * 3_600_000;
@@ -19,109 +22,55 @@ const LONGEST_WAIT: u64 = 365 * 24 * 3_600_000;
 /// `max_hold` can be as long as `wait`.
 const LONGEST_MAX_HOLD: u64 = LONGEST_WAIT;
 
-/// Returns milliseconds, or an error message that says what to write.
+/// Returns milliseconds, or an error message that says what to write. The grammar is that of `humantime`, as in `lockctl`.
 pub(crate) fn parse(text: &str, purpose: Use) -> Result<u64, String> {
-    let name = purpose.name();
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    if number.is_empty() {
-        return Err(no_number(text, purpose));
+    let (name, example) = (purpose.name(), purpose.example());
+    let given = format!("`{name} = {text:?}`");
+    let mut units = text.split(|c: char| !c.is_alphabetic());
+    if let Some(unit) = units.find(|unit| AMBIGUOUS.contains(unit)) {
+        return Err(match unit {
+            "M" => format!(
+                "{given} is ambiguous: `M` may be minutes or months; write `m` for minutes, or days, as in \"30d\""
+            ),
+            _ => format!(
+                "{given} is ambiguous: months and years differ in length; write days, as in \"30d\" or \"365d\""
+            ),
+        });
     }
-    let factor = match UNITS.iter().find(|(known, _)| *known == unit) {
-        Some((_, factor)) => *factor,
-        None => return Err(wrong_unit(text, number, unit, purpose)),
-    };
-    match number
-        .parse::<u64>()
-        .ok()
-        .and_then(|number| number.checked_mul(factor))
-    {
-        Some(millis) => purpose.check(text, millis),
-        None => Err(format!(
-            "`{name} = {text:?}` is too long; {}",
-            purpose.longest()
+    match humantime::parse_duration(text) {
+        Ok(time) if !time.subsec_nanos().is_multiple_of(1_000_000) => Err(format!(
+            "{given} is too fine; write a whole number of milliseconds"
         )),
-    }
-}
-
-fn no_number(text: &str, purpose: Use) -> String {
-    let name = purpose.name();
-    if text.trim().is_empty() {
-        format!(
-            "`{name}` is empty; write a number and a unit: `{name} = {:?}`",
-            purpose.example()
-        )
-    } else if text.starts_with('-') {
-        format!(
-            "`{name} = {text:?}` is negative; write a number without sign: `{name} = {:?}`",
-            purpose.example()
-        )
-    } else {
-        format!(
-            "`{name} = {text:?}` is not a duration; write a number and a unit: `{name} = {:?}`",
-            purpose.example()
-        )
-    }
-}
-
-fn wrong_unit(text: &str, number: &str, unit: &str, purpose: Use) -> String {
-    let name = purpose.name();
-    if unit.is_empty() {
-        return format!(
-            "`{name} = {text:?}` has no unit; write `{name} = \"{number}s\"` (units are ms, s, m and h)"
-        );
-    }
-    if unit.starts_with(['.', ',']) {
-        return match in_millis(text) {
-            Some(millis) => {
-                format!("`{name} = {text:?}` has a fraction; write `{name} = \"{millis}ms\"`")
+        Ok(time) => purpose.check(text, u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        Err(_) if text.trim().is_empty() => Err(format!(
+            "`{name}` is empty; write a number and a unit: `{name} = {example:?}`"
+        )),
+        Err(_) if text.starts_with('-') => Err(format!(
+            "{given} is negative; write a number without sign: `{name} = {example:?}`"
+        )),
+        Err(_) if text.trim().parse::<f64>().is_ok_and(f64::is_finite) => Err(format!(
+            "{given} has no unit; write `{name} = \"{}s\"` (units are ms, s, m, h, d and w)",
+            text.trim()
+        )),
+        Err(DurationError::NumberOverflow) => {
+            Err(format!("{given} is too long; {}", purpose.longest()))
+        }
+        Err(error) => Err(match (meant(text), error) {
+            (Some(meant), _) => format!("{given} is not a duration; write `{name} = {meant:?}`"),
+            (None, DurationError::UnknownUnit { unit, .. }) if !unit.is_empty() => {
+                format!("{given} has no known unit: `{unit}` is none of ms, s, m, h, d and w")
             }
-            None => {
-                format!("`{name} = {text:?}` has a fraction; write a whole number of ms, s, m or h")
-            }
-        };
-    }
-    if let Some(meant) = meant(unit) {
-        return format!(
-            "`{name} = {text:?}` is not a duration; write `{name} = \"{number}{meant}\"`"
-        );
-    }
-    let shown = unit.trim();
-    if shown.starts_with(|c: char| c.is_alphabetic()) && shown.chars().all(char::is_alphabetic) {
-        format!("`{name} = {text:?}` has no known unit: `{shown}` is none of ms, s, m and h")
-    } else {
-        format!(
-            "`{name} = {text:?}` is not one number and one unit; write for example `{name} = {:?}`",
-            purpose.example()
-        )
+            (None, _) => format!(
+                "{given} is not a duration; write a number and a unit: `{name} = {example:?}`"
+            ),
+        }),
     }
 }
 
-/// The unit that was probably meant.
-fn meant(unit: &str) -> Option<&'static str> {
-    match unit.trim().to_lowercase().as_str() {
-        "ms" | "msec" | "msecs" | "milli" | "millis" | "millisecond" | "milliseconds" => Some("ms"),
-        "s" | "sec" | "secs" | "second" | "seconds" => Some("s"),
-        "m" | "min" | "mins" | "minute" | "minutes" => Some("m"),
-        "h" | "hr" | "hrs" | "hour" | "hours" => Some("h"),
-        _ => None,
-    }
-}
-
-/// `1.5s` in milliseconds, if that is a whole number.
-fn in_millis(text: &str) -> Option<u64> {
-    let (whole, rest) = text.split_once(['.', ','])?;
-    let unit = rest.trim_start_matches(|c: char| c.is_ascii_digit());
-    let fraction = rest.strip_suffix(unit)?;
-    let factor = UNITS.iter().find(|(known, _)| *known == unit)?.1;
-    let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let scaled = whole
-        .parse::<u64>()
-        .ok()?
-        .checked_mul(scale)?
-        .checked_add(fraction.parse().ok()?)?
-        .checked_mul(factor)?;
-    (scaled % scale == 0).then_some(scaled / scale)
+/// What was probably meant by a text with capitals, or with a decimal comma.
+fn meant(text: &str) -> Option<String> {
+    let meant = text.to_lowercase().replace(',', ".");
+    humantime::parse_duration(&meant).is_ok().then_some(meant)
 }
 
 impl Use {
@@ -173,7 +122,7 @@ impl Use {
             Self::Wait => "leave `wait` out if you want no limit",
             Self::MaxHold => "leave `max_hold` out if you want no limit",
             Self::MinHold => "the longest min_hold is \"24h\"",
-            Self::Once => "a result is stored for a year at most: `once = \"8760h\"`",
+            Self::Once => "a result is stored for a year at most: `once = \"365d\"`",
         }
     }
 
@@ -211,6 +160,17 @@ mod tests {
         assert_eq!(lease("2m"), Ok(120_000));
         assert_eq!(lease("24h"), Ok(86_400_000));
         assert_eq!(lease("100ms"), Ok(100));
+        for (text, millis) in [
+            ("1h30m", 5_400_000),
+            ("1h 30m", 5_400_000),
+            ("1.5s", 1_500),
+            ("90 seconds", 90_000),
+            ("2 minutes", 120_000),
+            ("1d", 86_400_000),
+        ] {
+            assert_eq!(lease(text), Ok(millis), "{text}");
+        }
+        assert_eq!(parse("7d", Use::Once), parse("1w", Use::Once));
         assert_eq!(parse("0s", Use::Wait), Ok(0));
         assert_eq!(parse("1ms", Use::Wait), Ok(1));
     }
@@ -225,15 +185,13 @@ mod tests {
             ("", "write a number and a unit: `lease = \"30s\"`"),
             (" ", "write a number and a unit: `lease = \"30s\"`"),
             ("30", "has no unit; write `lease = \"30s\"`"),
-            ("30 s", "write `lease = \"30s\"`"),
-            ("30sec", "write `lease = \"30s\"`"),
             ("30S", "write `lease = \"30s\"`"),
-            ("2 minutes", "write `lease = \"2m\"`"),
-            ("1.5s", "write `lease = \"1500ms\"`"),
-            ("0,25h", "write `lease = \"900000ms\"`"),
+            ("0,25h", "write `lease = \"0.25h\"`"),
+            ("1M", "`M` may be minutes or months"),
+            ("1h30M", "`M` may be minutes or months"),
             ("1.0005s", "a whole number"),
-            ("10000y", "`y` is none of ms, s, m and h"),
-            ("1m30s", "one number and one unit"),
+            ("1y", "months and years differ in length"),
+            ("3 fortnights", "`fortnights` is none of"),
             ("25h", "the longest lease is \"24h\""),
             ("18446744073709551615ms", "the longest lease is \"24h\""),
             ("18446744073709551616ms", "is too long"),

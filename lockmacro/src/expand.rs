@@ -10,12 +10,12 @@ use syn::{Error, Expr, FnArg, Pat, ReturnType};
 
 use crate::args::Args;
 use crate::boxed::{regrouped, with_uses};
-use crate::key::{Key, KeyPart, Value};
+use crate::key::{Key, KeyPart, Names, Value};
 use crate::output::erased;
 use crate::parameter::{Parameters, mentions, quiet};
 use crate::response::OpaqueResponse;
 use crate::signature::{Body, ErrorReturn, Function};
-use crate::value::{Access, Length, Mode};
+use crate::value::{Access, Fingerprint, Length, Mode};
 use crate::words;
 
 /// Returns the locked function. If something is wrong, returns the unchanged item and one error for each mistake.
@@ -48,7 +48,7 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         (None, Mode::Queue | Mode::Reject) => ErrorReturn::Refused,
     };
     function.check(error_return, errors);
-    if args.keys.is_empty() {
+    if args.keys.is_empty() || args.keys_are_unknown {
         if !args.has("key") {
             errors.push(Error::new(
                 Span::call_site(),
@@ -90,21 +90,37 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         }
     }
     let constants = function.signature.generics.const_params();
-    let mut readable = parameters.bound.clone();
-    readable.extend(constants.map(|constant| constant.ident.clone()));
+    let mut readable = Names::default();
+    readable.bound.extend(parameters.bound.iter().cloned());
+    readable
+        .bound
+        .extend(constants.map(|constant| constant.ident.clone()));
+    readable.bound.extend(args.with.names().cloned());
+    let types = function.signature.generics.type_params();
+    readable
+        .types
+        .extend(types.map(|parameter| parameter.ident.clone()));
+    args.endless = args.endless.or(function.is_endless().then_some(true));
     if args.once.is_some() && function.never_returns() {
         let message = "with `once`, a function returns a `Result<T, E>`, of which `T` is stored; this return type has no value to store";
         errors.push(Error::new_spanned(&function.signature.output, message));
         return None;
     }
     let mut keys = std::mem::take(&mut args.keys);
-    keys.extend(args.fingerprint.clone());
+    if let Some(Fingerprint::Template(template)) = &args.fingerprint {
+        keys.push(template.clone());
+    }
     let keys: Vec<Option<Key>> = keys
         .into_iter()
         .map(|literal| Key::new(literal, &readable, errors))
         .collect();
     let keys = keys.into_iter().collect::<Option<Vec<Key>>>()?;
     let in_key = |name: &Ident| values(&keys).any(|value| value.root == *name);
+    let in_fingerprint = |name: &Ident| matches!(&args.fingerprint, Some(Fingerprint::Value(value)) if mentions(value.to_token_stream(), &|word| word == name));
+    errors.extend(
+        args.with
+            .unused(|name| in_key(name) || in_fingerprint(name)),
+    );
     let used = |name: &Ident| in_expression(name) || in_key(name);
     let moved = parameters.moved(used);
     if let Some(boxed) = &mut function.boxed {
@@ -360,10 +376,14 @@ fn pooled(expression: &Expr, once: bool) -> TokenStream {
 fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> TokenStream {
     let mixed = Span::mixed_site();
     let name = Literal::string(&format!("::{name}"));
-    let mut templates = keys.iter().map(|key| Literal::string(&key.literal.value()));
-    let template = templates.next();
+    let template = keys
+        .first()
+        .map(|key| Literal::string(&key.literal.value()));
     let mut statements = TokenStream::new();
-    for root in roots(keys) {
+    for root in roots(keys)
+        .into_iter()
+        .filter(|root| !args.with.names().any(|name| name == *root))
+    {
         statements.extend(parameters.borrowed(root));
     }
     statements.extend(quote_spanned! {mixed=>
@@ -374,28 +394,7 @@ fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> Tok
     });
     statements.extend(args.manager.as_ref().map(managed));
     statements.extend(args.when.as_ref().map(conditional));
-    for (index, key) in keys.iter().enumerate() {
-        if index > 0 {
-            let template = templates.next();
-            let begin = if args.fingerprint.is_some() {
-                "fingerprint"
-            } else {
-                "and"
-            };
-            let begin = Ident::new(begin, mixed);
-            statements.extend(quote_spanned! {mixed=>
-                let __lockruntime_call = __lockruntime_private::Call::#begin(__lockruntime_call, #template);
-            });
-        }
-        for part in &key.parts {
-            statements.extend(match part {
-                KeyPart::Text(text) => quote_spanned! {mixed=>
-                    let __lockruntime_call = __lockruntime_private::Call::text(__lockruntime_call, #text);
-                },
-                KeyPart::Value(value) => filled(value),
-            });
-        }
-    }
+    statements.extend(filling(args, keys));
     let mode = match args.mode {
         Mode::Queue => quote_spanned!(mixed=> Queue),
         Mode::Reject => quote_spanned!(mixed=> Reject),
@@ -424,7 +423,11 @@ fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> Tok
             &quote_spanned!(mixed=> __lockruntime_private::Sharing::#access),
         ));
     }
-    for (method, switch) in [("watchdog", args.watchdog), ("reentrant", args.reentrant)] {
+    for (method, switch) in [
+        ("watchdog", args.watchdog),
+        ("reentrant", args.reentrant),
+        ("endless", args.endless),
+    ] {
         statements.extend(switch.map(|switch| constant(method, &switch.to_token_stream())));
     }
     if args.continues_if_lost {
@@ -447,6 +450,51 @@ fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> Tok
         });
     }
     statements
+}
+
+/// The statements that fill the keys and the fingerprint.
+fn filling(args: &Args, keys: &[Key]) -> TokenStream {
+    let mixed = Span::mixed_site();
+    let mut statements = args.with.bindings();
+    let mut computes = !statements.is_empty() || values(keys).any(Value::calls);
+    for (index, key) in keys.iter().enumerate() {
+        if index > 0 {
+            let begin = match args.fingerprint {
+                Some(_) => "fingerprint",
+                None => "and",
+            };
+            statements.extend(constant(
+                begin,
+                &Literal::string(&key.literal.value()).to_token_stream(),
+            ));
+        }
+        for part in &key.parts {
+            statements.extend(match part {
+                KeyPart::Text(text) => constant("text", &text.to_token_stream()),
+                KeyPart::Value(value) => filled(value),
+            });
+        }
+    }
+    if let Some(Fingerprint::Value(expression)) = &args.fingerprint {
+        computes = true;
+        let lent = quote_spanned!(expression.span()=> &(#expression));
+        statements.extend(quote_spanned! {expression.span().resolved_at(mixed)=>
+            #[allow(unused_parens)]
+            let __lockruntime_call = __lockruntime_private::FingerprintValue::compare(#lent, __lockruntime_call);
+        });
+    }
+    if !computes {
+        return statements;
+    }
+    // In a block, so that the computed values hide no argument from the function. A call without a lock doesn't compute them.
+    let block =
+        quote_spanned!(mixed=> { #statements #[allow(clippy::let_and_return)] __lockruntime_call });
+    match args.when {
+        Some(_) => {
+            quote_spanned!(mixed=> let __lockruntime_call = if __lockruntime_when #block else { __lockruntime_call };)
+        }
+        None => quote_spanned!(mixed=> let __lockruntime_call = #block;),
+    }
 }
 
 /// Sets a constant value.

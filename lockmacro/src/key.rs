@@ -29,10 +29,20 @@ pub(crate) struct Value {
     at: Span,
 }
 
+/// What a placeholder can start with, besides a constant.
+#[derive(Default)]
+pub(crate) struct Names {
+    /// Parameters, `self`, const parameters and computed values. A later one hides an earlier one.
+    pub(crate) bound: Vec<Ident>,
+    /// Type parameters, which look like constants.
+    pub(crate) types: Vec<Ident>,
+    /// Every other name is a variable at the template's place, which the compiler checks.
+    pub(crate) captures: bool,
+}
+
 impl Key {
-    /// A placeholder can start with a name in `bound`, which includes `self` and const parameters, or with a constant.
-    pub(crate) fn new(literal: LitStr, bound: &[Ident], errors: &mut Vec<Error>) -> Option<Self> {
-        let at = literal.span();
+    pub(crate) fn new(literal: LitStr, names: &Names, errors: &mut Vec<Error>) -> Option<Self> {
+        let (at, bound) = (literal.span(), &names.bound);
         let pieces = match template::parse(&literal.value()) {
             Ok(pieces) => pieces,
             Err(mistakes) => {
@@ -46,17 +56,31 @@ impl Key {
             match piece {
                 Piece::Text(text) => parts.push(KeyPart::Text(text)),
                 Piece::Value(placeholder) => {
-                    match bound.iter().find(|name| is_named(name, &placeholder.root)) {
+                    match bound.iter().rfind(|name| is_named(name, &placeholder.root)) {
                         Some(root) => parts.push(KeyPart::Value(Value {
                             name: placeholder.name,
                             root: root.clone(),
                             fields: placeholder.fields,
                             at,
                         })),
+                        None if names
+                            .types
+                            .iter()
+                            .any(|name| is_named(name, &placeholder.root)) =>
+                        {
+                            let name = &placeholder.root;
+                            let message = format!(
+                                "`<{name}>` in the key is a type, and a placeholder names a value; compute one, as in `with(kind = {name}::NAME)`, or write `<<{name}>>` for the text"
+                            );
+                            errors.push(Error::new(at, message));
+                        }
                         // a constant of the module or of the `impl`: the compiler checks it
-                        None if is_constant(&placeholder.root) => {
+                        None if names.captures || is_constant(&placeholder.root) => {
                             parts.push(KeyPart::Value(Value {
-                                root: Ident::new(&placeholder.root, at),
+                                root: match &*placeholder.root {
+                                    "self" => Ident::new("self", at),
+                                    name => field_name(name, at),
+                                },
                                 name: placeholder.name,
                                 fields: placeholder.fields,
                                 at,
@@ -79,6 +103,13 @@ impl Key {
 }
 
 impl Value {
+    /// Whether the value comes from a method.
+    pub(crate) fn calls(&self) -> bool {
+        self.fields
+            .iter()
+            .any(|field| matches!(field, Field::Call(_)))
+    }
+
     /// `&req.id`. Compiler errors about it point to the key.
     pub(crate) fn borrowed(&self) -> TokenStream {
         // The identifier keeps its own hygiene and only gets the literal's location. With the literal's hygiene, the compiler wouldn't find it
@@ -90,6 +121,10 @@ impl Value {
             quote_spanned!(self.at=> .).to_tokens(&mut tokens);
             match field {
                 Field::Name(name) => field_name(name, self.at).to_tokens(&mut tokens),
+                Field::Call(name) => {
+                    let name = field_name(name, self.at);
+                    quote_spanned!(self.at=> #name()).to_tokens(&mut tokens);
+                }
                 Field::Index(index) => {
                     let mut index = Literal::u32_unsuffixed(*index);
                     index.set_span(self.at);
@@ -160,7 +195,10 @@ mod tests {
         let mut errors = Vec::new();
         Key::new(
             LitStr::new(template, Span::call_site()),
-            &bound,
+            &Names {
+                bound,
+                ..Names::default()
+            },
             &mut errors,
         )
         .ok_or_else(|| errors.iter().map(ToString::to_string).collect())
@@ -194,6 +232,7 @@ mod tests {
             "& req . pair . 0 . r#type"
         );
         assert_eq!(borrowed("<self.tenant>", &["self"]), "& self . tenant");
+        assert_eq!(borrowed("<req.id().0>", &["req"]), "& req . id () . 0");
         assert_eq!(borrowed("<type>", &["r#type"]), "& r#type");
         assert_eq!(borrowed("<r#id>", &["id"]), "& id");
     }

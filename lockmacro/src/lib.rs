@@ -8,8 +8,9 @@
 //! | `words`, `spelling` | suggest the right name for a wrong one |
 //! | `signature`, `boxed` | parse the function |
 //! | `parameter`, `pattern` | move the function's arguments into its new body |
-//! | `key` | connects the key's placeholders with the function's arguments |
-//! | `expand`, `output` | generate the new function |
+//! | `key`, `computed` | connect the key's placeholders with the function's arguments, and with expressions |
+//! | `key_macro` | fills a template outside of the attribute |
+//! | `expand`, `output`, `response` | generate the new function |
 #![forbid(unsafe_code)]
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -18,9 +19,11 @@
 
 mod args;
 mod boxed;
+mod computed;
 mod duration;
 mod expand;
 mod key;
+mod key_macro;
 mod output;
 mod parameter;
 mod pattern;
@@ -38,4 +41,11 @@ use proc_macro::TokenStream;
 #[proc_macro_attribute]
 pub fn distributed_lock(attribute: TokenStream, item: TokenStream) -> TokenStream {
     expand::expand(attribute.into(), item.into()).into()
+}
+
+/// The implementation of `lockruntime::key!`.
+#[doc(hidden)]
+#[proc_macro]
+pub fn fill_key(input: TokenStream) -> TokenStream {
+    key_macro::expand(input.into()).into()
 }

@@ -118,6 +118,20 @@ impl Function {
         matches!(&self.signature.output, ReturnType::Type(_, ty) if matches!(**ty, Type::Never(_)))
     }
 
+    /// Whether its type says that it can't succeed, as a leader's does: `!`, or a `Result` of `Infallible`.
+    pub(crate) fn is_endless(&self) -> bool {
+        let output: String = self.output().to_string().split_whitespace().collect();
+        let value = output
+            .split(',')
+            .next()
+            .unwrap_or_default()
+            .trim_end_matches('>');
+        self.never_returns()
+            || ["<Infallible", "::Infallible"]
+                .iter()
+                .any(|end| value.ends_with(end))
+    }
+
     /// Whether it returns `impl IntoResponse` or `impl Responder`. Errors can then only be returned by wrapping the value into a `Result`,
     /// which both web frameworks accept.
     pub(crate) fn returns_opaque_response(&self) -> bool {

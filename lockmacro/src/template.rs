@@ -21,12 +21,14 @@ pub(crate) struct Placeholder {
     pub(crate) fields: Vec<Field>,
 }
 
-/// A field of a value.
+/// A field of a value, or a method.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
     /// A field's name, without `r#`.
     Name(String),
     Index(u32),
+    /// A method without arguments.
+    Call(String),
 }
 
 /// Returns the pieces, or an error message for each mistake.
@@ -201,7 +203,10 @@ fn field(step: &str) -> Option<Field> {
         let plain = step == "0" || !step.starts_with('0');
         return plain.then(|| step.parse().ok().map(Field::Index)).flatten();
     }
-    identifier(step).map(Field::Name)
+    match step.strip_suffix("()") {
+        Some(method) => identifier(method).map(Field::Call),
+        None => identifier(step).map(Field::Name),
+    }
 }
 
 /// An identifier, keywords included, without its `r#`.
@@ -213,9 +218,9 @@ fn identifier(word: &str) -> Option<String> {
 
 fn unreadable(name: &str) -> &'static str {
     if name.contains('(') {
-        "calls something, which a key doesn't; make the value an argument, or take the lock with `LockManager::lock`"
+        "calls something other than a method without arguments; give the expression a name: `key = \"a:<id>\", with(id = …)`"
     } else if name.contains('[') {
-        "uses an index; only fields are possible, as in `<req.id>` or `<pair.0>`"
+        "uses an index; write a field, as in `<pair.0>`, or give the expression a name: `with(id = ids[0])`"
     } else if name.contains("::") {
         "is a path; a placeholder starts with an argument or `self`"
     } else if name.contains([':', '?', '#']) && !name.starts_with("r#") {
@@ -304,7 +309,8 @@ mod tests {
             ("boleto:<>", "`<>` in the key is empty"),
             ("boleto:{}", "`{}` in the key is empty"),
             ("boleto:< id >", "has spaces inside; write `id`"),
-            ("boleto:<id.to_string()>", "calls something"),
+            ("boleto:<id.max(1)>", "calls something"),
+            ("boleto:<id()>", "calls something"),
             ("boleto:<ids[0]>", "uses an index"),
             ("boleto:<a::B>", "is a path"),
             ("boleto:{id:?}", "has format options"),

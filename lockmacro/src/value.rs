@@ -72,8 +72,8 @@ fn key(value: &Expr) -> Result<LitStr, Error> {
     let message = match value {
         Expr::Lit(_) => "the key is a string: `key = \"boleto:<id>\"`",
         _ => {
-            "the key is a literal string whose placeholders name arguments: `key = \"boleto:<id>\"`; for a computed key take the \
-             lock with `LockManager::lock`"
+            "the key is a literal string whose placeholders name arguments: `key = \"boleto:<id>\"`; a value can be computed: \
+             `with(id = order.id())`; for a whole computed key take the lock with `LockManager::lock`"
         }
     };
     string(value)
@@ -81,11 +81,21 @@ fn key(value: &Expr) -> Result<LitStr, Error> {
         .ok_or_else(|| Error::new_spanned(value, message))
 }
 
-pub(crate) fn fingerprint(value: &Expr) -> Result<LitStr, Error> {
-    let message = "the fingerprint is a literal string whose placeholders name arguments: `fingerprint = \"<amount>:<payee>\"`";
-    string(value)
-        .cloned()
-        .ok_or_else(|| Error::new_spanned(value, message))
+/// What else makes two requests the same.
+pub(crate) enum Fingerprint {
+    /// A template like the key.
+    Template(LitStr),
+    /// An expression whose type has `Serialize`.
+    Value(Box<Expr>),
+}
+
+pub(crate) fn fingerprint(value: Expr) -> Result<Fingerprint, Error> {
+    let message = "the fingerprint is a template, `fingerprint = \"<amount>:<payee>\"`, or a value with `Serialize`, `fingerprint = order`";
+    match (string(&value), &value) {
+        (Some(template), _) => Ok(Fingerprint::Template(template.clone())),
+        (None, Expr::Lit(_)) => Err(Error::new_spanned(value, message)),
+        (None, _) => Ok(Fingerprint::Value(Box::new(value))),
+    }
 }
 
 pub(crate) fn length(value: Expr, purpose: Use) -> Result<Length, Error> {

@@ -14,6 +14,7 @@ pub(crate) enum Word {
 
 const KNOWN: &[&str] = &[
     "key",
+    "with",
     "lease",
     "mode",
     "wait",
@@ -31,6 +32,7 @@ const KNOWN: &[&str] = &[
     "watchdog",
     "on_lost",
     "reentrant",
+    "endless",
     "release",
     "manager",
     "or_else",
@@ -177,6 +179,8 @@ pub(crate) fn modes() -> String {
 pub(crate) fn example(name: &str) -> &'static str {
     match name {
         "key" => "key = \"boleto:<id>\"",
+        "with" => "with(id = order.id())",
+        "endless" => "endless = true",
         "lease" => "lease = \"30s\"",
         "wait" => "wait = \"5s\"",
         "max_hold" => "max_hold = \"5m\"",

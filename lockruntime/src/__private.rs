@@ -17,6 +17,7 @@ use std::pin::Pin;
 pub use crate::argument::{AsManager, OrElse};
 use crate::error::LockError;
 use crate::guard::HeldLock;
+pub use crate::key::KeyText;
 pub use crate::manager::Call;
 use crate::manager::run::{AwaitedCall, BackgroundCall, Run, RunInBackground};
 #[cfg(feature = "sqlx-0_9")]
@@ -29,6 +30,8 @@ pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use crate::refusal::{FromLockError, FromRefusal, FromSkipped};
 #[cfg(feature = "sqlx-0_9")]
 pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};
+#[cfg(feature = "macros")]
+pub use lockmacro::fill_key;
 
 /// The value of a placeholder in a key: anything with [`Display`].
 ///
@@ -36,17 +39,44 @@ pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be part of a lock's key: it has no `Display`",
     label = "a placeholder of this key is a `{Self}`",
-    note = "name one of its fields, as in `<req.id>`, or implement `std::fmt::Display` for it; what an `Option` holds is taken out before the call"
+    note = "name one of its fields, as in `<req.id>`, or implement `std::fmt::Display` for it, or compute a value: `with(id = id.unwrap_or(0))`"
 )]
 pub trait KeyValue {
     #[doc(hidden)]
     fn fill(&self, call: Call, name: &str) -> Call;
+    #[doc(hidden)]
+    fn add_to(&self, key: &mut KeyText, name: &str) {
+        // a type that implements this trait by hand has no text for a key
+        key.value(name, &"");
+    }
 }
 
 #[diagnostic::do_not_recommend]
 impl<V: Display + ?Sized> KeyValue for V {
     fn fill(&self, call: Call, name: &str) -> Call {
         call.value(name, &self)
+    }
+
+    fn add_to(&self, key: &mut KeyText, name: &str) {
+        key.value(name, &self);
+    }
+}
+
+/// The value of `fingerprint = expression`: anything with `Serialize`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` can't be a fingerprint: it has no `serde::Serialize`",
+    label = "this is a `{Self}`",
+    note = "write `#[derive(serde::Serialize)]` for your type, or name its parts: `fingerprint = (order.amount, &order.payee)`"
+)]
+pub trait FingerprintValue {
+    /// Makes this value the call's fingerprint.
+    fn compare(&self, call: Call) -> Call;
+}
+
+#[diagnostic::do_not_recommend]
+impl<V: serde::Serialize + ?Sized> FingerprintValue for V {
+    fn compare(&self, call: Call) -> Call {
+        call.fingerprint_text(crate::fingerprint::fingerprint(self))
     }
 }
 

@@ -168,7 +168,7 @@ pub enum LockError {
     /// delete the result with `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result).
     #[error(
         "lock {key:?}: a result is stored, so the function didn't run; but the result can't be returned: {reason}. To let the \
-         function run, delete the result: lockctl forget KEY"
+         function run, delete the result: lockctl forget KEY, with this service's --app and --env"
     )]
     #[non_exhaustive]
     NoResult {
@@ -284,7 +284,7 @@ pub enum LockError {
     /// [`forget_result`](crate::LockManager::forget_result).
     #[error(
         "lock {key:?}: an earlier attempt was interrupted and may have done its work, so the function didn't run. Check what was done. To \
-         let the function run, delete the mark: lockctl forget KEY"
+         let the function run, delete the mark: lockctl forget KEY, with this service's --app and --env"
     )]
     #[non_exhaustive]
     Interrupted {

@@ -17,11 +17,20 @@ pub(crate) const DEFAULT_LIMIT: usize = 512;
 /// Marks a shortened key. In an escaped text, two hexadecimal digits follow every `%`.
 const SHORTENED: &str = "%~";
 const HASH_DIGITS: usize = 64;
+/// Begins a text from `key!` that is escaped already. Methods take keys as `&str`, and every other text is a key of its own. Unicode
+/// reserves these three code points for a program's internal use.
+const ESCAPED: &str = "\u{fdd0}\u{fdd1}\u{fdd2}";
+/// After [`ESCAPED`]: the name of an empty value follows, or of one whose `Display` failed. No escaped text has a brace.
+const EMPTY_VALUE: char = '{';
+const FAILED_VALUE: char = '}';
 
 /// The name of one lock within an application and environment, for example `boleto:42`.
 ///
 /// Braces, `%` and control characters are escaped as in a URL (`%7B`). In the value of a placeholder, `:` is escaped too, so (`"a:b"`,
 /// `"c"`) and (`"a"`, `"b:c"`) are two keys. A key of more than 512 bytes is shortened to a prefix and the SHA-256 of the whole key.
+///
+/// Keys are compared byte by byte. Two spellings of one UUID, or an accent as one character and as two, are two keys. So bring such values
+/// into one form first.
 ///
 /// `Display` writes the key. `Debug` writes only what [`Redact`](crate::Redact) allows. Error messages use `Debug`.
 #[derive(Clone)]
@@ -35,8 +44,24 @@ impl LockKey {
     /// A key from the text for [`LockManager::lock`](crate::LockManager::lock). `:` isn't escaped.
     pub(crate) fn from_text(text: &str, limit: usize) -> Result<Self, InvalidKey> {
         let mut key = Filling::default();
-        key.text(text);
+        match text.strip_prefix(ESCAPED) {
+            Some(rest) if Self::as_listed(rest).is_some() => key.key.push_str(rest),
+            Some(rest) if rest.starts_with(EMPTY_VALUE) => {
+                return Err(InvalidKey::EmptyValue(rest[1..].to_owned()));
+            }
+            Some(rest) if rest.starts_with(FAILED_VALUE) => {
+                return Err(InvalidKey::Display(rest[1..].to_owned()));
+            }
+            Some(_) | None => key.text(text),
+        }
         key.finish(limit)
+    }
+
+    /// Whether this is the key `whole`, or what a manager's limit has made of it.
+    pub(crate) fn stands_for(&self, whole: &Self) -> bool {
+        let hash = || const_hex::encode(Sha256::digest(whole.as_str()));
+        let shortened = self.as_str().rsplit_once(SHORTENED);
+        self == whole || shortened.is_some_and(|(_, digits)| digits == hash())
     }
 
     /// A key from its escaped text on the server, as lists show it. `None` if this isn't the text of a key.
@@ -65,6 +90,17 @@ impl LockKey {
     #[must_use]
     pub fn shown(&self) -> &str {
         self.shown.as_ref().map_or(&self.key, |shown| &shown.text)
+    }
+
+    /// The same for a log line, which the key must not be able to end or to turn around.
+    pub(crate) fn logged(&self) -> impl Display {
+        struct Logged<'a>(&'a str);
+        impl Display for Logged<'_> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&escape_deceptive(self.0))
+            }
+        }
+        Logged(self.shown())
     }
 
     /// What HTTP responses show.
@@ -131,6 +167,7 @@ pub(crate) enum InvalidKey {
     Empty,
     EmptyValue(String),
     Display(String),
+    Serialize,
 }
 
 impl Display for InvalidKey {
@@ -144,6 +181,7 @@ impl Display for InvalidKey {
                 "the value of <{name}> is empty, so different callers would use the same key; check it before the call"
             ),
             Self::Display(name) => write!(f, "the Display of <{name}> reported an error"),
+            Self::Serialize => f.write_str("the Serialize of the fingerprint reported an error"),
         }
     }
 }
@@ -180,10 +218,17 @@ impl Filling {
         }
     }
 
+    /// A fingerprint that is complete already.
+    pub(crate) fn exactly(text: Result<String, fmt::Error>) -> Self {
+        let wrong = text.is_err().then_some(InvalidKey::Serialize);
+        let key = text.unwrap_or_default();
+        Self { key, wrong }
+    }
+
     /// The text for a fingerprint: of any length, and its values may be empty.
     pub(crate) fn into_text(self) -> Result<String, InvalidKey> {
         match self.wrong {
-            Some(wrong @ InvalidKey::Display(_)) => Err(wrong),
+            Some(wrong @ (InvalidKey::Display(_) | InvalidKey::Serialize)) => Err(wrong),
             Some(InvalidKey::Empty | InvalidKey::EmptyValue(_)) | None => Ok(self.key),
         }
     }
@@ -198,6 +243,68 @@ impl Filling {
             }),
         }
     }
+}
+
+/// The text that `key!` builds.
+#[derive(Debug, Default)]
+pub struct KeyText {
+    plain: String,
+    escaped: Filling,
+    /// A value has a `:`, so the plain text would be another key.
+    differs: bool,
+}
+
+impl KeyText {
+    /// Adds text of the template.
+    pub fn text(&mut self, text: &str) {
+        self.plain.push_str(text);
+        self.escaped.text(text);
+    }
+
+    pub(crate) fn value(&mut self, name: &str, value: &dyn Display) {
+        let mut text = String::new();
+        if write!(text, "{value}").is_err() {
+            self.escaped.wrong = Some(InvalidKey::Display(name.to_owned()));
+        }
+        self.differs |= text.contains(':');
+        self.plain.push_str(&text);
+        self.escaped.value(name, &text);
+    }
+
+    /// The text from which [`LockKey::from_text`] makes the attribute's key.
+    #[must_use]
+    pub fn finish(self) -> String {
+        match self.escaped.wrong {
+            Some(InvalidKey::EmptyValue(name)) => format!("{ESCAPED}{EMPTY_VALUE}{name}"),
+            Some(InvalidKey::Display(name)) => format!("{ESCAPED}{FAILED_VALUE}{name}"),
+            _ if self.differs || self.plain.starts_with(ESCAPED) => {
+                ESCAPED.to_owned() + &self.escaped.key
+            }
+            Some(InvalidKey::Empty | InvalidKey::Serialize) | None => self.plain,
+        }
+    }
+}
+
+/// Whether a character can control a terminal, end a line, or change the order of the text around it.
+pub(crate) fn is_deceptive(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Writes such characters as JSON does, `\u202e`. Those of ASCII stay, because keys and JSON have escaped them already.
+pub(crate) fn escape_deceptive(text: &str) -> std::borrow::Cow<'_, str> {
+    let is_raw = |c: char| c > '~' && is_deceptive(c);
+    if !text.contains(is_raw) {
+        return text.into();
+    }
+    let escape = |c| {
+        if is_raw(c) {
+            format!("\\u{:04x}", u32::from(c))
+        } else {
+            c.to_string()
+        }
+    };
+    text.chars().map(escape).collect::<String>().into()
 }
 
 /// A writer that escapes the value of a placeholder.

@@ -106,11 +106,14 @@ mod clock;
 mod credentials;
 mod deprecated;
 mod error;
+mod fingerprint;
 mod guard;
 pub mod guide;
 mod health;
 mod identity;
 mod key;
+#[cfg(feature = "macros")]
+mod key_macro;
 #[cfg(test)]
 mod layers;
 mod lease;
@@ -150,6 +153,7 @@ pub use argument::{AsManager, OrElse};
 pub use credentials::Credentials;
 pub use deprecated::root::*;
 pub use error::{BackendError, BackendErrorKind, ConfigError, LockError, LossReason};
+pub use fingerprint::fingerprint;
 pub use guard::{HeldLock, LockGuard};
 pub use health::{Finding, Health};
 pub use key::LockKey;

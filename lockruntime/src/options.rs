@@ -121,6 +121,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) watchdog: bool,
     /// A nested call may run under a lock that its call chain holds. `None` if the caller has said nothing.
     pub(crate) reentrant: Option<bool>,
+    /// A long hold or wait is normal.
+    pub(crate) endless: bool,
     /// The call doesn't wait for its release.
     pub(crate) in_background: bool,
 }
@@ -138,6 +140,7 @@ impl Default for AcquireOptions {
             on_lost: OnLost::Cancel,
             watchdog: true,
             reentrant: None,
+            endless: false,
             in_background: false,
         }
     }

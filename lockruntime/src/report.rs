@@ -22,6 +22,7 @@ fn holder(holder: Option<&Holder>) -> Value {
             "pid": holder.process_id,
             "task": holder.thread_id,
             "function": holder.name_of,
+            "endless": holder.endless,
         })
     })
 }

@@ -115,7 +115,7 @@ async fn locks_of_another_system_are_hinted_at() {
     let builder = server.manager_builder().app("payments").environment("eu");
     let locks = builder.build().unwrap();
     let guard = locks.lock("boleto:42").acquire().await.unwrap();
-    let hint = |verb, key| format!("lockctl --app payments --env eu {verb} {key}\n");
+    let hint = |verb, key| format!(" --app payments --env eu {verb} {key}\n");
     let output = lockctl(&server.url(), &["show", "boleto:42"]);
     assert_eq!(output.code, NOT_HELD, "{output:?}");
     assert!(
@@ -154,7 +154,10 @@ async fn a_holder_that_no_longer_renews_is_reported() {
     timing::pass(lease * 5 / 8).await;
     let output = lockctl(&server.url(), &["show", "boleto:42"]);
     assert!(output.out.contains("no renewal for"), "{}", output.out);
-    let fix = format!("lockctl release boleto:42 --owner {}", guard.owner_token());
+    let fix = format!(
+        " --env kit release boleto:42 --owner {}",
+        guard.owner_token()
+    );
     assert!(output.out.contains(&fix), "{}", output.out);
     assert!(lockctl(&server.url(), &["ls"]).out.contains("overdue"));
     guard.release().await.unwrap();

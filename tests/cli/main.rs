@@ -5,6 +5,7 @@
     reason = "a test that panics has failed, as it should"
 )]
 
+mod advice;
 mod inspecting;
 mod program;
 mod releasing;

@@ -135,7 +135,10 @@ async fn a_stored_result_is_forgotten() {
     };
     assert!(!pay().await.unwrap().unwrap().replayed);
     let shown = lockctl(&url, &["show", "boleto:42"]);
-    assert!(shown.out.contains("lockctl forget boleto:42"), "{shown:?}");
+    assert!(
+        shown.out.contains(" --env kit forget boleto:42"),
+        "{shown:?}"
+    );
     let shown = lockctl(&url, &["--json", "show", "boleto:42"]);
     let shown: serde_json::Value = serde_json::from_str(&shown.out).unwrap();
     assert!(shown["resultKeptMs"].as_u64().unwrap() > 0, "{shown}");

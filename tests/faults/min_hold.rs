@@ -26,7 +26,7 @@ async fn a_lock_that_expires_before_its_second_release_is_reported_and_handed_on
     });
     let holder = holder.build().unwrap();
     let waiter = tests::server::manager_builder(&server.url_at(&proxy.address()));
-    let waiter = waiter.presence_timeout(HOUR).build().unwrap();
+    let waiter = waiter.presence_timeout(HOUR / 60).build().unwrap();
 
     let request = holder.lock(KEY).lease(HOUR).min_hold(timing::lease());
     let guard = request.acquire().await.unwrap();

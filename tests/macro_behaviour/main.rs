@@ -6,6 +6,8 @@ mod drop_order;
 mod exclusion;
 mod guard;
 mod holding;
+mod keys;
+mod leader;
 mod limits;
 mod manager;
 mod or_else;

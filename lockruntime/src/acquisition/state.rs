@@ -1099,6 +1099,9 @@ impl<'a> Step<'a> {
     }
 
     fn check_stuck(&mut self, warn_after: Duration) {
+        if self.acquisition.spec.holder.endless {
+            return;
+        }
         let (waits, holds) = &mut self.state.reported_stuck;
         match self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } => {

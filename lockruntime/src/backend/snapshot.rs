@@ -26,6 +26,8 @@ pub struct Holder {
     pub name_of: Cow<'static, str>,
     /// When the call began, by the caller's clock.
     pub created: SystemTime,
+    /// It is normal that this call holds its lock, or waits for it, without end.
+    pub endless: bool,
 }
 
 impl Default for Holder {
@@ -36,6 +38,7 @@ impl Default for Holder {
             host_name: Arc::default(),
             process_name: Arc::default(),
             process_id: 0,
+            endless: false,
             name_of: Cow::default(),
             created: SystemTime::UNIX_EPOCH,
         }

@@ -175,6 +175,14 @@ pub(super) struct Page {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
+    let mut units = text.split(|c: char| !c.is_alphabetic());
+    if let Some(unit) = units
+        .find(|unit| ["M", "month", "months", "y", "yr", "yrs", "year", "years"].contains(unit))
+    {
+        return Err(format!(
+            "the unit {unit} is ambiguous; write m for minutes, or d for days"
+        ));
+    }
     let every = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if every < Duration::from_millis(50) {
         return Err("it must be at least 50ms".to_owned());

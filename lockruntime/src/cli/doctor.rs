@@ -1,6 +1,6 @@
 //! `doctor`: checks whether the storage is fit for locks.
 
-use super::render::{cell, clean, state, table};
+use super::render::{self, cell, clean, state, table};
 use super::{Outcome, PROBLEM, SUCCESS, Screen};
 use crate::backend::{CheckState, ServerInfo};
 use crate::manager::LockManager;
@@ -20,7 +20,7 @@ pub(super) async fn doctor(locks: &LockManager, screen: &mut Screen<'_>) -> Outc
         .count();
     let problems = states().filter(|state| *state != CheckState::Good).count() - unchecked;
     if screen.json {
-        writeln!(screen.out, "{}", report::servers(&servers))?;
+        writeln!(screen.out, "{}", render::json(&report::servers(&servers)))?;
     } else {
         for server in &servers {
             write(server, screen)?;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use serde_json::json;
 
-use super::render::{Cell, Tone, caller, cell, clean, table, toned, word};
-use super::{NO_REPLY, Outcome, SUCCESS, Screen, end_signal};
+use super::render::{self, Cell, Tone, caller, cell, clean, table, toned};
+use super::{NO_REPLY, Outcome, SUCCESS, Screen, advice, end_signal};
 use crate::backend::{Held, Inventory, Listed, LockState, RECORD_VERSION, RenewalState};
 use crate::clock;
 use crate::manager::LockManager;
@@ -32,6 +32,9 @@ const WIDEST: usize = 32;
 pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen<'_>) -> Outcome {
     let listed = locks.list(pattern).await?;
     write(&listed, false, screen)?;
+    if listed.locks.is_empty() {
+        advice::about_pasted(pattern, "ls", "", screen)?;
+    }
     if listed.locks.is_empty() && !screen.json {
         hint(locks, pattern, "ls", screen).await?;
     }
@@ -52,10 +55,11 @@ pub(super) async fn hint(
     for (app, environment) in locks.elsewhere(pattern).await {
         writeln!(
             screen.out,
-            "another system has such a lock: lockctl --app {} --env {} {verb} {}",
-            word(&app),
-            word(&environment),
-            word(pattern)
+            "another system has such a lock: {}",
+            screen
+                .advice
+                .in_system(&app, &environment)
+                .command(verb, pattern, "")
         )?;
     }
     Ok(())
@@ -83,6 +87,7 @@ pub(super) async fn watch(
         let mut frame = Screen {
             out: &mut text,
             complaints: &mut complaints,
+            advice: screen.advice.clone(),
             ..*screen
         };
         match listed {
@@ -92,7 +97,11 @@ pub(super) async fn watch(
             }
             // the storage may be back at the next update
             Err(error) if screen.json => {
-                writeln!(text, "{}", json!({ "error": error.to_string() }))?;
+                writeln!(
+                    text,
+                    "{}",
+                    render::json(&json!({ "error": error.to_string() }))
+                )?;
             }
             Err(error) => writeln!(text, "{}", clean(&error.to_string()))?,
         }
@@ -149,7 +158,7 @@ fn frame(text: &str, height: usize) -> String {
 
 fn write(inventory: &Inventory, redraws: bool, screen: &mut Screen<'_>) -> io::Result<()> {
     if screen.json {
-        return writeln!(screen.out, "{}", report::list(inventory));
+        return writeln!(screen.out, "{}", render::json(&report::list(inventory)));
     }
     let Inventory { locks, gaps } = inventory;
     for gap in gaps {

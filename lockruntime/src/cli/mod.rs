@@ -1,5 +1,6 @@
 //! The program `lockctl`, as a library for its tests. Not for applications.
 
+mod advice;
 mod args;
 mod bench;
 mod database;
@@ -21,6 +22,7 @@ use clap::{CommandFactory, Parser};
 
 use crate::error::ConfigError;
 use crate::manager::LockManager;
+use advice::Advice;
 use args::{Arguments, Command, StorageArguments};
 
 /// Success.
@@ -43,6 +45,7 @@ pub struct Screen<'a> {
     /// It shows colours.
     pub colored: bool,
     json: bool,
+    advice: Advice,
 }
 
 impl fmt::Debug for Screen<'_> {
@@ -60,6 +63,7 @@ impl<'a> Screen<'a> {
             redraws: false,
             colored: false,
             json: false,
+            advice: Advice::default(),
         }
     }
 }
@@ -151,6 +155,7 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         .build()?;
     let code = runtime.block_on(async {
         let locks = manager(&line.storage)?;
+        screen.advice = Advice::new(&line.storage, locks.system());
         match line.command {
             Command::Ls { pattern } => locks::list(&locks, all_if_empty(&pattern), screen).await,
             Command::Watch {

@@ -1,7 +1,7 @@
 //! `release`: takes a lock from the given owner, and from nobody else. `forget`: deletes a stored result or a mark.
 
-use super::render::clean;
-use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
+use super::render::{self, clean};
+use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::backend::Released;
 use crate::manager::LockManager;
 use crate::report::time;
@@ -14,16 +14,19 @@ pub(super) async fn release(
     owner: &str,
     screen: &mut Screen<'_>,
 ) -> Outcome {
-    let Some(owner) = OwnerToken::parse(owner) else {
+    let Some(owner) = OwnerToken::parse(owner.trim()) else {
         let message = "an owner token has 32 hexadecimal digits, as lockctl show prints it";
         return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
     };
     let (held, released) = locks.evict_owner(key, owner).await?;
     let done = released != Released::NotHeld;
+    if !done {
+        advice::about_pasted(key, "release", &format!(" --owner {owner}"), screen)?;
+    }
     if screen.json {
         let handed_off = matches!(released, Released::HandedOff | Released::HandedOffHere(_));
         let value = serde_json::json!({ "key": key, "released": done, "handedOff": handed_off });
-        writeln!(screen.out, "{value}")?;
+        writeln!(screen.out, "{}", render::json(&value))?;
         return Ok(if done { SUCCESS } else { NOT_HELD });
     }
     let Some(held) = held.filter(|_| done) else {
@@ -68,9 +71,12 @@ pub(super) async fn forget(
     let mark = locks.listed_mark(key).await?;
     let result = locks.listed_result(key, true).await?.or(committed);
     let forgotten = result.or(mark).is_some();
+    if !forgotten {
+        advice::about_pasted(key, "forget", &advice::database(database), screen)?;
+    }
     if screen.json {
         let value = serde_json::json!({ "key": key, "forgotten": forgotten });
-        writeln!(screen.out, "{value}")?;
+        writeln!(screen.out, "{}", render::json(&value))?;
     } else if forgotten {
         writeln!(
             screen.out,

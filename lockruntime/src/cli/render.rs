@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use crate::backend::{CheckState, Holder};
+use crate::key::{escape_deceptive, is_deceptive};
 
 /// The colour of a cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,20 +59,12 @@ pub(super) fn toned(text: impl Into<String>, tone: Tone) -> Cell {
 
 /// Replaces characters that could control the terminal. Records can contain any text.
 pub(super) fn clean(text: &str) -> String {
-    let controls = |c: char| {
-        c.is_control()
-            || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    text.replace(controls, "\u{fffd}")
+    text.replace(is_deceptive, "\u{fffd}")
 }
 
-/// Quotes a key for a shell, because people copy the commands that we print.
-pub(super) fn word(key: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "_-:./@%+,=".contains(c);
-    if !key.is_empty() && !key.starts_with('-') && key.chars().all(plain) {
-        return key.to_owned();
-    }
-    format!("'{}'", clean(key).replace('\'', "'\\''"))
+/// JSON in which those characters are escaped.
+pub(super) fn json(value: &serde_json::Value) -> String {
+    escape_deceptive(&value.to_string()).into_owned()
 }
 
 /// Writes rows in aligned columns. The last cell of a row doesn't widen its column.
@@ -174,20 +167,5 @@ mod tests {
         assert_eq!(within("boleto:42", 9), "boleto:42");
         assert_eq!(within("boleto:42", 8), "bole…:42");
         assert_eq!(within("boleto:42", 7), "bol…:42");
-    }
-
-    #[test]
-    fn a_key_is_one_word_for_a_shell() {
-        for (key, expected) in [
-            ("boleto:42", "boleto:42"),
-            ("operação:1", "operação:1"),
-            ("a b", "'a b'"),
-            ("$(reboot)", "'$(reboot)'"),
-            ("it's;x", "'it'\\''s;x'"),
-            ("--owner", "'--owner'"),
-            ("", "''"),
-        ] {
-            assert_eq!(word(key), expected);
-        }
     }
 }

@@ -1,8 +1,8 @@
 //! `show`: prints one lock, its queue, and why the first waiter isn't running.
 
 use super::locks::hint;
-use super::render::{Tone, caller, cell, clean, function, painted, process, table, toned, word};
-use super::{NOT_HELD, Outcome, SUCCESS, Screen};
+use super::render::{self, Tone, caller, cell, clean, function, painted, process, table, toned};
+use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice};
 use crate::backend::{Held, RECORD_VERSION, RenewalState, WaitingTicket};
 use crate::error::{BackendErrorKind, LockError};
 use crate::manager::LockManager;
@@ -20,7 +20,7 @@ pub(super) async fn show(
         Err(LockError::Backend { source, .. }) if source.kind() == BackendErrorKind::Foreign => {
             if screen.json {
                 let value = serde_json::json!({ "key": key, "state": "broken", "what": source.to_string() });
-                writeln!(screen.out, "{value}")?;
+                writeln!(screen.out, "{}", render::json(&value))?;
             } else {
                 writeln!(
                     screen.out,
@@ -44,6 +44,12 @@ pub(super) async fn show(
     };
     let result = locks.listed_result(key, false).await?.max(committed);
     let mark = locks.listed_mark(key).await?;
+    if code == NOT_HELD && result.or(mark).is_none() {
+        advice::about_pasted(key, "show", "", screen)?;
+    }
+    let forget = screen
+        .advice
+        .command("forget", key, &advice::database(database));
     if screen.json {
         let mut value = report::snapshot(key, &snapshot);
         for (name, left) in [("resultKeptMs", result), ("interruptedMarkMs", mark)] {
@@ -51,7 +57,7 @@ pub(super) async fn show(
                 fields.insert(name.to_owned(), report::millis(left).into());
             }
         }
-        writeln!(screen.out, "{value}")?;
+        writeln!(screen.out, "{}", render::json(&value))?;
         return Ok(code);
     }
     let (state, tone) = match (&snapshot.held, code) {
@@ -68,18 +74,14 @@ pub(super) async fn show(
     if let Some(left) = result {
         writeln!(
             screen.out,
-            "\nIts function has succeeded. Calls with `once` get the stored result for another {}.\nTo let it run again: lockctl forget {}{}",
+            "\nIts function has succeeded. Calls with `once` get the stored result for another {}.\nTo let it run again: {forget}",
             time(left),
-            word(key),
-            // without the URL, which may have a password
-            committed.map_or("", |_| ", with the same --database")
         )?;
     } else if let Some(left) = mark {
         writeln!(
             screen.out,
-            "\nAn attempt of its function was interrupted, and may have done its work. For another {}, calls with `once` are told so, or refused.\nAfter you have checked what was done: lockctl forget {}",
+            "\nAn attempt of its function was interrupted, and may have done its work. For another {}, calls with `once` are told so, or refused.\nAfter you have checked what was done: {forget}",
             time(left),
-            word(key)
         )?;
     } else if code == NOT_HELD {
         hint(locks, key, "show", screen).await?;
@@ -99,9 +101,10 @@ pub(super) async fn show(
     for held in holders.filter(|held| !matches!(held.renewal_state(), RenewalState::Renewed)) {
         writeln!(
             screen.out,
-            "To release it now: lockctl release {} --owner {}",
-            word(key),
-            held.owner
+            "To release it now: {}",
+            screen
+                .advice
+                .command("release", key, &format!(" --owner {}", held.owner))
         )?;
     }
     Ok(code)

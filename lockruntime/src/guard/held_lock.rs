@@ -105,7 +105,7 @@ impl HeldLock {
         let escaped = LockKey::from_text(key, usize::MAX).ok();
         let matches = |candidate: &&KeyHold| {
             let held = &candidate.acquisition.spec.key;
-            held.as_str() == key || escaped.as_ref() == Some(held)
+            held.as_str() == key || escaped.as_ref().is_some_and(|whole| held.stands_for(whole))
         };
         self.keys().find(matches).map(|key| self.one(key))
     }

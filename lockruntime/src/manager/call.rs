@@ -80,6 +80,20 @@ impl Call {
         self.and(template)
     }
 
+    /// The `fingerprint` argument, if it is an expression.
+    pub(crate) fn fingerprint_text(self, text: Result<String, std::fmt::Error>) -> Self {
+        let mut call = self.fingerprint("<fingerprint>");
+        call.0.key.filling = Filling::exactly(text);
+        call
+    }
+
+    /// The `endless` argument.
+    #[must_use]
+    pub fn endless(mut self, endless: bool) -> Self {
+        self.0.options.endless = endless;
+        self
+    }
+
     /// The `once` argument.
     #[must_use]
     pub fn once(mut self, keep: Duration) -> Self {

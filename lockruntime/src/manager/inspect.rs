@@ -63,9 +63,8 @@ impl LockManager {
     /// Deletes the stored result of a function with `once`, and the mark of an interrupted attempt. The next call then runs its function like
     /// a first call. Returns whether there was a result or a mark. A function that is running now will still store its result. Dropping the future doesn't undo the deletion.
     ///
-    /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"` and the `id` 42, pass
-    /// `"boleto:42"`. If the `id` itself contains a `:`, this method can't find the result. Use `lockctl forget` instead, and write that
-    /// `:` as `%3A`.
+    /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"`, that is
+    /// `&key!("boleto:<id>")`.
     ///
     /// # Errors
     ///
@@ -204,6 +203,16 @@ impl LockManager {
             }
         }
         Ok(Released::NotHeld)
+    }
+
+    /// This manager's `app` and `environment`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn system(&self) -> (&str, &str) {
+        let mut names = self.inner.naming.prefix().split(':').skip(1);
+        (
+            names.next().unwrap_or_default(),
+            names.next().unwrap_or_default(),
+        )
     }
 
     /// Other systems on this storage, by `app` and `environment`, that have locks with matching keys. If `lockctl` finds none here,

@@ -129,6 +129,13 @@ impl<'a> LockRequest<'a> {
         self
     }
 
+    /// Says that it is normal to hold this lock, or to wait for it, without end, as a [leader](crate::guide::leader) and its followers do.
+    /// The call then never counts as stuck.
+    pub fn endless(mut self) -> Self {
+        self.options.endless = true;
+        self
+    }
+
     /// [`run`](Self::run) returns as soon as the function ends, and the lock is released in the background.
     pub fn release_in_background(mut self) -> Self {
         self.options.in_background = true;

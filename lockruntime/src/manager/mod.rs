@@ -207,6 +207,8 @@ impl LockManager {
 
     /// Creates a request for the lock of this key. Use this method instead of the attribute, for example if you need a guard. Nothing is
     /// locked until you await [`acquire`](LockRequest::acquire), [`run`](LockRequest::run) or one of their variants.
+    ///
+    /// For the key of an annotated function, pass `&key!("boleto:<id>")`. `format!` gives another key if a value contains a `:`.
     pub fn lock<'a>(&'a self, key: &'a str) -> LockRequest<'a> {
         LockRequest::new(self, Keys::One(key))
     }
@@ -415,7 +417,7 @@ impl LockManager {
             record: naming.record(&key),
             key,
             template,
-            holder: naming.holder(name_of),
+            holder: naming.holder(name_of, options.endless),
             mode,
             sharing,
             lease,
@@ -470,7 +472,7 @@ impl CallSpecs {
             Self::Several(several) => several.first(),
         };
         if let Some(spec) = first {
-            let key = spec.key.shown();
+            let key = spec.key.logged();
             match more {
                 0 => CallSpan::wants(&key, spec.template, spec.mode),
                 _ => CallSpan::wants(

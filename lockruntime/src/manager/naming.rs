@@ -64,13 +64,14 @@ impl Naming {
         [&*self.prefix, key.as_str()].concat().into()
     }
 
-    pub(crate) fn holder(&self, name_of: Cow<'static, str>) -> Holder {
+    pub(crate) fn holder(&self, name_of: Cow<'static, str>, endless: bool) -> Holder {
         Holder {
             thread_id: task_number(),
             host_name: Arc::clone(&self.host_name),
             process_name: Arc::clone(&self.process_name),
             process_id: self.process_id,
             name_of,
+            endless,
             created: clock::wall_time(),
         }
     }

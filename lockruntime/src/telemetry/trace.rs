@@ -9,7 +9,7 @@ use crate::token::FencingToken;
 macro_rules! log {
     ($level:ident, $lock:expr, $($rest:tt)*) => {{
         let Subject { key, mode, .. } = $lock;
-        tracing::$level!(key = %key.shown(), %mode, $($rest)*);
+        tracing::$level!(key = %key.logged(), %mode, $($rest)*);
     }};
 }
 

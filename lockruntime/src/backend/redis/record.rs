@@ -37,6 +37,9 @@ pub(super) fn rest(request: &AcquireRequest, to: &mut Text) {
     to.add("\",\"tempoExpiracao\":").add(lease);
     to.add(",\"tempoRestanteExpiracao\":").add(lease);
     to.add(",\"version\":").number(RECORD_VERSION);
+    if holder.endless {
+        to.add(",\"endless\":true");
+    }
     // the script that stores a result looks for this text
     to.add(if request.once { ",\"once\":true}" } else { "}" });
 }
@@ -84,6 +87,7 @@ pub(super) fn decode(json: &[u8], left: Duration) -> Option<Held> {
         process_id: small("processId").unwrap_or_default(),
         name_of: text("nameOf").unwrap_or_default().to_owned().into(),
         created: created.unwrap_or(SystemTime::UNIX_EPOCH),
+        endless: record.get("endless").is_some_and(|endless| endless == true),
     };
     let version = small("version").unwrap_or_default();
     let sharing = match (record.get("permits"), record.get("access")) {
@@ -114,6 +118,7 @@ mod tests {
 
     fn request(sharing: Sharing) -> AcquireRequest {
         let holder = Holder {
+            endless: false,
             thread_id: 7,
             host_name: "pod-1".into(),
             process_name: "pay\"ments\\\u{1}é".into(),

@@ -35,17 +35,17 @@ async fn lease_5(id: u64) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "a", lease = "30 s")]
+#[distributed_lock(key = "a", lease = "1M")]
 async fn lease_6(id: u64) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "a", lease = "1.5s")]
+#[distributed_lock(key = "a", lease = "0,5s")]
 async fn lease_7(id: u64) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "a", lease = "30sec")]
+#[distributed_lock(key = "a", lease = "1.0005s")]
 async fn lease_8(id: u64) -> Answer {
     Ok(())
 }
@@ -55,12 +55,12 @@ async fn lease_9(id: u64) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "a", lease = "2 minutes")]
+#[distributed_lock(key = "a", lease = "3 fortnights")]
 async fn lease_10(id: u64) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "a", lease = "1m30s")]
+#[distributed_lock(key = "a", lease = "1month")]
 async fn lease_11(id: u64) -> Answer {
     Ok(())
 }

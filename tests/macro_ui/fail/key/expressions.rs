@@ -5,7 +5,7 @@ use lockruntime::{LockError, distributed_lock};
 
 type Answer = Result<(), LockError>;
 
-#[distributed_lock(key = "a:<id.to_string()>")]
+#[distributed_lock(key = "a:<id.max(1)>")]
 async fn call(id: u64) -> Answer {
     Ok(())
 }

@@ -1,0 +1,62 @@
+//! `key!("boleto:<id>")`: fills a template at run time, as the attribute does.
+
+use proc_macro2::{Span, TokenStream, TokenTree};
+use quote::quote_spanned;
+use syn::parse::{ParseStream, Parser};
+use syn::{Error, LitStr, Token};
+
+use crate::computed::Computed;
+use crate::key::{Key, KeyPart, Names};
+
+/// The input is the path of the runtime, the template, and the computed values.
+pub(crate) fn expand(input: TokenStream) -> TokenStream {
+    let parse = |input: ParseStream<'_>| {
+        let runtime: TokenTree = input.parse()?;
+        let literal: LitStr = (input.parse()).map_err(|error| {
+            Error::new(
+                error.span(),
+                "write a template, as in the attribute: `key!(\"boleto:<id>\")`",
+            )
+        })?;
+        input.parse::<Option<Token![,]>>()?;
+        Ok((runtime, literal, Computed::parse(input)?))
+    };
+    let mut errors = Vec::new();
+    match parse.parse2(input) {
+        Ok((runtime, literal, computed)) => {
+            let names = Names {
+                bound: computed.names().cloned().collect(),
+                types: Vec::new(),
+                captures: true,
+            };
+            if let Some(key) = Key::new(literal, &names, &mut errors) {
+                errors
+                    .extend(computed.unused(|name| key.values().any(|value| value.root == *name)));
+                if errors.is_empty() {
+                    return filled(&runtime, &key, &computed);
+                }
+            }
+        }
+        Err(error) => errors.push(error),
+    }
+    let errors = errors.iter().map(Error::to_compile_error);
+    quote_spanned!(Span::mixed_site()=> { #(#errors;)* ::std::string::String::new() })
+}
+
+fn filled(runtime: &TokenTree, key: &Key, computed: &Computed) -> TokenStream {
+    let mixed = Span::mixed_site();
+    let parts = key.parts.iter().map(|part| match part {
+        KeyPart::Text(text) => quote_spanned!(mixed=> __lockruntime_key.text(#text);),
+        KeyPart::Value(value) => {
+            let (name, borrowed) = (&value.name, value.borrowed());
+            quote_spanned!(mixed=> #runtime::__private::KeyValue::add_to(#borrowed, &mut __lockruntime_key, #name);)
+        }
+    });
+    let bindings = computed.bindings();
+    quote_spanned! {mixed=> {
+        #bindings
+        let mut __lockruntime_key = #runtime::__private::KeyText::default();
+        #(#parts)*
+        __lockruntime_key.finish()
+    }}
+}

@@ -1,0 +1,149 @@
+//! Commands that `lockctl` advises. People paste them, so each must act on the lock that it is about, or on none.
+
+use std::fmt::Write;
+use std::io;
+
+use super::Screen;
+use super::args::StorageArguments;
+use crate::key::is_deceptive;
+
+/// Stands for a URL that may have a password. A command that is pasted with it fails.
+const SAME_URL: &str = "THE_SAME_URL";
+
+/// The options that select the storage and the system of this run.
+#[derive(Clone, Default)]
+pub(super) struct Advice {
+    url: String,
+    system: String,
+}
+
+impl Advice {
+    pub(super) fn new(storage: &StorageArguments, (app, environment): (&str, &str)) -> Self {
+        let url = url_option("--url", "LOCK_URL", storage.url.as_deref());
+        let advice = Self {
+            url,
+            ..Self::default()
+        };
+        // another terminal may have other variables, so only the defaults go without saying
+        if storage.app.is_none() && storage.env.is_none() && (app, environment) == ("app", "prod") {
+            return advice;
+        }
+        advice.in_system(app, environment)
+    }
+
+    pub(super) fn in_system(&self, app: &str, environment: &str) -> Self {
+        let option = |name: &str, value: &str| match value.starts_with('-') {
+            true => format!(" {name}={}", word(value)),
+            false => format!(" {name} {}", word(value)),
+        };
+        Self {
+            url: self.url.clone(),
+            system: option("--app", app) + &option("--env", environment),
+        }
+    }
+
+    /// `options` is empty, or begins with a space.
+    pub(super) fn command(&self, verb: &str, key: &str, options: &str) -> String {
+        let Self { url, system } = self;
+        match key.starts_with('-') {
+            true => format!("lockctl{url}{system} {verb}{options} -- {}", word(key)),
+            false => format!("lockctl{url}{system} {verb} {}{options}", word(key)),
+        }
+    }
+}
+
+/// The option for the database of this run, if it has one.
+pub(super) fn database(url: Option<&str>) -> String {
+    url_option("--database", "LOCK_DATABASE_URL", url)
+}
+
+/// Nothing if the URL comes from the variable.
+fn url_option(option: &str, variable: &str, url: Option<&str>) -> String {
+    match url.filter(|url| std::env::var(variable).ok().as_deref() != Some(url)) {
+        None => String::new(),
+        Some(url) if url.contains(['@', '%']) || url.to_lowercase().contains("pass") => {
+            format!(" {option} {SAME_URL}")
+        }
+        Some(url) => format!(" {option} {}", word(url)),
+    }
+}
+
+/// Quotes a text for a shell.
+fn word(text: &str) -> String {
+    let plain = |c: char| c.is_alphanumeric() || "_-:./@%+,=".contains(c);
+    if !text.is_empty() && text.chars().all(plain) {
+        return text.to_owned();
+    }
+    if !text.contains(is_deceptive) {
+        return format!("'{}'", text.replace('\'', "'\\''"));
+    }
+    // as bytes, because the characters must neither reach the terminal nor get lost
+    let mut quoted = "$'".to_owned();
+    for c in text.chars() {
+        if plain(c) {
+            quoted.push(c);
+        } else {
+            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
+                write!(quoted, "\\x{byte:02x}").expect("writing to a string never fails");
+            }
+        }
+    }
+    quoted + "'"
+}
+
+/// Nothing was found for this key. If it looks pasted from a log, a file or `redis-cli`, says how to write it. The text itself is a valid
+/// key too, so `lockctl` never acts on a guess.
+pub(super) fn about_pasted(
+    key: &str,
+    verb: &str,
+    options: &str,
+    screen: &mut Screen<'_>,
+) -> io::Result<()> {
+    let is_around =
+        |c: char| c.is_whitespace() || is_deceptive(c) || "\"'`‘’“”\u{200b}".contains(c);
+    let bare = key.trim_matches(is_around);
+    let queue =
+        (bare.strip_prefix("lib_mutex_queue:{")).and_then(|rest| Some(rest.rsplit_once('}')?.0));
+    let record = queue.unwrap_or(bare).strip_prefix("lib_lock:");
+    let (advice, clean, what) = match record
+        .map(|record| record.splitn(3, ':').collect::<Vec<_>>())
+        .as_deref()
+    {
+        Some(&[app, environment, key]) => (
+            screen.advice.in_system(app, environment),
+            key,
+            "is the name of a Redis key",
+        ),
+        _ if bare != key && !bare.is_empty() => (
+            screen.advice.clone(),
+            bare,
+            "has quotes, spaces or a line end around it",
+        ),
+        _ => return Ok(()),
+    };
+    let command = advice.command(verb, clean, options);
+    writeln!(
+        screen.complaints,
+        "lockctl: this key {what}; you may mean: {command}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_one_word_for_a_shell() {
+        for (key, expected) in [
+            ("boleto:42", "boleto:42"),
+            ("operação:1", "operação:1"),
+            ("a b", "'a b'"),
+            ("$(reboot)", "'$(reboot)'"),
+            ("it's;x", "'it'\\''s;x'"),
+            ("a\u{202e}", "$'a\\xe2\\x80\\xae'"),
+            ("", "''"),
+        ] {
+            assert_eq!(word(key), expected);
+        }
+    }
+}

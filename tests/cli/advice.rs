@@ -1,0 +1,159 @@
+//! A command that `lockctl` advises, pasted into a shell, acts on the same lock.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use lockruntime::LockManager;
+use tests::RedisServer;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Runs a line in bash, in which `lockctl` is the program. Returns its exit code, and all that it printed.
+fn shell(line: &str, url: Option<&str>) -> (i32, String) {
+    let program = Path::new(env!("CARGO_BIN_EXE_lockctl_program"));
+    let mut command = Command::new("bash");
+    command
+        .arg("-c")
+        .arg(format!("lockctl() {{ \"$0\" \"$@\"; }}; {line}"))
+        .arg(program);
+    for variable in ["LOCK_URL", "LOCK_APP", "LOCK_ENV"] {
+        command.env_remove(variable);
+    }
+    let output = command
+        .envs(url.map(|url| ("LOCK_URL", url)))
+        .output()
+        .unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), printed)
+}
+
+fn advised(printed: &str) -> &str {
+    let at = printed
+        .rfind(": lockctl ")
+        .unwrap_or_else(|| panic!("no advice in {printed}"));
+    printed[at + 2..].lines().next().unwrap()
+}
+
+fn manager(url: &str, app: &str) -> LockManager {
+    LockManager::builder().url(url).app(app).build().unwrap()
+}
+
+async fn pay(locks: &LockManager, key: &str) {
+    let paid = locks
+        .lock(key)
+        .once(DAY)
+        .run(async { Ok::<_, ()>(1) })
+        .await;
+    paid.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn an_advised_command_acts_on_the_same_lock() {
+    let (server, other_server) = (RedisServer::start(), RedisServer::start());
+    let [url, other_url] =
+        [&server, &other_server].map(|server| format!("redis://{}", server.address()));
+    let (own, others) = (
+        manager(&url, "payments"),
+        [manager(&url, "app"), manager(&other_url, "payments")],
+    );
+    for (key, typed) in [
+        ("k", "k"),
+        ("-k", "-- -k"),
+        ("it's $HOME", "\"it's \\$HOME\""),
+        ("a\u{202e}b", "$'a\\xe2\\x80\\xaeb'"),
+    ] {
+        for locks in others.iter().chain([&own]) {
+            pay(locks, key).await;
+        }
+        let (_, shown) = shell(
+            &format!("lockctl --url {url} --app payments show {typed}"),
+            Some(&other_url),
+        );
+        assert!(!shown.contains('\u{202e}'), "{shown}");
+        let (code, printed) = shell(advised(&shown), Some(&other_url));
+        assert_eq!(
+            (code, own.stored_result(key).await.unwrap()),
+            (0, None),
+            "{shown}{printed}"
+        );
+        for locks in &others {
+            assert!(locks.stored_result(key).await.unwrap().is_some(), "{shown}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn advice_has_no_password_and_fails_until_its_url_is_filled_in() {
+    let server = RedisServer::start();
+    let url = format!("redis://{}", server.address());
+    server.raw().run::<()>(&[
+        "ACL", "SETUSER", "ops", "on", ">secret", "~*", "&*", "+@all",
+    ]);
+    let locks = manager(&url, "app");
+    pay(&locks, "k").await;
+    let (_, shown) = shell(
+        &format!(
+            "lockctl --url redis://ops:secret@{} show k",
+            server.address()
+        ),
+        Some(&url),
+    );
+    assert!(!shown.contains("secret"), "{shown}");
+    assert_eq!(shell(advised(&shown), Some(&url)).0, 2);
+    assert!(locks.stored_result("k").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_pasted_key_gets_a_hint_that_finds_its_lock() {
+    let server = RedisServer::start();
+    let url = format!("redis://{}", server.address());
+    let _guard = manager(&url, "payments")
+        .lock("boleto:42")
+        .acquire()
+        .await
+        .unwrap();
+    for typed in [
+        "--app payments show '\"boleto:42\"'",
+        "--app payments show $'boleto:42\\r'",
+        "--app payments --json show ' “boleto:42”'",
+        "--app payments ls \"'boleto:*'\"",
+        "show lib_lock:payments:prod:boleto:42",
+        "show 'lib_mutex_queue:{lib_lock:payments:prod:boleto:42}:n'",
+    ] {
+        let (_, shown) = shell(&format!("lockctl {typed}"), Some(&url));
+        let (code, printed) = shell(advised(&shown), Some(&url));
+        assert!(
+            code == 0 && printed.contains("held") && printed.contains("boleto:42"),
+            "{typed}: {shown}{printed}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn json_has_no_character_that_deceives_a_terminal() {
+    let server = RedisServer::start();
+    let (url, key, name) = (
+        format!("redis://{}", server.address()),
+        "a\u{202e}\u{2028}b",
+        "c\u{9b}d",
+    );
+    let _guard = manager(&url, "app")
+        .lock(key)
+        .name_of(name)
+        .acquire()
+        .await
+        .unwrap();
+    for line in [
+        "ls",
+        "watch --times 1",
+        "show $'a\\xe2\\x80\\xae\\xe2\\x80\\xa8b'",
+    ] {
+        let (_, printed) = shell(&format!("lockctl --json {line}"), Some(&url));
+        assert!(printed.is_ascii(), "{printed}");
+        let value = serde_json::from_str::<serde_json::Value>(&printed)
+            .unwrap()
+            .to_string();
+        assert!(value.contains(key) && value.contains(name), "{value}");
+    }
+}

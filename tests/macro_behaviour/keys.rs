@@ -1,0 +1,137 @@
+//! Computed values in keys and fingerprints, and the attribute's key at run time.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+
+use lockruntime::{LockError, LockManager, distributed_lock, key};
+use proptest::prelude::*;
+use serde::Serialize;
+
+fn own_key() -> Result<String, LockError> {
+    Ok(lockruntime::current().unwrap().key().to_string())
+}
+
+#[derive(Serialize)]
+struct Order {
+    id: Option<u64>,
+    items: HashMap<(u8, u8), String>,
+}
+
+impl Order {
+    fn new(id: Option<u64>, items: u8) -> Self {
+        let items = (0..items).map(|item| ((item, 0), "x".to_owned())).collect();
+        Self { id, items }
+    }
+
+    fn shard(&self) -> u64 {
+        self.id.unwrap_or(0) % 4
+    }
+}
+
+#[tokio::test]
+async fn a_value_of_a_key_can_be_computed() {
+    #[distributed_lock(key = ["shard:<order.shard()>:<id>:<name>", "name:<name>"], with(id = order.id.unwrap_or(0), name = name.to_lowercase()))]
+    async fn ship(order: Order, (name, _): (String, u8)) -> Result<(String, String), LockError> {
+        drop(order);
+        Ok((own_key()?, name))
+    }
+    let locks = LockManager::memory();
+    // in a task, so the future is `Send`; and the function has its own `name`
+    let shipped = tokio::spawn(locks.scope(ship(Order::new(Some(7), 0), ("A:B".to_owned(), 0))));
+    assert_eq!(
+        shipped.await.unwrap().unwrap(),
+        ("shard:3:7:a%3Ab".to_owned(), "A:B".to_owned())
+    );
+}
+
+#[tokio::test]
+async fn a_value_is_computed_once_and_only_for_a_lock() {
+    #[distributed_lock(key = "order:<id>", with(id = { count.set(count.get() + 1); id.unwrap() }), when = id.is_some(), once = "1h", fingerprint = "<id>")]
+    async fn pay(id: Option<u64>, count: &Cell<u8>) -> Result<u8, LockError> {
+        Ok(count.get())
+    }
+    let (locks, count) = (LockManager::memory(), Cell::new(0));
+    assert_eq!(locks.scope(pay(None, &count)).await.unwrap(), 0);
+    assert_eq!(locks.scope(pay(Some(1), &count)).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn a_fingerprint_is_any_value_with_serialize() {
+    #[distributed_lock(key = "order", once = "1h", fingerprint = (&order, note))]
+    async fn pay(order: Order, note: Option<&str>) -> Result<usize, LockError> {
+        Ok(order.items.len())
+    }
+    let locks = LockManager::memory();
+    for _ in 0..2 {
+        assert_eq!(
+            locks.scope(pay(Order::new(None, 50), None)).await.unwrap(),
+            50
+        );
+    }
+    for (order, note) in [
+        (Order::new(None, 49), None),
+        (Order::new(Some(0), 50), None),
+        (Order::new(None, 50), Some("")),
+    ] {
+        let other = locks.scope(pay(order, note)).await;
+        assert!(
+            matches!(other, Err(LockError::OtherRequest { .. })),
+            "{other:?}"
+        );
+    }
+    let text = lockruntime::fingerprint(&(Order::new(None, 50), None::<&str>)).unwrap();
+    let by_hand = locks
+        .lock("order")
+        .once(std::time::Duration::from_secs(60))
+        .fingerprint(&text);
+    assert_eq!(
+        by_hand
+            .run(async { Ok::<usize, ()>(0) })
+            .await
+            .unwrap()
+            .unwrap()
+            .value,
+        50
+    );
+}
+
+#[distributed_lock(key = "k%{{:<a>:<b>", once = "1h", mode = "reject")]
+async fn annotated(a: &str, b: &str) -> Result<String, LockError> {
+    own_key()
+}
+
+async fn names_the_same_lock(locks: &LockManager, a: &str, b: &str) {
+    let text = key!("k%{{:<a>:<second>", second = b);
+    let guard = locks.lock_all([&*text, "other"]).acquire().await.unwrap();
+    assert!(locks.scope(annotated(a, b)).await.unwrap_err().is_busy());
+    assert!(locks.snapshot(&text).await.unwrap().held.is_some());
+    assert!(guard.held_lock().of(&text).is_some());
+    let held = guard.key().to_string();
+    locks.evict(&text, guard.owner_token()).await.unwrap();
+    assert_eq!(locks.scope(annotated(a, b)).await.unwrap(), held);
+    assert!(locks.stored_result(&text).await.unwrap().is_some());
+    assert!(locks.forget_result(&text).await.unwrap());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+    #[test]
+    fn every_method_reaches_the_key_of_the_attribute(a in "[a:%3A{}\u{fdd0}\\n]{1,6}", b in ".{1,4}", times in prop_oneof![Just(1), Just(600)]) {
+        futures_executor::block_on(names_the_same_lock(&LockManager::memory(), &a.repeat(times), &b));
+    }
+}
+
+#[tokio::test]
+async fn the_macro_refuses_an_empty_value_as_the_attribute_does() {
+    let (locks, id) = (LockManager::memory(), "");
+    let error = locks
+        .lock(&key!("boleto:<id>"))
+        .acquire()
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("the value of <id> is empty"),
+        "{error}"
+    );
+    assert_eq!(key!("boleto:<id>", id = 42), "boleto:42");
+}
