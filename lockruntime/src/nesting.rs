@@ -19,7 +19,7 @@
 //! 3. **Turns never deadlock.** Two nested calls could have one key each and wait for the other's key. So every wait is registered at the
 //!    outermost call, and a wait that would close a circle is refused.
 //! 4. **A stolen job isn't nested.** While a function waits for rayon, rayon runs other jobs on its thread, and they see its call chain. So
-//!    on rayon's workers a call is only nested if it has the function's own waker, or if it asks for re-entry explicitly.
+//!    on rayon's workers a function is polled with a new waker, and a call is only nested if it has that waker or asks for re-entry.
 //!
 //! A nested call can be dropped at any point, because it has nothing in the storage: [`WaitingCall`] removes its wait, and
 //! [`NestedPermit`] ends its turn.
@@ -27,8 +27,8 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::task::{Poll, Waker};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::{Either, select};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
@@ -49,6 +49,8 @@ tokio::task_local! {
     /// The running function, and the id of its task. A function can poll other tasks, with `block_on` or a `LocalSet`. Those tasks see this
     /// value too, but their calls aren't nested.
     static CHAIN: (Option<task::Id>, Arc<ChainEntry>);
+    /// The function that has made this future, see [`as_part`]. Calls of the future aren't nested in it.
+    static PART_OF: Weak<ChainEntry>;
 }
 
 /// How deep locked calls can be nested. Each level takes a part of the stack, and this many fit into the 2 MiB of a thread.
@@ -74,7 +76,7 @@ pub(crate) struct ChainEntry {
     turns: OnceLock<Arc<Turns>>,
     /// The permit under which this function runs, if it is a nested one.
     permit: Option<u64>,
-    /// The address of the waker with which the function was last polled (invariant 4).
+    /// On a worker of rayon, the address of the function's waker while it is polled (invariant 4). Else 0.
     waker: AtomicUsize,
 }
 
@@ -143,9 +145,26 @@ impl ChainEntry {
         self.lock.fencing_token()
     }
 
-    /// The function is about to be polled with this waker.
-    pub(crate) fn polled_with(&self, waker: &Waker) {
+    /// Polls the function once.
+    pub(crate) fn poll(
+        self: &Arc<Self>,
+        context: &mut Context<'_>,
+        function: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<()> {
+        if rayon_core::current_thread_index().is_none() {
+            return self.run(|| function(context));
+        }
+        // invariant 4: an executor may have one waker for all futures of a thread. Functions that await each other share the new one.
+        let given = context.waker();
+        let is_own = |outer: &Arc<Self>| outer.is_polled_with(given.data().addr());
+        let waker = match self.outer.as_ref().is_some_and(is_own) {
+            true => given.clone(),
+            false => Arc::new(OwnWaker(given.clone())).into(),
+        };
         self.waker.store(waker.data().addr(), Ordering::Relaxed);
+        let polled = self.run(|| function(&mut Context::from_waker(&waker)));
+        self.waker.store(0, Ordering::Relaxed);
+        polled
     }
 
     /// Runs one poll of the function, or drops it.
@@ -184,7 +203,11 @@ impl ChainEntry {
     fn has_waker(&self, waker: usize) -> bool {
         let record = &self.key.acquisition.spec.record;
         let function = entries().find(|entry| entry.holding(&self.watchdog, record).is_some());
-        function.is_some_and(|function| function.waker.load(Ordering::Relaxed) == waker)
+        function.is_some_and(|function| function.is_polled_with(waker))
+    }
+
+    fn is_polled_with(&self, waker: usize) -> bool {
+        waker != 0 && self.waker.load(Ordering::Relaxed) == waker
     }
 
     fn turn(&self) -> &Arc<RwLock<()>> {
@@ -243,6 +266,15 @@ impl ChainEntry {
     }
 }
 
+/// A waker with an address that no other has.
+struct OwnWaker(Waker);
+
+impl Wake for OwnWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.wake_by_ref();
+    }
+}
+
 fn innermost() -> Option<Arc<ChainEntry>> {
     let (owner, entry) = CHAIN.try_with(Clone::clone).ok()?;
     (owner == task::try_id()).then_some(entry)
@@ -253,10 +285,29 @@ fn entries() -> impl Iterator<Item = Arc<ChainEntry>> {
     std::iter::successors(innermost(), |entry| entry.outer.clone())
 }
 
+/// The innermost function of this call chain, or else the running function that has made this future.
+fn caller() -> Option<Arc<ChainEntry>> {
+    innermost().or_else(|| PART_OF.try_with(Weak::upgrade).ok().flatten())
+}
+
+/// That function, and those around it.
+fn callers() -> impl Iterator<Item = Arc<ChainEntry>> {
+    std::iter::successors(caller(), |entry| entry.outer.clone())
+}
+
+/// Makes a future a part of the running function's work, even if it is spawned. It stays one until that function ends.
+pub(crate) fn as_part<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    let function = caller().as_ref().map(Arc::downgrade);
+    PART_OF.scope(function.unwrap_or_default(), future)
+}
+
 /// Whether a call that is made now is part of work that has begun. An error if it would be nested too deep.
 pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
     match innermost() {
-        None => Ok(run_to_end::has_begun()),
+        None => Ok(run_to_end::has_begun()
+            || PART_OF
+                .try_with(Weak::strong_count)
+                .is_ok_and(|count| count > 0)),
         Some(outer) if outer.depth + 1 < DEEPEST => Ok(true),
         Some(_) => Err(LockError::InvalidKey {
             template: key.shown().to_owned(),
@@ -275,7 +326,7 @@ pub(crate) fn failed(mut error: LockError) -> LockError {
     let is_middleware = |entry: Arc<ChainEntry>| {
         (entry.key.acquisition.spec.once.as_ref()).is_some_and(|once| once.options.is_middleware)
     };
-    if run_to_end::has_begun() || !entries().all(is_middleware) {
+    if run_to_end::has_begun() || !callers().all(is_middleware) {
         error.set_inner();
     }
     if let LockError::Lost { .. }
@@ -289,7 +340,7 @@ pub(crate) fn failed(mut error: LockError) -> LockError {
 
 /// Work of this call chain was interrupted. Its functions with `once` leave a mark, even if they return an error.
 pub(crate) fn interrupted() {
-    for entry in entries() {
+    for entry in callers() {
         if let Some(once) = &entry.key.acquisition.spec.once {
             once.interrupt_inside();
         }

@@ -49,6 +49,40 @@ fn a_stolen_job_never_runs_under_the_lock_of_its_thread() {
 }
 
 #[test]
+fn a_stolen_job_is_refused_if_the_executor_has_one_waker_for_each_thread() {
+    use std::task::{Context, Poll, Wake, Waker};
+    struct Unpark(std::thread::Thread);
+    impl Wake for Unpark {
+        fn wake(self: std::sync::Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    thread_local!(static WAKER: Waker = std::sync::Arc::new(Unpark(std::thread::current())).into());
+    let locks = LockManager::memory();
+    let job = || {
+        let mut call = std::pin::pin!(
+            locks
+                .lock("account:0")
+                .run(async { rayon_core::yield_now() })
+        );
+        let waker = WAKER.with(Clone::clone);
+        loop {
+            match call.as_mut().poll(&mut Context::from_waker(&waker)) {
+                Poll::Ready(outcome) => return outcome,
+                Poll::Pending => std::thread::park(),
+            }
+        }
+    };
+    let pool = ThreadPoolBuilder::new().num_threads(1).build().unwrap();
+    let (first, stolen) = pool.join(job, job);
+    first.unwrap();
+    assert!(
+        matches!(stolen, Err(LockError::SharedThread { .. })),
+        "{stolen:?}"
+    );
+}
+
+#[test]
 fn a_call_that_is_known_to_be_nested_runs_on_a_worker() {
     let locks = LockManager::memory();
     pool().install(|| {
@@ -62,5 +96,10 @@ fn a_call_that_is_known_to_be_nested_runs_on_a_worker() {
             .lock_all(["account:0", "account:1"])
             .run(nested(&locks));
         futures_executor::block_on(awaited).unwrap().unwrap();
+        let through_another = lock.run(locks.lock("account:1").run(nested(&locks)));
+        futures_executor::block_on(through_another)
+            .unwrap()
+            .unwrap()
+            .unwrap();
     });
 }

@@ -254,3 +254,33 @@ async fn a_function_that_is_dropped_half_way_is_reported() {
         [("dropped", true), ("refused", false), ("dropped", false)]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_scoped_task_gets_its_locks_in_a_shutdown_while_its_function_runs() {
+    let locks = TestLocks::new();
+    let manager = locks.manager();
+    let spawn = |after: Duration| {
+        let inside = manager.clone();
+        tokio::spawn(manager.scope(async move {
+            pass(after).await;
+            inside.lock("ledger:7").run(async {}).await
+        }))
+    };
+    let function = manager.lock("order:1").run(async {
+        let late = spawn(SECOND * 3);
+        (spawn(SECOND * 2).await.unwrap(), late)
+    });
+    let keeps_it_going = manager.lock("order:2").run(pass(SECOND * 5));
+    let deploys = async {
+        pass(SECOND).await;
+        manager.shutdown(SECOND * 20).await;
+    };
+    let (returned, _, ()) = tokio::join!(function, keeps_it_going, deploys);
+    let (booked, late) = returned.unwrap();
+    booked.unwrap();
+    let late = late.await.unwrap();
+    assert!(
+        matches!(late, Err(LockError::ShuttingDown { .. })),
+        "{late:?}"
+    );
+}

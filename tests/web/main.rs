@@ -29,5 +29,6 @@ mod idempotency_retries;
 mod idempotency_site;
 mod once_outputs;
 mod paid_once;
+mod responded;
 mod shutdown;
 mod site;

@@ -59,8 +59,8 @@ pub(crate) fn manager() -> Option<LockManager> {
         .or_else(|| default().0.cloned())
 }
 
-pub(crate) async fn scope<F: Future>(manager: LockManager, future: F) -> F::Output {
-    MANAGER.scope(manager, future).await
+pub(crate) fn scope<F: Future>(manager: LockManager, future: F) -> impl Future<Output = F::Output> {
+    MANAGER.scope(manager, crate::nesting::as_part(future))
 }
 
 /// Like [`scope`], but with a named future type, for services. `make` also runs inside the scope.

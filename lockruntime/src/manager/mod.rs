@@ -163,6 +163,9 @@ impl LockManager {
     /// Runs `future`. Inside `future`, annotated functions use this manager instead of the process's default. Spawned tasks don't inherit
     /// this manager.
     ///
+    /// A locked function that spawns a task can wrap it in this method. While the function runs, the task then gets its locks in a
+    /// [shutdown](crate::guide::shutdown) too.
+    ///
     /// Dropping the returned future drops `future`.
     pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         current::scope(self.clone(), future)

@@ -110,8 +110,7 @@ impl LockedCall {
                 return Polled::Stopped(key.clone(), reason);
             }
         }
-        chain.polled_with(context.waker());
-        if let Poll::Ready(()) = span.run(|| chain.run(|| function(context))) {
+        if let Poll::Ready(()) = span.run(|| chain.poll(context, function)) {
             return Polled::Ended;
         }
         let chain = Arc::clone(chain);

@@ -7,8 +7,13 @@ use crate::clock;
 use crate::error::LockError;
 use crate::nesting;
 use crate::run_to_end;
-use crate::stored::OnceCall;
+use crate::stored::{AttemptEnd, OnceCall};
 use crate::telemetry::Event;
+
+tokio::task_local! {
+    /// The call of the innermost function whose value goes to the lock's storage.
+    static STORING: Arc<OnceCall>;
+}
 
 /// A function with `once` that has begun. Dropping this before [`succeed`](Self::succeed) or [`fail`](Self::fail) is an interruption.
 pub(crate) struct Attempt {
@@ -45,6 +50,14 @@ impl Attempt {
         Ok(Self { call, acquisition })
     }
 
+    /// The function of this attempt, in which `Responded` can be used.
+    pub(crate) fn around<F: Future>(
+        &self,
+        function: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        STORING.scope(Arc::clone(&self.call), function)
+    }
+
     /// The function has succeeded. `json` is its value, if that can be stored.
     pub(crate) fn succeed(mut self, json: Option<Vec<u8>>) {
         self.acquisition = None;
@@ -70,7 +83,9 @@ impl Attempt {
     }
 
     fn report(&mut self, may_be_dropped: bool) {
-        if let Some(acquisition) = self.acquisition.take_if(|own| !own.is_inherited()) {
+        if let Some(acquisition) = self.acquisition.take_if(|own| !own.is_inherited())
+            && self.call.end() != AttemptEnd::Succeeded
+        {
             nesting::interrupted();
             let dropped = may_be_dropped && acquisition.is_held(clock::now());
             let lock = acquisition.subject();
@@ -82,5 +97,37 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         self.report(!std::thread::panicking());
+    }
+}
+
+/// A handler has responded, so its work is done, and its body is being read. If that is stopped, dropping this stores a success.
+#[cfg(any(feature = "actix", feature = "axum"))]
+pub(crate) struct Responded {
+    call: Option<Arc<OnceCall>>,
+    json: Option<Vec<u8>>,
+}
+
+#[cfg(any(feature = "actix", feature = "axum"))]
+impl Responded {
+    /// `json` is the value of that success.
+    pub(crate) fn new(json: Option<Vec<u8>>) -> Self {
+        // a function without a lock, or with `transaction`, would see the call of a function around it
+        let locked = nesting::current().and_then(|lock| lock.first().acquisition.spec.once.clone());
+        let call = locked.filter(|call| STORING.try_with(|own| Arc::ptr_eq(own, call)) == Ok(true));
+        Self { call, json }
+    }
+
+    /// The body was read, so the function returns its value itself.
+    pub(crate) fn end(mut self) {
+        self.call = None;
+    }
+}
+
+#[cfg(any(feature = "actix", feature = "axum"))]
+impl Drop for Responded {
+    fn drop(&mut self) {
+        if let Some(call) = &self.call {
+            call.succeed(self.json.take());
+        }
     }
 }

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use crate::error::LockError;
 use crate::stored::OnceCall;
 pub(crate) use attempt::Attempt;
+#[cfg(any(feature = "actix", feature = "axum"))]
+pub(crate) use attempt::Responded;
 pub use output::*;
 
 /// Runs the function, unless its call refuses to. If it succeeds, its lock is released together with its value.
@@ -19,7 +21,7 @@ pub async fn stored<R, F: Future<Output = R>>(
     function: F,
 ) -> Result<R, LockError> {
     let attempt = Attempt::begin(call)?;
-    let output = function.await;
+    let output = attempt.around(function).await;
     match (format.write)(&output) {
         Some(json) => attempt.succeed(json.ok()),
         None => attempt.fail(),

@@ -197,10 +197,39 @@ pub struct Hidden<T>(PhantomData<fn() -> T>);
 #[derive(Debug)]
 pub struct Unstorable;
 
+/// Comes before `Hidden`. The compiler ignores lifetimes when it looks for a method, so it would take a borrowed text for storable.
+#[derive(Debug)]
+pub struct Borrowed<T>(Hidden<T>);
+
 /// See `Hidden`.
 #[must_use]
-pub fn hidden<T, E, F: Future<Output = Result<T, E>>>(_: &F) -> Hidden<T> {
-    Hidden(PhantomData)
+pub fn hidden<T, E, F: Future<Output = Result<T, E>>>(_: &F) -> Borrowed<T> {
+    Borrowed(Hidden(PhantomData))
+}
+
+macro_rules! borrowed {
+    ($($body:ty),+) => {$(
+        impl Borrowed<$body> {
+            /// A function whose `Ok` has the framework's response.
+            pub fn responding<E, W: Framework<$body>, F: Future<Output = Result<$body, E>>>(
+                &self,
+                framework: &W,
+                function: F,
+            ) -> impl Future<Output = Result<W::Response, E>> + use<E, W, F> {
+                Unstorable.responding(framework, function)
+            }
+        }
+    )+};
+}
+
+borrowed!(&'static str, &'static [u8], Option<&'static str>);
+
+impl<T> Deref for Borrowed<T> {
+    type Target = Hidden<T>;
+
+    fn deref(&self) -> &Hidden<T> {
+        &self.0
+    }
 }
 
 impl<T: Storable> Hidden<T> {

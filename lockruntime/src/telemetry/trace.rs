@@ -42,7 +42,8 @@ pub(super) fn event(event: &Event<'_>) {
             warn,
             lock,
             "function with `once` was dropped half-way, so a retry may repeat its work; to let it end, add the layer `web::RunToEnd` \
-             inside of your timeouts, or call it in `LockManager::run_to_end`"
+             inside of your timeouts, or call it in `LockManager::run_to_end`; \
+             and await `LockManager::shutdown` before you stop actix-web or the runtime"
         ),
         Event::Interrupted { lock, .. } => log!(info, lock, "function with `once` was interrupted"),
         Event::MarkFound {

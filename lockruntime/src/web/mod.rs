@@ -177,7 +177,7 @@ impl Refusal {
                 status: 500,
                 name: "lock-no-result",
                 title: "Already done",
-                detail: "This was done before, but its response is not available. It wasn't done again.",
+                detail: "This step was done before, so it didn't start again, but its result is not available.",
             },
             LockError::InvalidLease { .. }
             | LockError::InvalidKey { misused: true, .. }

@@ -19,7 +19,8 @@ use crate::telemetry::in_current_span;
 /// | one has begun, at any depth of calls | runs to its end in a new task, so the retry gets the stored result |
 ///
 /// `max_hold` and a lost lock still stop the function. [`LockManager::shutdown`] waits for the handler, and stops it when its time is nearly
-/// over. Your server's graceful shutdown doesn't wait for a handler without a client, so call both.
+/// over. Your server's graceful shutdown doesn't wait for a handler without a client, so call both. **With actix-web, let `shutdown` return
+/// before you stop the server**, because its workers drop such handlers when they end: see the [guide](crate::guide::shutdown#actix-web).
 ///
 /// **Add timeout layers after this one**, so that they are outside of it. A timeout inside still drops the function. In its new task, the
 /// handler keeps its manager and its tracing span, but loses the task-local values of outer layers. The layer doesn't reach into tasks that

@@ -86,7 +86,7 @@ impl RedisBackend {
                 scripts: Scripts::new(),
                 replicas,
                 recent: Recent::default(),
-                large_results: Semaphore::new(once::LARGE_AT_ONCE),
+                large_results: Semaphore::new(once::LARGE_AT_ONCE as usize),
             }),
         }
     }
@@ -220,12 +220,11 @@ impl RedisShared {
                     .await
             };
             if request.once
-                && called
-                    .as_ref()
-                    .is_ok_and(|(_, value)| once::is_large(value))
+                && let Ok((_, value)) = &called
+                && let Some(room) = once::room_for(value)
             {
                 // boxed, because it is large and rare
-                called = Box::pin(self.acquire_large(request, &arguments)).await;
+                called = Box::pin(self.acquire_large(request, room, &arguments)).await;
             }
             let last = last.load(Ordering::Relaxed);
             let (connection, value) = match called {

@@ -10,9 +10,10 @@ use super::{NoReply, RedisShared, arguments, keys, reply};
 use crate::backend::{AcquireRequest, AttemptEnd, BackendError, ReleaseRequest};
 use crate::clock::millis_up;
 
-/// How many large results may be on their way at once. Redis closes a connection with a subscription if 8 MB wait in its output buffer for
-/// a minute, or 32 MB at any time, and that connection renews the leases too. The largest window of small results is 4 MB.
-pub(super) const LARGE_AT_ONCE: usize = 8;
+/// How many bytes of large results may be on their way at once; a larger one goes alone. Redis closes a connection with a subscription if
+/// 8 MB wait in its output buffer for a minute, or 32 MB at any time, and that connection renews the leases too. The largest window of small
+/// results is 4 MB.
+pub(super) const LARGE_AT_ONCE: u32 = 2 * 1_024 * 1_024;
 
 /// How long a lock's result and its last mark of an interrupted attempt are still kept.
 pub(super) struct Left {
@@ -30,9 +31,15 @@ pub(super) fn acquire_arguments(request: &AcquireRequest, command: &mut Cmd) {
     }
 }
 
-/// Whether the reply to an acquire request says that there is a large result.
-pub(super) fn is_large(value: &Value) -> bool {
-    matches!(reply::sequence(value), Some([word]) if reply::text(word) == Some("LARGE"))
+/// The room that a result needs, if the reply to an acquire request says that it is large.
+pub(super) fn room_for(value: &Value) -> Option<u32> {
+    match reply::sequence(value)? {
+        [word, size] if reply::text(word) == Some("LARGE") => {
+            let size = u32::try_from(reply::number(size)?).unwrap_or(u32::MAX);
+            Some(size.min(LARGE_AT_ONCE))
+        }
+        _ => None,
+    }
 }
 
 /// Whether the reply to an acquire request says that the ticket holds the lock, and that another one has a mark.
@@ -45,10 +52,11 @@ impl RedisShared {
     pub(super) async fn acquire_large(
         &self,
         request: &AcquireRequest,
+        room: u32,
         arguments: impl Fn(&Connection, &mut Cmd),
     ) -> Result<(Arc<Connection>, Value), NoReply> {
         // the semaphore is never closed
-        let _room = self.large_results.acquire().await;
+        let _room = self.large_results.acquire_many(room).await;
         let mut route = self.route(&request.record, request.valid);
         let write = |connection: &Connection, command: &mut Cmd| {
             arguments(connection, command);

@@ -4,7 +4,6 @@
 //! can come before the attempt ends. That is why it is sent through a channel.
 
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -16,9 +15,8 @@ use super::fingerprint::Fingerprint;
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::OnceRequest;
-use crate::nesting;
+use crate::once::Responded;
 use crate::options::Mode;
-use crate::stored::OnceCall;
 use crate::web::response::{Accepted, Recordable, Recording, Replay, StoredResponse, record};
 
 /// In responses that are repeated.
@@ -51,24 +49,6 @@ struct Entry {
     form: Option<String>,
 }
 
-/// The handler has responded, so its work is done. Dropping this while it has the call stores a success without a value.
-struct Responded(Option<Arc<OnceCall>>);
-
-impl Responded {
-    fn new() -> Self {
-        let lock = nesting::current();
-        Self(lock.and_then(|lock| lock.first().acquisition.spec.once.clone()))
-    }
-}
-
-impl Drop for Responded {
-    fn drop(&mut self) {
-        if let Some(call) = &self.0 {
-            call.succeed(None);
-        }
-    }
-}
-
 impl Attempt {
     pub(super) async fn run<R: Recordable, E>(
         self,
@@ -87,7 +67,12 @@ impl Attempt {
             if !response.is_final() {
                 return Err(Ok(response));
             }
-            let mut responded = Responded::new();
+            let form = self.fingerprint.form.clone();
+            let mut entry = Entry {
+                response: None,
+                form,
+            };
+            let responded = Responded::new(serde_json::to_vec(&entry).ok());
             let (response, started) = record(response, self.settings.largest_response);
             first = Some(response);
             let recording = recording.insert(started);
@@ -98,18 +83,17 @@ impl Attempt {
             {
                 answer(Answer::Handled(Ok(response)));
             }
-            let response = recording.read().await;
-            responded.0 = None;
+            entry.response = recording.read().await;
+            responded.end();
             #[cfg(feature = "tracing")]
-            if response.is_none() {
+            if entry.response.is_none() {
                 tracing::warn!(
                     key = self.key,
                     largest_response = self.settings.largest_response,
                     "response is too large to store, or didn't end; a repeated request gets status 500"
                 );
             }
-            let form = self.fingerprint.form.clone();
-            Ok(Entry { response, form })
+            Ok(entry)
         };
         let once = self.once().fingerprint(&self.fingerprint.exact);
         let once = once.on_interrupted(self.settings.on_interrupted);

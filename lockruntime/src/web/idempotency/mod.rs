@@ -63,7 +63,13 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// values of outer layers.
 ///
 /// Your HTTP server's graceful shutdown doesn't wait for a handler whose client has left. So call [`LockManager::shutdown`] too. That
-/// method gives these handlers time to finish, and stops them when that time is nearly over.
+/// method gives these handlers time to finish, and stops them when that time is nearly over. With actix-web, let it return
+/// [before you stop the server](crate::guide::shutdown#actix-web).
+///
+/// # Locks inside the handler
+///
+/// The layer can't see how far a handler has come. So in a shutdown, a handler that waits for a lock keeps waiting, and counts as interrupted
+/// if the time runs out. If a handler returns a lock's refusal, such as 409, its retry runs from the beginning. Take locks before the work.
 ///
 /// # When a handler is interrupted
 ///

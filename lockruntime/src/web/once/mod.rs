@@ -16,7 +16,7 @@ use serde_json::{Error, Result};
 
 use super::response::{LARGEST_BODY, Recordable, Replay, StoredResponse, is_final_status, record};
 use crate::clock;
-use crate::once::{Storable, Written};
+use crate::once::{Responded, Storable, Written};
 
 /// How long a body may take to end. The client gets nothing meanwhile, and the function keeps its lock.
 const LONGEST_BODY: Duration = Duration::from_secs(10);
@@ -43,6 +43,7 @@ async fn read_body<R: Recordable>(response: R) -> (R, Recorded) {
     if !response.is_final() {
         return (response, Recorded::NotFinal);
     }
+    let responded = Responded::new(None);
     let (response, mut recording) = record(response, LARGEST_BODY);
     // only a body that makes us wait needs a timer, and so a runtime
     let stored = match recording.waits().await {
@@ -51,6 +52,7 @@ async fn read_body<R: Recordable>(response: R) -> (R, Recorded) {
             .flatten(),
         false => recording.read().await,
     };
+    responded.end();
     (
         response,
         stored.map_or(Recorded::Incomplete, |stored| {

@@ -3,7 +3,7 @@
 -- KEYS: the three keys of marks.lua follow the first five
 -- ARGV: as in acquire.lua, then for how many ms the mark lasts or '', and the call's first arrival number or '', and
 --       (optional) 'large' if the caller has room for a large result
--- Returns: {'DONE', now, result, ticket}, {'LARGE'} if the result needs that room, or what mark.lua returns
+-- Returns: {'DONE', now, result, ticket}, {'LARGE', bytes} if the result needs that room, or what mark.lua returns
 local SMALL = 8192 -- bytes, see `LARGE_AT_ONCE` in once.rs
 local takes_large = ARGV[7] and table.remove(ARGV)
 local waited_as, lasts = table.remove(ARGV), table.remove(ARGV)
@@ -13,7 +13,7 @@ if not result and waited_as ~= '' then
   if late and tonumber(waited_as) <= (tonumber(string.sub(late, 1, 16)) or 0) then result = string.sub(late, 17) end
 end
 if result then
-  if #result > SMALL and not takes_large then return { 'LARGE' } end
+  if #result > SMALL and not takes_large then return { 'LARGE', #result } end
   local time = redis.call('TIME')
   return { 'DONE', time[1] * 1000 + math.floor(time[2] / 1000), result, ARGV[1] }
 end
