@@ -35,6 +35,7 @@ enum TransferError {
     Lock(LockError),
     TooLittle { account: &'static str, balance: i64 },
     LateWriter(&'static str),
+    SameAccount,
 }
 
 impl From<LockError> for TransferError {
@@ -49,6 +50,7 @@ impl std::fmt::Display for TransferError {
             Self::Lock(error) => error.fmt(f),
             Self::TooLittle { account, balance } => write!(f, "{account} has only {balance}"),
             Self::LateWriter(account) => write!(f, "{account} was used by a later holder"),
+            Self::SameAccount => f.write_str("payer and payee are the same account"),
         }
     }
 }
@@ -99,6 +101,9 @@ fn plan(
     [from, to]: [&'static str; 2],
     amount: i64,
 ) -> Result<[Write; 2], TransferError> {
+    if from == to {
+        return Err(TransferError::SameAccount);
+    }
     // each key has its own token
     let [of_payer, of_payee] = [from, to].map(|name| {
         let lock = lock.of(&format!("account:{name}"));

@@ -82,9 +82,8 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         if !cfg!(feature = "transaction") {
             let message = "`transaction` needs a feature of lockruntime; in Cargo.toml, add `features = [\"sqlx-0_9\"]`";
             errors.push(Error::new(name.span(), message));
-        } else if args.once.is_none()
-            && (function.returns_opaque_response() || function.never_returns())
-        {
+        } else if function.returns_opaque_response() || function.never_returns() {
+            // an `Err` behind `impl IntoResponse` would become a response, and commit
             let message = "with `transaction`, a function returns a `Result<T, E>`: `Ok` commits, and `Err` rolls back";
             errors.push(Error::new_spanned(&function.signature.output, message));
         }
@@ -225,6 +224,9 @@ fn quote(
     let transaction =
         (args.transaction.as_ref()).map(|name| transacted(args, name, &output, &inner));
     let boxed = quote_spanned!(mixed=> __lockruntime_private::Box::pin(#inner));
+    // actix-web's `HttpResponse` is a future too
+    let yields_future = once.then(|| quote_spanned!(mixed=> , clippy::async_yields_async));
+    let body_lints = once.then(|| quote_spanned!(mixed=> #[allow(clippy::async_yields_async)]));
     let named = |name: &str, span| {
         let name = if args.in_background {
             format!("{name}_in_background")
@@ -268,7 +270,7 @@ fn quote(
         if never {
             quote_spanned!(at_expression=> match #run {})
         } else {
-            quote_spanned!(at_expression=> #[allow(clippy::implicit_return)] #run)
+            quote_spanned!(at_expression=> #[allow(clippy::implicit_return #yields_future)] #run)
         }
     } else if function.returns_opaque_response() && !once {
         let run_opaque = named("run_opaque", mixed);
@@ -294,10 +296,11 @@ fn quote(
         };
         match &transaction {
             Some(transaction) => quote_spanned! {mixed=>
-                #[allow(clippy::implicit_return)]
+                #[allow(clippy::implicit_return #yields_future)]
                 __lockruntime_private::transact_or(__lockruntime_private::refusal(#refused), #transaction).await
             },
             None => quote_spanned! {mixed=>
+                #body_lints
                 let __lockruntime_body = #boxed;
                 #[allow(clippy::implicit_return)]
                 __lockruntime_private::#run(#arguments).await

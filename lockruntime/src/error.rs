@@ -308,8 +308,8 @@ pub enum LockError {
         mode: Mode,
     },
     /// A call with `transaction`: the function has returned `Ok`, but the call couldn't find out whether its writes are committed. With
-    /// `once`, repeat the call: it returns the result if they are. Without `once`, or if the error isn't retryable, check the
-    /// database first.
+    /// `once`, repeat the call: it returns the result if they are. Without `once` the error is never retryable. If it isn't
+    /// retryable, check the database first.
     #[error("lock {key:?}: the transaction may or may not have committed: {source}")]
     #[non_exhaustive]
     CommitUnknown {
@@ -319,6 +319,8 @@ pub enum LockError {
         mode: Mode,
         /// Why the commit wasn't confirmed.
         source: BackendError,
+        /// The call has `once`, so repeating it can't commit a second time.
+        once: bool,
     },
 }
 
@@ -461,7 +463,9 @@ impl LockError {
         if let Self::Backend { source, .. }
         | Self::Permission { source, .. }
         | Self::NoQuorum { source, .. }
-        | Self::CommitUnknown { source, .. }
+        | Self::CommitUnknown {
+            source, once: true, ..
+        }
         | Self::NotReplicated { source, .. } = self
         {
             return source.kind().is_transient();
@@ -521,8 +525,8 @@ fn busy_details(waiting: Option<u64>, remaining: Option<Duration>) -> String {
 /// The end of the message of [`LockError::SelfDeadlock`].
 fn outer_call(held: Sharing, in_transaction: bool) -> &'static str {
     if in_transaction {
-        "can't have a transaction inside another one, because it could wait for that one's connection or rows; pass `tx` down \
-         instead, and name all keys in the outer call"
+        "can't have a transaction inside another one, because it could wait for that one's connection or rows; name all keys in the \
+         outer call, and pass `tx` down to a function without `once`, whose result would outlast a rollback"
     } else if held == Sharing::Read {
         "is held by an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
          call, or release the lock first"

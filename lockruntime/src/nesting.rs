@@ -326,11 +326,13 @@ pub(crate) fn failed(mut error: LockError) -> LockError {
     let is_middleware = |entry: Arc<ChainEntry>| {
         (entry.key.acquisition.spec.once.as_ref()).is_some_and(|once| once.options.is_middleware)
     };
-    if run_to_end::has_begun() || !callers().all(is_middleware) {
+    // the error of a rollback says itself that the function has run
+    if !error.is_rolled_back() && (run_to_end::has_begun() || !callers().all(is_middleware)) {
         error.set_inner();
     }
     if let LockError::Lost { .. }
     | LockError::HoldCapReached { .. }
+    | LockError::CommitUnknown { .. }
     | LockError::ShuttingDown { .. } = error
     {
         interrupted();

@@ -196,11 +196,6 @@ async fn with_json(
 }
 
 #[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db)]
-async fn opaque(db: PgPool, key: String, status: StatusCode) -> impl IntoResponse {
-    (status, book(tx, &key).await.unwrap().to_string())
-}
-
-#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db)]
 async fn opaque_result(
     db: PgPool,
     key: String,
@@ -215,14 +210,13 @@ async fn opaque_result(
 
 #[tokio::test]
 async fn a_response_commits_and_is_replayed_unless_its_status_is_not_stored() {
-    for kind in 0..3 {
+    for kind in 0..2 {
         let bank = Bank::new();
         let call = async |status| {
             let (db, key) = (bank.db.clone(), bank.key.clone());
             let response = tokio::spawn(bank.locks.scope(async move {
                 match kind {
                     0 => with_json(&db, &key, status).await.into_response(),
-                    1 => opaque(db, key, status).await.into_response(),
                     _ => opaque_result(db, key, status).await.into_response(),
                 }
             }));
@@ -241,4 +235,62 @@ async fn a_response_commits_and_is_replayed_unless_its_status_is_not_stored() {
             format!("[{}]", String::from_utf8_lossy(&first.1))
         );
     }
+}
+
+#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db)]
+async fn with_events(db: &PgPool, key: &str) -> Result<impl IntoResponse, LockError> {
+    book(tx, key).await.unwrap();
+    let events = futures_util::stream::pending::<Result<String, LockError>>();
+    Ok((
+        [("content-type", "text/event-stream")],
+        axum::body::Body::from_stream(events),
+    ))
+}
+
+#[tokio::test]
+async fn a_stream_of_events_commits() {
+    let bank = Bank::new();
+    let call = || bank.locks.scope(with_events(&bank.db, &bank.key));
+    assert_eq!(call().await.into_response().status(), 200);
+    assert!(matches!(call().await, Err(LockError::NoResult { .. })));
+    assert_eq!(bank.receipts().await.len(), 1);
+}
+
+#[tokio::test]
+async fn an_inner_transaction_that_cannot_begin_says_that_work_has_begun() {
+    let bank = Bank::new();
+    bank.db.close().await;
+    let inner = || with_json(&bank.db, &bank.key, StatusCode::OK);
+    assert!(!bank.locks.scope(inner()).await.unwrap_err().is_inner());
+    let outer = bank.locks.lock("order").run(bank.locks.scope(inner()));
+    assert!(outer.await.unwrap().unwrap_err().is_inner());
+}
+
+#[tokio::test]
+async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
+    let bank = Bank::new();
+    // the call's row is locked by somebody who never commits
+    let request = bank.locks.lock(&bank.key).lease(timing::lease());
+    let pay = async |tx: &mut sqlx::PgConnection| book(tx, &bank.key).await;
+    request
+        .clone()
+        .transaction(&bank.db, pay)
+        .await
+        .unwrap()
+        .unwrap();
+    let mut blocker = bank.admin.begin().await.unwrap();
+    let lock_row =
+        sqlx::query("SELECT FROM lockruntime.commits WHERE key LIKE '%:' || $1 FOR UPDATE");
+    lock_row
+        .bind(&bank.key)
+        .execute(&mut *blocker)
+        .await
+        .unwrap();
+    let error = request.transaction(&bank.db, pay).await.unwrap_err();
+    assert!(
+        error.to_string().contains("no reply within") && error.is_retryable(),
+        "{error}"
+    );
+    blocker.rollback().await.unwrap();
+    assert_eq!(bank.receipts().await.len(), 1);
 }

@@ -65,7 +65,8 @@ everywhere! {
             });
             let error = paid.unwrap_err();
             assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
-            assert!(!error.is_rolled_back());
+            // without `once`, a retry could pay again
+            assert!(!error.is_rolled_back() && !error.is_retryable());
         }
     }
 

@@ -37,6 +37,14 @@ impl Replica {
 
 #[tokio::test]
 async fn replicas_that_run_together_in_the_two_deployments_pay_nothing_twice() {
+    for level in ["read_committed", "repeatable_read", "serializable"] {
+        for pooled in [false, true] {
+            deploy_twice(|| Bank::at(level, pooled)).await;
+        }
+    }
+}
+
+async fn deploy_twice(bank: impl Fn() -> Bank) {
     use Replica::{Copies, New, Old};
     let redis = RedisServer::start();
     // the last pair is a retry that comes after both deployments
@@ -47,7 +55,7 @@ async fn replicas_that_run_together_in_the_two_deployments_pay_nothing_twice() {
         [New, Copies],
         [Old, New],
     ] {
-        let (in_turn, at_once) = (Bank::new(), Bank::new());
+        let (in_turn, at_once) = (bank(), bank());
         let replies = [
             pair[0].pay(&in_turn, &redis).await,
             pair[1].pay(&in_turn, &redis).await,

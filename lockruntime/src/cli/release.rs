@@ -94,10 +94,11 @@ pub(super) async fn forget(
             "lockctl: {} has no stored result, and no mark of an interrupted attempt",
             clean(key)
         )?;
-        if database.is_none() {
-            let hint = "if its function has `transaction`, the result is in PostgreSQL: add --database URL";
-            writeln!(screen.complaints, "lockctl: {hint}")?;
-        }
+    }
+    if database.is_none() && !screen.json {
+        let hint =
+            "if its function has `transaction`, the result is in PostgreSQL: add --database URL";
+        writeln!(screen.complaints, "lockctl: {hint}")?;
     }
     Ok(if forgotten { SUCCESS } else { NOT_HELD })
 }

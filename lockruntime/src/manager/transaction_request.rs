@@ -207,8 +207,8 @@ impl Locked {
         }));
         let lent = Box::pin(transaction.lend());
         match run::run_under(self.manager, self.specs, lent, self.in_background).await {
-            Ok(output) => output,
-            Err(error) => transaction.after(error).await,
+            Ok(output) => output.map_err(nesting::failed),
+            Err(error) => transaction.after(error).await.map_err(nesting::failed),
         }
     }
 }

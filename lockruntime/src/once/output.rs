@@ -60,6 +60,12 @@ pub struct Format<R> {
     pub(crate) write: fn(&R) -> Written,
     /// What a call returns if this value is stored.
     pub(crate) read: fn(&[u8]) -> serde_json::Result<R>,
+    /// Whether an output that isn't stored still tells its client of a success, as a stream of events does.
+    #[cfg_attr(
+        not(feature = "sqlx-0_9"),
+        expect(dead_code, reason = "only a transaction asks")
+    )]
+    pub(crate) succeeds: fn(&R) -> bool,
     /// The limit for the JSON, in bytes.
     pub(crate) largest: usize,
 }
@@ -83,6 +89,7 @@ impl<R> Format<R> {
             Self {
                 write,
                 read,
+                succeeds: |_| false,
                 largest,
             },
             PhantomData,
@@ -95,6 +102,7 @@ impl<T: Storable<K>, E, K> OnceOutput<Value<K>> for Result<T, E> {
         let format = Format {
             write: |output: &Self| output.as_ref().ok()?.write(),
             read: |json| T::read(json).map(Ok),
+            succeeds: |_| false,
             largest: LARGEST_VALUE,
         };
         (format, PhantomData)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sqlx::{Connection, PgConnection, Postgres, Transaction};
 
-use super::connection::Borrowed;
+use super::connection::{Borrowed, in_time, patience};
 use super::gate::GateWait;
 use super::shield::{self, Shield};
 use super::statements::{self, Entry, RowId, Statements, Verdict};
@@ -17,9 +17,6 @@ use crate::guard::HeldLock;
 use crate::options::Sharing;
 use crate::stored::StoredResult;
 use crate::telemetry::Event;
-
-/// How long `COMMIT` may take, and then how long settling may take: the lease, within these limits.
-const PATIENCE: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(30)];
 
 /// What the function's output asks for.
 pub(super) enum Ending {
@@ -85,9 +82,11 @@ impl Attempt<'_> {
         loop {
             let connection = Borrowed::from(&self.database.pool).await;
             let mut connection = connection.map_err(not_begun)?;
-            let mut tx = connection.get().begin().await.map_err(not_begun)?;
+            let mut tx = in_time(self.lock, connection.get().begin())
+                .await
+                .map_err(not_begun)?;
             let waited = (self.once).then(|| clock::now().since(self.first().since));
-            let entry = statements.enter(&mut tx, waited).await;
+            let entry = in_time(self.lock, statements.enter(&mut tx, waited)).await;
             if let Ok(Entry::Run) = entry {
                 begin()?;
                 let output = turns::inside(function(&mut tx)).await;
@@ -132,7 +131,8 @@ impl Attempt<'_> {
         let pool = &self.database.pool;
         // the function may have blocked its thread for longer than the lease
         shield::check(self.lock)?;
-        if let Err(error) = statements.finish(&mut tx, self.lock, result).await {
+        if let Err(error) = in_time(self.lock, statements.finish(&mut tx, self.lock, result)).await
+        {
             return Err(match failure::was_ended(&error) {
                 true => self.unknown(failure::of(pool, "nothing was recorded", error)),
                 false => {
@@ -228,8 +228,7 @@ impl Attempt<'_> {
     }
 
     fn patience(&self) -> Duration {
-        let [least, most] = PATIENCE;
-        self.spec().lease.clamp(least, most)
+        patience(self.lock)
     }
 
     fn fenced(&self, place: usize) -> LockError {
@@ -244,7 +243,12 @@ impl Attempt<'_> {
     fn unknown(&self, source: BackendError) -> LockError {
         let (key, mode) = (self.spec().key.clone(), self.spec().mode);
         let source = source.about(&key);
-        self.report(LockError::CommitUnknown { key, mode, source })
+        self.report(LockError::CommitUnknown {
+            key,
+            mode,
+            source,
+            once: self.once,
+        })
     }
 
     fn report(&self, error: LockError) -> LockError {

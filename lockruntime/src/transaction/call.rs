@@ -74,7 +74,9 @@ impl<R> Plan<R> {
             Self::Plain(commits) if commits(output) => Ending::Commit(None),
             Self::Plain(_) => Ending::RollBack,
             Self::Once(call, format) => {
-                let text = (format.write)(output).map(|json| call.text(json.ok()));
+                let json = (format.write)(output).map(Result::ok);
+                let json = json.or_else(|| (format.succeeds)(output).then_some(None));
+                let text = json.map(|json| call.text(json));
                 result = text.map(|text| call.kept(text, clock::now()));
                 (result.clone()).map_or(Ending::RollBack, |result| Ending::Commit(Some(result)))
             }

@@ -40,6 +40,7 @@ pub(super) fn of(pool: &PgPool, step: &str, error: sqlx::Error) -> BackendError 
              savepoint with `tx.begin()`"
             .to_owned(),
         "2D000" => "the function must not run COMMIT, ROLLBACK or RESET ALL: return `Ok` to commit, and `Err` to roll back".to_owned(),
+        "53200" => "each key takes one advisory lock: use fewer keys, or raise max_locks_per_transaction".to_owned(),
         "25006" => "connect the pool to the primary".to_owned(),
         _ => String::new(),
     };
@@ -53,7 +54,7 @@ pub(super) fn of_eviction(pool: &PgPool, error: sqlx::Error) -> BackendError {
         return of(pool, step, error);
     }
     let advice = format!(
-        "use one role in all replicas, or run: GRANT pg_signal_backend TO {}; to wait instead, use `Database::evict(false)`",
+        "use one role in all replicas, or run: GRANT pg_signal_backend TO {} (not enough if the other role is a superuser); to wait instead, use `Database::evict(false)`",
         role(pool)
     );
     advised(pool, step, error, &advice)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::connection::in_time;
 use super::statements::{self, RowId};
 use super::{Database, failure};
 use crate::clock::{self, Moment};
@@ -81,7 +82,8 @@ impl<'a> GateWait<'a> {
             self.lock.extend(SHORTEST_LEASE).await?;
         }
         super::shield::check(self.lock)?;
-        let evicted = statements::evict(pool, RowId::of(&acquisition.spec.record), only_idle).await;
+        let evicted = statements::evict(pool, RowId::of(&acquisition.spec.record), only_idle);
+        let evicted = in_time(self.lock, evicted).await;
         let evicted = evicted.map_err(|error| failure::of_eviction(pool, error));
         if let Some(process) = evicted.map_err(|error| acquisition.spec.failed(error))? {
             let lock = acquisition.subject();

@@ -32,7 +32,8 @@ impl HeldLock {
     ) -> Result<Result<T, E>, LockError> {
         let (database, shield) = (pool.database(), Shield::default());
         let plan = Plan::Plain(Result::is_ok);
-        plan.run(self, &database, &shield, function).await
+        let outcome = plan.run(self, &database, &shield, function).await;
+        outcome.map_err(crate::nesting::failed)
     }
 }
 

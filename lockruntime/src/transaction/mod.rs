@@ -36,8 +36,8 @@
 //!
 //! # Dropping
 //!
-//! A call can be dropped at any point. Its connection is then closed instead of returned to the pool, and the server rolls back. If the
-//! call is dropped after it has sent `COMMIT`, the transaction may commit, with its result.
+//! A call can be dropped at any point. Its connection is then closed instead of returned to the pool, and the server rolls back when its
+//! running statement has ended. If the call is dropped after it has sent `COMMIT`, the transaction may commit, with its result.
 
 mod attempt;
 mod call;

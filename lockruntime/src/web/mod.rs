@@ -25,7 +25,7 @@
 //! | [`Lost`](LockError::Lost) | 503 | was stopped half-way: check what it did before you repeat the request |
 //! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was stopped half-way: check what it did before you repeat the request |
 //! | an error with [`is_rolled_back`](LockError::is_rolled_back) | 503, or 500 if it isn't retryable | ran, and its transaction was rolled back |
-//! | [`CommitUnknown`](LockError::CommitUnknown) | 503 | ran, and its transaction may have committed |
+//! | [`CommitUnknown`](LockError::CommitUnknown) | 503, or 500 if it isn't retryable | ran, and its transaction may have committed |
 //! | [`InvalidKey`](LockError::InvalidKey), [`OtherRequest`](LockError::OtherRequest) | 422 | didn't run |
 //! | [`Interrupted`](LockError::Interrupted) | 409 | was interrupted in an earlier request, and didn't run again |
 //! | [`NoResult`](LockError::NoResult) | 500 | ran for an earlier request, and didn't run again |
@@ -142,7 +142,7 @@ impl Refusal {
                 }
             }
             LockError::CommitUnknown { .. } => Self {
-                status: 503,
+                status: if error.is_retryable() { 503 } else { 500 },
                 name: "lock-commit-unknown",
                 title: "Outcome unknown",
                 detail: "This step has run, and may have been saved. Check what was done before you try again.",

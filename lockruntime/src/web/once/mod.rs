@@ -147,6 +147,7 @@ macro_rules! outputs {
                 let format = Format {
                     write: |response: &Self| super::write_response(response.extensions().get()),
                     read: super::read_response,
+                    succeeds: |response| response.status().is_success(),
                     largest: usize::MAX,
                 };
                 (format, PhantomData)
@@ -161,6 +162,7 @@ macro_rules! outputs {
                         super::write_response(output.as_ref().ok()?.extensions().get())
                     },
                     read: |json| super::read_response(json).map(Ok),
+                    succeeds: |output| output.as_ref().is_ok_and(|ok| ok.status().is_success()),
                     largest: usize::MAX,
                 };
                 (format, PhantomData)

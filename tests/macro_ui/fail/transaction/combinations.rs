@@ -52,7 +52,13 @@ async fn hides_the_guard(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
 
+#[distributed_lock(key = "a", once = "1h", transaction = tx, pool = db)]
+async fn hides_its_error(db: u8) -> impl axum::response::IntoResponse {
+    Err::<(), _>(db.to_string())
+}
+
 fn main() {
+    drop(hides_its_error(1));
     drop((no_pool(), only_a_pool(1), with_permits(1), as_reader(1), runs_on(1)));
     drop((sometimes(1), not_a_name(1), quoted(1), hides_an_argument(1), hides_the_guard(1)));
 }
