@@ -183,14 +183,15 @@ pub(crate) async fn a_call_that_never_began_leaves_no_mark<S: Storage>(scene: Sc
             true => Some(other.lock(&scene.key).acquire().await.unwrap()),
             false => None,
         };
-        let mut call = Box::pin(
-            manager
-                .lock(&scene.key)
-                .once(DAY)
-                .run(async { Ok::<_, ()>(()) }),
-        );
-        if futures_util::poll!(&mut call).is_ready() {
+        let begun = std::sync::OnceLock::new();
+        let function = async { Ok::<_, ()>(*begun.get_or_init(|| 1)) };
+        let mut call = Box::pin(manager.lock(&scene.key).once(DAY).run(function));
+        let returned = futures_util::poll!(&mut call).is_ready();
+        if begun.get().is_some() {
             // the watchdog's thread was faster than this one
+            if !returned {
+                call.await.unwrap().unwrap();
+            }
             assert!(manager.forget_result(&scene.key).await.unwrap());
             continue;
         }

@@ -9,7 +9,7 @@ local takes_large = ARGV[7] and table.remove(ARGV)
 local waited_as, lasts = table.remove(ARGV), table.remove(ARGV)
 local result = redis.call('GET', D)
 if not result and waited_as ~= '' then
-  local late = redis.call('GET', LATE)
+  local late = redis.call('GET', T)
   if late and tonumber(waited_as) <= (tonumber(string.sub(late, 1, 16)) or 0) then result = string.sub(late, 17) end
 end
 if result then

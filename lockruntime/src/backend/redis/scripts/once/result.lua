@@ -11,7 +11,7 @@ for i = 1, #marks, 2 do
   end
 end
 if forget then
-  redis.call('DEL', D, LATE)
+  redis.call('DEL', D, T)
   expire_marks()
 end
 return { left, marked }

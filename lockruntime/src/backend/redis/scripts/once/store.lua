@@ -30,7 +30,7 @@ if result ~= '' and (holds or not record) then
   -- a newer owner may have stored its result already
   if redis.call('SET', D, result, 'NX', 'PX', kept) and waiters_left > tonumber(kept) then
     local last = redis.call('ZRANGE', Q, '-1', '-1', 'WITHSCORES')[2]
-    redis.call('SET', LATE, string.format('%016.0f', last) .. result, 'PX', waiters_left)
+    redis.call('SET', T, string.format('%016.0f', last) .. result, 'PX', waiters_left)
   end
   local informed = {}
   local names = redis.call('ZRANGE', Q, '(' .. searched, '+inf', 'BYSCORE', 'LIMIT', 0, STEP, 'WITHSCORES')
