@@ -547,6 +547,7 @@ impl<'a> Step<'a> {
 
     /// The function needn't run. The storage removed the ticket from the queue when it stored the result.
     fn already_done(&mut self, result: Arc<[u8]>) {
+        (self.acquisition.observer).result_arrived(result.len(), self.now);
         self.not_stored();
         if let Phase::Acquiring { .. } | Phase::Queued { .. } = self.state.phase {
             self.refuse(self.acquisition.spec.already_done(result));
@@ -738,12 +739,14 @@ impl<'a> Step<'a> {
         let Some(wait) = self.wait() else {
             return Moment::END;
         };
-        let least = if self.state.replied {
-            Duration::ZERO
-        } else {
-            self.timing.first_reply_timeout()
-        };
-        self.acquisition.since + wait.max(least)
+        let since = self.acquisition.since;
+        if self.state.replied {
+            return since + wait;
+        }
+        // while large results arrive, the storage works, and this call's reply is behind them
+        let busy_until = self.acquisition.observer.last_large_result();
+        let silent_since = busy_until.clamp(since, since + self.acquisition.spec.lease);
+        (since + wait).max(silent_since + self.timing.first_reply_timeout())
     }
 
     fn timed_out(&mut self) -> LockError {

@@ -1001,3 +1001,26 @@ fn a_handoff_is_checked_again_when_its_caller_is_polled() {
     assert!(polled.is_pending());
     assert_eq!(request, Some(Request::Acquire));
 }
+
+#[test]
+fn a_first_reply_may_take_longer_while_large_results_arrive() {
+    for (bytes, every_until, refused_at) in [
+        (100, 5_000, 1_000),
+        (100_000, 5_000, 6_000),
+        (100_000, 60_000, 31_000),
+    ] {
+        let mut bench = Bench::new(spec(Mode::Reject, None));
+        let refused = (500..=60_000).step_by(500).find(|now| {
+            if *now <= every_until {
+                bench.acquisition.observer.result_arrived(bytes, at(*now));
+            }
+            bench.tick(*now);
+            bench.poll_with(Waker::noop(), *now).0.is_ready()
+        });
+        assert_eq!(
+            refused,
+            Some(refused_at),
+            "{bytes} bytes until {every_until}"
+        );
+    }
+}

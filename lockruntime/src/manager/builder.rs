@@ -256,6 +256,7 @@ impl LockManagerBuilder {
     /// How long a call waits until its release is confirmed. 1 s by default. On a slow network, the limit is at least four round trips.
     ///
     /// A call with a shorter `wait`, or in reject or skip mode, also waits this long for the storage's first reply, but at least 1 s.
+    /// While large results of `once` keep arriving, it waits for up to a lease longer.
     pub fn release_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.release_timeout = timeout;
         self

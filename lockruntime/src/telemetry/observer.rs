@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ const BETWEEN_WARNINGS: Duration = Duration::from_secs(60);
 /// The application's callback for events.
 pub(crate) type Hook = Arc<dyn Fn(&Event<'_>) + Send + Sync>;
 
+/// In bytes.
+const LARGE_RESULT: usize = 8 * 1_024;
+
 /// Receives the events of one manager.
 #[derive(Default)]
 pub(crate) struct Observer {
@@ -27,6 +31,8 @@ pub(crate) struct Observer {
     pub(crate) warn_queue: Option<u64>,
     /// The time of the last warning about a long queue.
     warned: Mutex<Option<Moment>>,
+    /// When the last large result has arrived, in nanoseconds.
+    large_result: AtomicU64,
 }
 
 impl Observer {
@@ -42,7 +48,20 @@ impl Observer {
             warn_after: Some(warn_after),
             warn_queue,
             warned: Mutex::default(),
+            large_result: AtomicU64::new(0),
         }
+    }
+
+    /// A stored result of this many bytes has arrived.
+    pub(crate) fn result_arrived(&self, bytes: usize, now: Moment) {
+        if bytes > LARGE_RESULT {
+            self.large_result.store(now.as_nanos(), Ordering::Relaxed);
+        }
+    }
+
+    /// When the last result has arrived that is large enough to delay other replies.
+    pub(crate) fn last_large_result(&self) -> Moment {
+        Moment::from_nanos(self.large_result.load(Ordering::Relaxed))
     }
 
     /// Passes the event on. A panic there doesn't affect the lock.
