@@ -69,6 +69,11 @@ pub(crate) fn parse(text: &str, purpose: Use) -> Result<u64, String> {
 
 /// What was probably meant by a text with capitals, or with a decimal comma.
 fn meant(text: &str) -> Option<String> {
+    // "1,000ms" may be a thousand
+    let digits = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count();
+    if text.split(',').skip(1).any(|rest| digits(rest) == 3) {
+        return None;
+    }
     let meant = text.to_lowercase().replace(',', ".");
     humantime::parse_duration(&meant).is_ok().then_some(meant)
 }
@@ -187,6 +192,7 @@ mod tests {
             ("30", "has no unit; write `lease = \"30s\"`"),
             ("30S", "write `lease = \"30s\"`"),
             ("0,25h", "write `lease = \"0.25h\"`"),
+            ("1,000ms", "write a number and a unit"),
             ("1M", "`M` may be minutes or months"),
             ("1h30M", "`M` may be minutes or months"),
             ("1.0005s", "a whole number"),

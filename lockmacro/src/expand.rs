@@ -105,6 +105,15 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         errors.push(Error::new_spanned(&function.signature.output, message));
         return None;
     }
+    if let Some(Fingerprint::Value(value)) = &args.fingerprint
+        && !mentions(value.to_token_stream(), &|word| {
+            readable.bound.contains(word)
+        })
+    {
+        let message = "this fingerprint names no argument, so every request would have the same; write one template, \
+                       `fingerprint = \"<amount>:<payee>\"`, or values, `fingerprint = (amount, &payee)`";
+        errors.push(Error::new_spanned(value, message));
+    }
     let mut keys = std::mem::take(&mut args.keys);
     if let Some(Fingerprint::Template(template)) = &args.fingerprint {
         keys.push(template.clone());

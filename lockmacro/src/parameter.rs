@@ -229,7 +229,12 @@ pub(crate) fn mentions(tokens: TokenStream, predicate: &dyn Fn(&Ident) -> bool) 
     tokens.into_iter().any(|token| match token {
         TokenTree::Ident(word) => predicate(&word),
         TokenTree::Group(group) => mentions(group.stream(), predicate),
-        TokenTree::Punct(_) | TokenTree::Literal(_) => false,
+        // as `format!` reads it
+        TokenTree::Literal(text) => text.to_string().split('{').skip(1).any(|rest| {
+            let name = rest.split([':', '}']).next().unwrap_or_default();
+            syn::parse_str::<Ident>(name).is_ok_and(|word| predicate(&word))
+        }),
+        TokenTree::Punct(_) => false,
     })
 }
 

@@ -94,6 +94,15 @@ pub(crate) fn fingerprint(value: Expr) -> Result<Fingerprint, Error> {
     match (string(&value), &value) {
         (Some(template), _) => Ok(Fingerprint::Template(template.clone())),
         (None, Expr::Lit(_)) => Err(Error::new_spanned(value, message)),
+        (
+            None,
+            Expr::Array(syn::ExprArray { elems, .. }) | Expr::Tuple(syn::ExprTuple { elems, .. }),
+        ) if elems
+            .iter()
+            .any(|part| string(part).is_some_and(|text| text.value().contains(['<', '{']))) =>
+        {
+            Err(Error::new_spanned(value, message))
+        }
         (None, _) => Ok(Fingerprint::Value(Box::new(value))),
     }
 }

@@ -135,3 +135,14 @@ async fn the_macro_refuses_an_empty_value_as_the_attribute_does() {
     );
     assert_eq!(key!("boleto:<id>", id = 42), "boleto:42");
 }
+
+#[distributed_lock(key = "order:<id>", with(small = tenant.to_lowercase(), id = format!("{small}-{number:03}")))]
+async fn formatted((tenant, number): (&str, u8)) -> Result<String, LockError> {
+    own_key()
+}
+
+#[tokio::test]
+async fn a_computed_value_can_name_arguments_inside_a_format_string() {
+    let key = LockManager::memory().scope(formatted(("ACME", 7))).await;
+    assert_eq!(key.unwrap(), "order:acme-007");
+}

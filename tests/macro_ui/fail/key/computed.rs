@@ -27,6 +27,19 @@ async fn no_serialize(order: Order) -> Answer {
     Ok(())
 }
 
+const TEMPLATE: &str = "<id>";
+
+#[distributed_lock(key = "a", once = "1h", fingerprint = TEMPLATE)]
+async fn constant_fingerprint(id: u64) -> Result<u64, lockruntime::LockError> {
+    Ok(id)
+}
+
+#[distributed_lock(key = "a", once = "1h", fingerprint = ["<id>", "<payee>"])]
+async fn listed_templates(id: u64, payee: u64) -> Result<u64, lockruntime::LockError> {
+    Ok(id + payee)
+}
+
 fn main() {
+    drop((constant_fingerprint(1), listed_templates(1, 2)));
     drop((of_a_type::<u8>(), unused(1), without_a_name(1), no_serialize(Order)));
 }
