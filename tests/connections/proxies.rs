@@ -160,3 +160,39 @@ async fn a_call_never_takes_the_lock_of_another_call_for_its_own() {
     assert!(first.unwrap_err().is_retryable());
     second.unwrap();
 }
+
+/// The first renewal is lost, so the reply to the second one arrives in its place.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_never_takes_the_reply_of_another_for_its_own() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let locks = server.manager_at(&proxy.address());
+    let acquire = |key| {
+        locks
+            .lock(key)
+            .lease(timing::long_lease())
+            .wait(timing::timeout())
+            .acquire()
+    };
+    let (first, second) = (
+        acquire("boleto:first").await.unwrap(),
+        acquire("boleto:second").await.unwrap(),
+    );
+    let longer = timing::long_lease() * 10;
+    let mut lost = proxy.swallow_request(|request| Verb::of(request) == Some(Verb::Renew), None);
+    let extends_first = async {
+        first.extend(longer).await.unwrap();
+        let left: u64 = server
+            .raw()
+            .run(&["PTTL", &tests::wire::record("boleto:first")]);
+        assert!(Duration::from_millis(left) > longer / 2, "{left}");
+    };
+    let extends_second = async {
+        lost.sprung().await;
+        second.extend(longer).await.unwrap();
+    };
+    timing::soon("both are extended", async {
+        tokio::join!(extends_first, extends_second)
+    })
+    .await;
+}

@@ -114,7 +114,8 @@ impl LockManagerBuilder {
     ///   your own runtime, spawn on its `Handle` and await the result.
     /// - If `supply` fails, panics or hangs, the manager tries again, and uses the last credentials while they last. Calls that find no
     ///   connection get a temporary error with the function's name and the text of its error. Don't put secrets into that text.
-    /// - If a call takes longer than 3 s, the next one begins beside it. A call is dropped after 20 s.
+    /// - If a call takes longer than 3 s, the next one begins beside it. A call is dropped after 20 s. One that blocks its thread can't
+    ///   be dropped, and at most 8 run at once, so give blocking work a timeout.
     /// - With `memory://`, `supply` is never called.
     ///
     /// For a password in a file you need no function: write `?password_file=/run/secrets/redis` in the URL.

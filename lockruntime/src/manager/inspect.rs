@@ -149,7 +149,8 @@ impl LockManager {
             .await
     }
 
-    /// Checks each server of the storage, for operators: version, memory, replicas, clock and more. This method only reads.
+    /// Checks each server of the storage, for operators: version, memory, replicas, clock and more. Like
+    /// [`health`](Self::health), it tries a lock on a key of its own.
     ///
     /// # Errors
     ///

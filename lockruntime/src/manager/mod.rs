@@ -243,8 +243,8 @@ impl LockManager {
         )
     }
 
-    /// Checks whether the storage can hold locks, and whether it will keep them. The manager also runs this check when it first connects,
-    /// and logs each finding once. The check only reads. Dropping the future cancels the check.
+    /// Checks whether the storage can hold locks, and whether it will keep them. It acquires, renews and releases a lock on a key of its own.
+    /// When the manager first connects, it runs the checks that only read, and logs each finding once. Dropping the future cancels the check.
     ///
     /// ```
     /// # async fn check(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {

@@ -120,11 +120,14 @@ impl<'a> Real<'a> {
         let token = self.numbers.get(usize::from(token)).copied().unwrap_or(1);
         let held = format!("{}\",\"fencingToken\":{token:016}", id(c, ticket));
         let lease = ms(lease).to_string();
-        if many {
+        let parts = if many {
             self.eval(RENEW_MANY, 1, &[&lease, &held])
         } else {
             self.eval(RENEW, 1, &[&held, &lease])
-        }
+        };
+        let reply: i64 = parts[0].parse().unwrap();
+        assert_eq!(reply.unsigned_abs(), token, "the reply names its token");
+        vec![u8::from(reply > 0).to_string()]
     }
 
     pub(super) fn release(&self, c: &Config, ticket: Ticket, keep: Option<u8>) -> Parts {
@@ -161,7 +164,7 @@ impl<'a> Real<'a> {
             },
             "BUSY" => Acquired::Busy {
                 left: left(&parts[2]),
-                waiting: parts.get(3).map(|waiting| waiting.parse().unwrap()),
+                waiting: parts[3].parse().ok(),
             },
             other => panic!("an acquire request brought {other}"),
         }

@@ -232,7 +232,8 @@ impl Quorum {
             tally.count(node, reply);
         }
         if tally.verdict() != Verdict::Won {
-            return Err(self.no_quorum(&tally));
+            let awaited = self.nodes.iter().find_map(Node::awaits_credentials);
+            return Err(awaited.unwrap_or_else(|| self.no_quorum(&tally)));
         }
         // the others may be connected too, and get their first request now
         for node in &self.nodes {

@@ -244,8 +244,10 @@ fn report(
     // a reply of another length belongs to another request
     let values = reply::sequence(reply).filter(|values| values.len() == renewals.len());
     let values = values.unwrap_or_default();
-    for (place, (index, _)) in renewals.iter().enumerate() {
-        let renewed = values.get(place).and_then(reply::renewed);
+    for (place, (index, request)) in renewals.iter().enumerate() {
+        let renewed = values
+            .get(place)
+            .and_then(|value| reply::renewed(value, request.token));
         let renewed = renewed.ok_or_else(|| connection.unreadable_reply());
         replies.report(*index, renewed);
     }

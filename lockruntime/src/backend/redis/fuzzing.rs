@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{record, reply};
-use crate::token::OwnerToken;
+use crate::token::{FencingToken, OwnerToken};
 
 /// Decodes a record.
 pub fn record(json: &[u8]) {
@@ -22,7 +22,7 @@ pub fn reply(bytes: &[u8]) {
             Duration::from_secs(30),
         ));
         drop(reply::heartbeat(&value));
-        let _ = reply::renewed(&value);
+        let _ = reply::renewed(&value, FencingToken::new(1));
         let _ = reply::released(&value);
         let _ = reply::withdrawn(&value);
         drop(reply::snapshot(&value));

@@ -280,7 +280,7 @@ impl RedisShared {
         let renewal = Renewal::of(&self.scripts, request);
         let mut route = self.short_route(&request.record, request.timeout);
         let read = |connection: &Connection, value: &Value| {
-            reply::renewed(value).ok_or_else(|| connection.unreadable_reply())
+            reply::renewed(value, request.token).ok_or_else(|| connection.unreadable_reply())
         };
         loop {
             let connection = match route.connection().await {
@@ -355,7 +355,7 @@ impl RedisShared {
         };
         let called = self.call(&mut route, &self.scripts.snapshot, keys::SHARED, write);
         let (connection, value) = called.await.map_err(|no| no.error)?;
-        let snapshot = reply::snapshot(&value).ok_or_else(|| connection.unreadable_reply())?;
+        let snapshot = reply::snapshot(&value).unwrap_or(Err(()));
         snapshot.map_err(|()| {
             let message = format!(
                 "Redis at {} has something that isn't a lock at {record}",

@@ -246,8 +246,14 @@ impl Node {
         };
         let called = shared.call(&mut route, &shared.scripts.renew.alone, 1, write);
         let (connection, value) = called.await.map_err(|no| no.error)?;
-        let renewed = reply::renewed(&value).ok_or_else(|| connection.unreadable_reply())?;
+        let renewed = reply::renewed(&value, token).ok_or_else(|| connection.unreadable_reply())?;
         Ok(renewed == Renewed::Renewed)
+    }
+
+    /// The error of a node that isn't connected because it waits for its credentials.
+    pub(crate) fn awaits_credentials(&self) -> Option<BackendError> {
+        let supervisor = self.backend.shared.topology.single()?;
+        Some((supervisor.endpoint()?.awaits_credentials()?).into_error(supervisor.name()))
     }
 
     /// Also stores the lock on this node, for a ticket that has it on a majority.

@@ -43,7 +43,7 @@ impl Replicas {
             .replicated(&commands, self.count, limit / 2)
             .await
         {
-            Some((replies, have)) if replies.iter().all(is_done) => have,
+            Some((replies, have)) if is_done(&replies, renewal.request.token) => have,
             Some(_) | None => 0,
         };
         if usize::try_from(have).is_ok_and(|have| have >= self.count) {
@@ -60,9 +60,9 @@ impl Replicas {
     }
 }
 
-/// Whether the server did it. The renewal and the write after it have the same reply.
-fn is_done(reply: &Value) -> bool {
-    reply::renewed(reply) == Some(Renewed::Renewed)
+/// Whether the server did the renewal, and the write after it.
+fn is_done(replies: &[Value], token: FencingToken) -> bool {
+    matches!(replies, [renewed, Value::Int(1)] if reply::renewed(renewed, token) == Some(Renewed::Renewed))
 }
 
 /// Removes the grant from a handoff, because it isn't confirmed yet. The waiter then acquires as usual, and the reply is confirmed.

@@ -41,7 +41,7 @@ pub(super) fn acquired(
     let now = number(parts.get(1)?)?;
     let acquired = match text(parts.first()?)? {
         "STALE" => return Some((now, None)),
-        "DIFFERS" => Acquired::SharingDiffers {
+        "DIFFERS" if is_ours() => Acquired::SharingDiffers {
             present: match u32::try_from(number(parts.get(2)?)?).ok()? {
                 0 => Sharing::Read,
                 permits => Sharing::Permits(permits),
@@ -54,13 +54,13 @@ pub(super) fn acquired(
             token: token(parts.get(2)?)?,
             lease,
         },
-        "WAIT" => Acquired::Queued {
+        "WAIT" if is_ours() => Acquired::Queued {
             number: number(parts.get(2)?)?,
             rank: number(parts.get(3)?)?,
             left: Duration::from_millis(number(parts.get(4)?)?),
         },
         // negative: unknown
-        "BUSY" => Acquired::Busy {
+        "BUSY" if is_ours() => Acquired::Busy {
             left: number(parts.get(2)?).map(Duration::from_millis),
             waiting: parts.get(3).and_then(number),
         },
@@ -101,10 +101,12 @@ pub(super) fn heartbeat(value: &Value) -> Option<(u64, Vec<HeartbeatPart>)> {
     Some((number(now)?, locks.iter().map(lock).collect::<Option<_>>()?))
 }
 
-pub(super) fn renewed(value: &Value) -> Option<Renewed> {
-    match number(value)? {
-        1 => Some(Renewed::Renewed),
-        0 => Some(Renewed::Lost),
+/// The reply to the renewal of the lock with this token.
+pub(super) fn renewed(value: &Value, token: FencingToken) -> Option<Renewed> {
+    match *value {
+        Value::Int(number) if number.unsigned_abs() != token.get() => None,
+        Value::Int(1..) => Some(Renewed::Renewed),
+        Value::Int(_) => Some(Renewed::Lost),
         _ => None,
     }
 }
@@ -356,15 +358,27 @@ mod tests {
                 Some(held(1_796_000_000_000_000)),
             ),
             (
-                vec![bulk("BUSY"), Value::Int(5), Value::Int(-1)],
+                vec![
+                    bulk("BUSY"),
+                    Value::Int(5),
+                    Value::Int(-1),
+                    Value::Int(-1),
+                    name(ticket),
+                ],
                 Some(busy(None, None)),
             ),
             (
-                vec![bulk("BUSY"), Value::Int(5), Value::Int(7), Value::Int(3)],
+                vec![
+                    bulk("BUSY"),
+                    Value::Int(5),
+                    Value::Int(7),
+                    Value::Int(3),
+                    name(ticket),
+                ],
                 Some(busy(Some(7), Some(3))),
             ),
             (
-                vec![bulk("DIFFERS"), Value::Int(5), Value::Int(3)],
+                vec![bulk("DIFFERS"), Value::Int(5), Value::Int(3), name(ticket)],
                 Some(Acquired::SharingDiffers { present }),
             ),
             (vec![bulk("STALE"), Value::Int(5)], None),
@@ -381,6 +395,13 @@ mod tests {
         assert_eq!(read(&alone), Some((1_796_000_000_005, Some(token))));
         for odd in [
             record(other),
+            Value::Array(vec![
+                bulk("BUSY"),
+                Value::Int(5),
+                Value::Int(7),
+                Value::Int(-1),
+                name(other),
+            ]),
             Value::Array(vec![bulk("HELD"), Value::Int(5), bulk("7"), name(other)]),
             Value::Array(vec![
                 bulk("DONE"),

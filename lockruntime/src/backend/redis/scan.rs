@@ -101,9 +101,14 @@ async fn read(
     };
     let key = listing.key_of(&record).unwrap_or(&record);
     let listed = reply::listed(key, &value);
-    listed
-        .map(Some)
-        .ok_or_else(|| connection.unreadable_reply())
+    // foreign data can cause this, so the connection stays
+    listed.map(Some).ok_or_else(|| {
+        let message = format!(
+            "Redis at {} has something that isn't a lock at {record}",
+            connection.address()
+        );
+        BackendError::new(crate::backend::BackendErrorKind::Foreign, message)
+    })
 }
 
 /// The keys of these locks that never expire. Locks never write such keys.

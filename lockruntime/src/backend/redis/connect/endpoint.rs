@@ -128,7 +128,7 @@ impl Endpoint {
     }
 
     /// The failure of connections that wait for credentials, if any do.
-    pub(super) fn awaits_credentials(&self) -> Option<Failure> {
+    pub(in crate::backend::redis) fn awaits_credentials(&self) -> Option<Failure> {
         self.login.supplier.as_ref()?.awaited()
     }
 

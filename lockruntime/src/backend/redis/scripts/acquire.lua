@@ -3,14 +3,14 @@
 -- ARGV: 1 ticket, 2 the rest of the record, from the comma after the token on, 3 lease ms,
 --       4 '<the last moment at which this may be executed, ms of this server> <presence ms> <queue or reject>
 --          <how many tickets may wait, or nothing> <channel or nothing> <name of the ticket, without the ticket>'
--- Returns: the record                         the ticket has the lock; its token is also the server's clock
---          {'STALE', now}                     the request came too late; nothing was changed
---          {'HELD', now, token, ticket}       the ticket has the lock, for at least its lease
---          {'WAIT', now, number, rank, left}  the ticket waits; left: the rest of the holder's lease, ms
---          {'BUSY', now, left}                somebody has the lock or waits for it; the ticket isn't stored; left -1: unknown
---          {'BUSY', now, left, waiting}       the queue is full; the ticket isn't stored
---          {'SHARED', now}                    see the prelude
--- A reply that gives the lock names the ticket, so that no other call takes it for its own if a proxy has lost a message.
+-- Returns: the record                                 the ticket has the lock; its token is also the server's clock
+--          {'STALE', now}                             the request came too late; nothing was changed
+--          {'HELD', now, token, ticket}               the ticket has the lock, for at least its lease
+--          {'WAIT', now, number, rank, left, ticket}  the ticket waits; left: the rest of the holder's lease, ms
+--          {'BUSY', now, left, -1, ticket}            somebody has the lock or waits for it; the ticket isn't stored; left -1: unknown
+--          {'BUSY', now, left, waiting, ticket}       the queue is full; the ticket isn't stored
+--          {'SHARED', now}                            see the prelude
+-- A reply that decides a call names its ticket, so that no other call takes it for its own if a proxy has lost a message.
 -- acquire_unheld.lua follows, for a lock that nobody has.
 clock(time) -- of acquire_fast.lua
 if now >= latest + 0 then return { 'STALE', now } end -- as acquire_fast.lua compares it

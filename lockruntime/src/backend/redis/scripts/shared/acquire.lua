@@ -1,7 +1,7 @@
 -- acquire.lua for tickets that want to share the lock, and for exclusive ones if others share it.
 -- ARGV and results are the same. It can also return:
---          {'DIFFERS', now, limit}   the holders share the lock in another way: with `limit` permits, or as readers if it is 0; the ticket
---                                    isn't stored
+--          {'DIFFERS', now, limit, ticket}   the holders share the lock in another way: with `limit` permits, or as readers if it is 0; the ticket
+--                                            isn't stored
 clock()
 if now > tonumber(latest) then return { 'STALE', now } end
 local own_limit = limit_of(rest)
@@ -20,7 +20,7 @@ if owner == ALL then
   if own_limit and own_limit ~= limit then
     drop(own_name)
     advance()
-    return { 'DIFFERS', now, limit }
+    return { 'DIFFERS', now, limit, ticket }
   end
 end
 
