@@ -79,13 +79,13 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         &parameters,
     ));
     if let Some(name) = args.transaction.as_ref().filter(|_| errors.is_empty()) {
-        if !cfg!(feature = "transaction") {
-            let message = "`transaction` needs a feature of lockruntime; in Cargo.toml, add `features = [\"sqlx-0_9\"]`";
-            errors.push(Error::new(name.span(), message));
-        } else if function.returns_opaque_response() || function.never_returns() {
+        if function.returns_opaque_response() || function.never_returns() {
             // an `Err` behind `impl IntoResponse` would become a response, and commit
             let message = "with `transaction`, a function returns a `Result<T, E>`: `Ok` commits, and `Err` rolls back";
             errors.push(Error::new_spanned(&function.signature.output, message));
+        } else if !cfg!(feature = "transaction") {
+            let message = "`transaction` needs a feature of lockruntime; in Cargo.toml, add `features = [\"sqlx-0_9\"]`";
+            errors.push(Error::new(name.span(), message));
         }
     }
     let constants = function.signature.generics.const_params();

@@ -115,9 +115,10 @@ async fn handler(State(db): State<PgPool>, Path(key): Path<String>) -> Result<St
 async fn a_response_says_whether_the_writes_were_undone() {
     drop(axum::routing::post::<_, _, PgPool>(handler));
     let bank = Bank::new();
-    for (fault, name) in [
-        (Fault::RequestLost, "lock-rolled-back"),
-        (Fault::ReplyLost, "lock-commit-unknown"),
+    for (fault, status, name) in [
+        (Fault::RequestLost, 503, "lock-rolled-back"),
+        // without `once`, a retry could pay again
+        (Fault::ReplyLost, 500, "lock-commit-unknown"),
     ] {
         let (proxy, db) = bank.breaking(fault).await;
         proxy.hold(true);
@@ -131,7 +132,7 @@ async fn a_response_says_whether_the_writes_were_undone() {
             proxy.hold(false);
         });
         let response = response.into_response();
-        assert_eq!(response.status(), 503);
+        assert_eq!(response.status(), status);
         let body = axum::body::to_bytes(response.into_body(), 1_000)
             .await
             .unwrap();

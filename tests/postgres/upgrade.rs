@@ -14,7 +14,10 @@ use crate::bank::{self, Bank, Failure};
 /// The function before the deployment. In a real one, both versions have the same path, and need no `result_name`.
 #[distributed_lock(key = "<key>", once = "24h", result_name = "pay", manager = locks)]
 async fn pay(locks: &LockManager, db: &PgPool, key: &str) -> Result<i64, Failure> {
-    Ok(book(&mut *db.acquire().await?, key).await?)
+    let mut tx = db.begin().await?;
+    let receipt = book(&mut tx, key).await?;
+    tx.commit().await?;
+    Ok(receipt)
 }
 
 #[derive(Clone, Copy, Debug)]

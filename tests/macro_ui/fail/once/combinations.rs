@@ -22,7 +22,7 @@ async fn two_keys() -> Result<u8, LockError> {
     Ok(1)
 }
 
-#[distributed_lock(key = "a", once = "1d")]
+#[distributed_lock(key = "a", once = "1M")]
 async fn days() -> Result<u8, LockError> {
     Ok(1)
 }
