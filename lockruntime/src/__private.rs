@@ -69,7 +69,7 @@ impl<V: Display + ?Sized> KeyValue for V {
     note = "write `#[derive(serde::Serialize)]` for your type, or name its parts: `fingerprint = (order.amount, &order.payee)`"
 )]
 pub trait FingerprintValue {
-    /// Makes this value the call's fingerprint.
+    #[doc(hidden)]
     fn compare(&self, call: Call) -> Call;
 }
 

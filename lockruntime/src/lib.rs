@@ -147,7 +147,7 @@ pub mod __fuzzing;
 #[doc(hidden)]
 pub mod __private;
 
-pub use __private::KeyValue;
+pub use __private::{FingerprintValue, KeyValue};
 pub use argument::{AsManager, OrElse};
 #[cfg(feature = "redis")]
 pub use credentials::Credentials;
