@@ -1,6 +1,6 @@
 //! Doors for the fuzz targets in `tests/fuzz`. Only built with `--cfg fuzzing`, never part of the library.
 
-use crate::manager::url::Location;
+use crate::manager::LockManager;
 
 pub use crate::backend::redis::fuzzing::{handoff_message, record, reply};
 
@@ -18,7 +18,7 @@ pub fn url(text: &str) {
 }
 
 fn url_with(text: &str) {
-    if let Err(error) = Location::parse(text).and_then(|location| location.backend().map(drop)) {
+    if let Err(error) = LockManager::builder().url(text).open_storage() {
         let message = error.to_string().to_lowercase();
         assert!(!message.contains(SECRET), "{error}");
     }

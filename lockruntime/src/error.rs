@@ -638,7 +638,6 @@ impl BackendError {
         }))
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn unsent(mut self) -> Self {
         self.0.unsent = true;
         self
@@ -658,7 +657,6 @@ impl BackendError {
         again
     }
 
-    #[cfg(feature = "quorum")]
     pub(crate) fn was_sent(&self) -> bool {
         !self.0.unsent
     }

@@ -20,7 +20,6 @@ impl Health {
     }
 
     /// Adds another server's result, without duplicates.
-    #[cfg(any(feature = "cluster", feature = "quorum"))]
     pub(crate) fn add(&mut self, other: Self) {
         self.server = self.server.take().or(other.server);
         for finding in other.findings {

@@ -14,7 +14,6 @@ pub(crate) fn random() -> u64 {
 }
 
 /// A random number from 0 to less than 1, so that callers don't all act at the same moment.
-#[cfg(feature = "quorum")]
 pub(crate) fn spread() -> f64 {
     f64::from((random() & 0xffff) as u16) / 65_536.0
 }
@@ -45,7 +44,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "quorum")]
     fn callers_spread() {
         let spreads: Vec<_> = (0..100).map(|_| spread()).collect();
         assert!(spreads.iter().all(|spread| (0.0..1.0).contains(spread)));

@@ -93,6 +93,14 @@
 #![doc = include_str!("docs/topologies.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    not(all(feature = "cli", feature = "testing")),
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "each storage uses only a part of what they share; the build with all features finds what none uses"
+    )
+)]
 
 mod acquisition;
 mod argument;
@@ -102,7 +110,6 @@ mod blocking;
 #[doc(hidden)]
 pub mod cli;
 mod clock;
-#[cfg(feature = "redis")]
 mod credentials;
 mod deprecated;
 mod error;
@@ -117,6 +124,7 @@ mod key_macro;
 #[cfg(test)]
 mod layers;
 mod lease;
+mod lock_url;
 mod manager;
 mod mutex;
 mod nesting;
@@ -149,7 +157,6 @@ pub mod __private;
 
 pub use __private::{FingerprintValue, KeyValue};
 pub use argument::{AsManager, OrElse};
-#[cfg(feature = "redis")]
 pub use credentials::Credentials;
 pub use deprecated::root::*;
 pub use error::{BackendError, BackendErrorKind, ConfigError, LockError, LossReason};

@@ -1,4 +1,4 @@
-//! Locks on a quorum of three independent nodes: `lockruntime/src/backend/quorum`, and its scripts.
+//! Locks on a quorum of three independent nodes: `lockruntime/src/backend/redis/quorum`, and its scripts.
 //!
 //! A *try* is one round of a ticket under one token. Its request may be executed on each node at any time until it is too old, or never, and
 //! each reply may get lost. Nodes are free to lose all their data, as often as a run allows it. Callers choose any token, so clocks don't

@@ -72,8 +72,6 @@ mod capability;
 mod listing;
 pub mod memory;
 mod notifier;
-#[cfg(feature = "quorum")]
-pub mod quorum;
 #[cfg(feature = "redis")]
 pub mod redis;
 mod reply;
@@ -98,6 +96,8 @@ pub use request::{
 pub(crate) use snapshot::RECORD_VERSION;
 pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
+#[cfg(feature = "quorum")]
+pub use self::redis::quorum;
 pub use crate::deprecated::backend::*;
 pub use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Health;

@@ -2,13 +2,6 @@
 //!
 //! Lease arithmetic counts the time a machine was suspended (`CLOCK_BOOTTIME` on Linux, elsewhere the standard library's monotonic clock):
 //! when a laptop wakes up, its leases must have aged too.
-#![cfg_attr(
-    not(feature = "redis"),
-    expect(
-        dead_code,
-        reason = "only backends over a network wait and count in milliseconds"
-    )
-)]
 
 #[cfg(feature = "testing")]
 pub(crate) mod virtual_time;

@@ -4,18 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::naming::Naming;
+use super::storage::Storage;
+use super::variable::{set, variable};
 use crate::backend::Backend;
-#[cfg(feature = "redis")]
-use crate::credentials::{Credentials, CredentialsSource};
 use crate::error::ConfigError;
-use crate::manager::naming::Naming;
-use crate::manager::url::{Location, typed};
 use crate::manager::{Inner, LockManager};
 use crate::options::{Defaults, LONGEST_LEASE, LONGEST_PRESENCE, SHORTEST_LEASE};
 use crate::redact::Redact;
 use crate::telemetry::{self, Event, Hook, Observer};
-#[cfg(feature = "tls")]
-use crate::tls::TlsSettings;
 use crate::watchdog::{Settings, Watchdog};
 
 /// Starts a watchdog.
@@ -37,21 +34,9 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 #[derive(Default)]
 #[must_use = "call build"]
 pub struct LockManagerBuilder {
-    backend: Option<Arc<dyn Backend>>,
-    #[cfg(feature = "redis")]
-    client: Option<redis::Client>,
-    #[cfg(feature = "redis")]
-    credentials: Option<CredentialsSource>,
-    #[cfg(feature = "sentinel")]
-    sentinel_credentials: Option<CredentialsSource>,
-    url: Option<Result<String, ConfigError>>,
-    /// The variable or argument that contains the URL, for errors.
-    url_of: Option<&'static str>,
-    #[cfg(feature = "tls")]
-    tls: Option<TlsSettings>,
+    pub(super) storage: Storage,
     app: Option<String>,
     environment: Option<String>,
-    confirm_replicas: Option<usize>,
     defaults: Defaults,
     hook: Option<Hook>,
     redact: Redact,
@@ -62,7 +47,7 @@ impl fmt::Debug for LockManagerBuilder {
     /// The output leaves out the URL, because the URL may contain a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockManagerBuilder")
-            .field("backend", &self.backend)
+            .field("backend", &self.storage.backend)
             .field("app", &self.app)
             .field("environment", &self.environment)
             .field("defaults", &self.defaults)
@@ -71,125 +56,6 @@ impl fmt::Debug for LockManagerBuilder {
 }
 
 impl LockManagerBuilder {
-    /// Stores locks in this backend. Don't set a URL too.
-    pub fn backend(mut self, backend: impl Backend) -> Self {
-        self.backend = Some(Arc::new(backend));
-        #[cfg(feature = "redis")]
-        {
-            self.client = None;
-        }
-        self
-    }
-
-    /// Uses the Redis server that your `redis::Client` connects to, as in [`LockManager::from_client`]. Don't set a URL too.
-    #[cfg(feature = "redis")]
-    pub fn client(mut self, client: &redis::Client) -> Self {
-        self.client = Some(client.clone());
-        self
-    }
-
-    /// Logs in with what `supply` returns, for passwords that are rotated and tokens that expire. Leave the password out of the URL.
-    ///
-    /// The manager calls `supply` for its first connection, when half of the time of [`Credentials::valid_for`] has passed, and when a
-    /// server refuses the credentials. Without `valid_for`, it calls `supply` for each new connection, at most once a second. All servers
-    /// get the same credentials. Connections that are open log in again when the credentials change, so held locks aren't affected.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// use lockruntime::{Credentials, LockManager};
-    ///
-    /// # async fn token_of_your_cloud() -> std::io::Result<String> { Ok(String::new()) }
-    /// async fn credentials() -> std::io::Result<Credentials> {
-    ///     let token = token_of_your_cloud().await?;
-    ///     Ok(Credentials::new("payments", token).valid_for(Duration::from_secs(15 * 60)))
-    /// }
-    ///
-    /// let url = "memory://"; // rediss://host:6379
-    /// let locks = LockManager::builder().url(url).credentials(credentials).build()?;
-    /// # Ok::<(), lockruntime::ConfigError>(())
-    /// ```
-    ///
-    /// - Each call runs on a thread and a tokio runtime of its own, so it can't delay renewals. Tasks that it spawns end with it. To use
-    ///   your own runtime, spawn on its `Handle` and await the result.
-    /// - If `supply` fails, panics or hangs, the manager tries again, and uses the last credentials while they last. Calls that find no
-    ///   connection get a temporary error with the function's name and the text of its error. Don't put secrets into that text.
-    /// - If a call takes longer than 3 s, the next one begins beside it. A call is dropped after 20 s. One that blocks its thread can't
-    ///   be dropped, and at most 8 run at once, so give blocking work a timeout.
-    /// - With `memory://`, `supply` is never called.
-    ///
-    /// For a password in a file you need no function: write `?password_file=/run/secrets/redis` in the URL.
-    #[cfg(feature = "redis")]
-    pub fn credentials<E: fmt::Display>(
-        mut self,
-        supply: impl AsyncFn() -> Result<Credentials, E> + Send + Sync + 'static,
-    ) -> Self {
-        self.credentials = Some(CredentialsSource::function("credentials", supply));
-        self
-    }
-
-    /// Like [`credentials`](Self::credentials), for the sentinels themselves. In a URL, write `?sentinel_password_file=`.
-    #[cfg(feature = "sentinel")]
-    pub fn sentinel_credentials<E: fmt::Display>(
-        mut self,
-        supply: impl AsyncFn() -> Result<Credentials, E> + Send + Sync + 'static,
-    ) -> Self {
-        self.sentinel_credentials =
-            Some(CredentialsSource::function("sentinel_credentials", supply));
-        self
-    }
-
-    /// Certificates for a `rediss://` URL, instead of the files that the URL can name.
-    #[cfg(feature = "tls")]
-    pub fn tls(mut self, tls: TlsSettings) -> Self {
-        self.tls = Some(tls);
-        self
-    }
-
-    /// Stores locks on the servers of this URL, as in [`LockManager::from_url`]. Don't set a backend too. An empty string counts as not
-    /// set. This rule also applies to the other strings of this builder, and to the variables `LOCK_URL`, `LOCK_APP` and `LOCK_ENV`.
-    pub fn url(mut self, url: &str) -> Self {
-        self.url = set(url).map(Ok);
-        self
-    }
-
-    /// Takes the URL from the environment variable `LOCK_URL`, as in [`LockManager::from_env`]. If the variable isn't set,
-    /// [`build`](Self::build) returns an error.
-    ///
-    /// ```no_run
-    /// let wait = std::time::Duration::from_secs(5);
-    /// let locks = lockruntime::LockManager::builder().from_env().wait(wait).build()?;
-    /// # Ok::<(), lockruntime::ConfigError>(())
-    /// ```
-    pub fn from_env(mut self) -> Self {
-        let not_set = || {
-            ConfigError::new(
-                "LOCK_URL is not set, or empty; set it to redis://host:6379, or to memory:// for a single process",
-            )
-        };
-        self.url_of = Some("LOCK_URL");
-        self.url = Some(variable("LOCK_URL").and_then(|url| url.ok_or_else(not_set)));
-        self
-    }
-
-    /// Like [`url`](Self::url), with the source of the URL for errors.
-    #[cfg(feature = "cli")]
-    pub(crate) fn url_of(mut self, source: &'static str, url: &str) -> Self {
-        self.url_of = Some(source);
-        self.url(url)
-    }
-
-    /// Acquires a lock only if at least this many replicas have stored it. Otherwise the lock is released, and the call returns
-    /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the same way: if too few replicas store the
-    /// renewals, the lock is lost when its lease ends. In a URL, write `?confirm_replicas=1`.
-    ///
-    /// This setting works with a single Redis that has replicas, with Sentinel and with Cluster. A failover can still lose the lock if the
-    /// promoted replica hasn't stored the lock. To rule that out, pass the total number of replicas.
-    pub fn confirm_replicas(mut self, replicas: usize) -> Self {
-        self.confirm_replicas = Some(replicas);
-        self
-    }
-
     /// The name of your system. The name is part of every key. All programs that share locks must use the same name. The name can contain
     /// letters, digits, `.`, `_` and `-`. If you don't set it, the manager uses the URL's parameter `app`, or else `LOCK_APP`. Without
     /// either, the name is `"app"`.
@@ -351,64 +217,9 @@ impl LockManagerBuilder {
 
     fn build_with(self, start: Start) -> Result<LockManager, ConfigError> {
         self.check()?;
-        let (backend, defaults) = (self.backend, self.defaults);
-        #[cfg(feature = "redis")]
-        let backend = match (&self.client, &self.credentials) {
-            (Some(client), credentials) => {
-                let backend =
-                    crate::backend::redis::RedisBackend::from_client(client, credentials.clone());
-                Some(Arc::new(backend) as _)
-            }
-            (None, Some(_)) if backend.is_some() => {
-                return Err(ConfigError::new("credentials need a URL or a client"));
-            }
-            (None, _) => backend,
-        };
-        let of_url = |error: ConfigError| match self.url_of {
-            Some(source) => ConfigError::new(format!("{source}: {error}")),
-            None => error,
-        };
-        let mut location = match (&backend, self.url.transpose()?) {
-            (Some(_), Some(_)) => {
-                return Err(ConfigError::new("give a backend or a URL, not both"));
-            }
-            (None, None) => {
-                return Err(ConfigError::new(
-                    "a manager needs a backend or a URL, such as redis://host:6379 or memory://",
-                ));
-            }
-            #[cfg(feature = "tls")]
-            (Some(_), None) if self.tls.is_some() => {
-                return Err(ConfigError::new(
-                    "certificates for TLS need a rediss:// URL",
-                ));
-            }
-            (Some(_), None) => None,
-            (None, Some(url)) => Some(Location::parse(&url).map_err(of_url)?),
-        };
-        #[cfg(feature = "redis")]
-        if let Some(location) = &mut location {
-            location.changing.function = self.credentials;
-        }
-        #[cfg(feature = "sentinel")]
-        if let Some(credentials) = self.sentinel_credentials {
-            let no_url = || ConfigError::new("sentinel_credentials needs a redis+sentinel:// URL");
-            location
-                .as_mut()
-                .ok_or_else(no_url)?
-                .sentinel_changing
-                .function = Some(credentials);
-        }
-        if let Some(replicas) = self.confirm_replicas {
-            let Some(location) = &mut location else {
-                return Err(ConfigError::new("confirm_replicas needs a URL"));
-            };
-            location.confirmed_by(replicas)?;
-        }
-        let named = location.as_ref();
-        let (url_app, url_environment) = named.map_or((None, None), |url| {
-            (url.app.clone(), url.environment.clone())
-        });
+        let defaults = self.defaults;
+        let (backend, url) = self.storage.open()?;
+        let (url_app, url_environment) = url.map_or((None, None), |url| (url.app, url.environment));
         let app = match (self.app, url_app) {
             (Some(app), _) => Some(("app", app)),
             (None, Some(app)) => Some(("lock URL's app", app)),
@@ -422,15 +233,6 @@ impl LockManagerBuilder {
             }
         };
         let naming = Naming::new(app, environment)?;
-        let backend = match (backend, location) {
-            (Some(backend), _) => backend,
-            #[cfg(feature = "tls")]
-            (None, Some(location)) if self.tls.is_some() => {
-                location.backend_with(self.tls.unwrap_or_default())?
-            }
-            (None, Some(location)) => location.backend().map_err(of_url)?,
-            (None, None) => unreachable!("one of the two was given"),
-        };
         let storage = backend.name();
         telemetry::started(&storage, naming.prefix());
         let capabilities = backend.capabilities();
@@ -502,44 +304,5 @@ impl LockManagerBuilder {
             )));
         }
         Ok(())
-    }
-}
-
-/// `None` if the text is empty: shells pass unset variables like this.
-fn set(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
-}
-
-/// The value of an environment variable, without quotes around it; `None` if it is empty or not set.
-pub(super) fn variable(name: &str) -> Result<Option<String>, ConfigError> {
-    match std::env::var(name) {
-        // only white space is a mistake, which the setting's own check names
-        Ok(text) if text.trim().is_empty() => Ok(set(&text)),
-        Ok(text) => Ok(set(typed::unquoted(&text))),
-        Err(std::env::VarError::NotPresent) => Ok(None),
-        Err(std::env::VarError::NotUnicode(_)) => {
-            Err(ConfigError::new(format!("{name} is no text in UTF-8")))
-        }
-    }
-}
-
-#[cfg(all(test, feature = "quorum"))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lease_that_the_backend_does_not_give_is_refused_when_the_manager_is_built() {
-        let build = |seconds| {
-            LockManager::builder()
-                .url("redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3")
-                .lease(Duration::from_secs(seconds))
-                .build()
-        };
-        build(60).unwrap();
-        let error = build(61).unwrap_err().to_string();
-        assert_eq!(
-            error,
-            "the lease 61s is longer than this backend gives; set one of 60s at most"
-        );
     }
 }

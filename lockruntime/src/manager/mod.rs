@@ -9,12 +9,11 @@ mod naming;
 mod once_request;
 pub(crate) mod run;
 mod several;
+mod storage;
+mod storage_settings;
 #[cfg(feature = "sqlx-0_9")]
 pub(crate) mod transaction_request;
-#[cfg(not(fuzzing))]
-mod url;
-#[cfg(fuzzing)]
-pub(crate) mod url;
+mod variable;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -130,20 +129,6 @@ impl LockManager {
     /// [`ConfigError`] if `LOCK_URL` is missing or can't be used.
     pub fn from_env() -> Result<Self, ConfigError> {
         Self::builder().from_env().build()
-    }
-
-    /// A manager for the server of your `redis::Client` (crate `redis`, version 1). The manager copies the client's address, user,
-    /// database, protocol and TLS settings, and opens its own connections. `LOCK_APP` and `LOCK_ENV` work as in
-    /// [`from_env`](Self::from_env).
-    ///
-    /// If the client uses TLS, install a process-wide crypto provider of rustls. Without a provider, every call returns an error.
-    ///
-    /// # Errors
-    ///
-    /// [`ConfigError`] if the client's settings can't be used.
-    #[cfg(feature = "redis")]
-    pub fn from_client(client: &redis::Client) -> Result<Self, ConfigError> {
-        Self::builder().client(client).build()
     }
 
     /// Builds a manager with your own settings.

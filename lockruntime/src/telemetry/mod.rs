@@ -47,10 +47,6 @@ pub(crate) fn observe_here(observer: Arc<Observer>) {
 
 /// Emits an event of the storage. Events of a lock are emitted by its [`Acquisition`](crate::acquisition::Acquisition), which knows the
 /// observer on every thread.
-#[cfg_attr(
-    not(feature = "redis"),
-    expect(dead_code, reason = "only storages with a connection emit events")
-)]
 pub(crate) fn emit(event: &Event<'_>) {
     let observer = OBSERVER.with_borrow(Arc::clone);
     observer.emit(event);

@@ -2,7 +2,7 @@
 //!
 //! One heartbeat keeps all tickets of this process in the queue alive. Its reply has the number of the first ticket in the queue. Numbers
 //! only grow, and only the first ticket gets the lock. So all our tickets with a smaller number no longer wait. A quorum needs more
-//! than numbers: see `backend/quorum/heartbeat.rs`.
+//! than numbers: see `backend/redis/quorum/heartbeat.rs`.
 //!
 //! ```text
 //!          a ticket joins            due

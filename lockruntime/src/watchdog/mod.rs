@@ -23,7 +23,7 @@
 //! | another process | a handoff message | `Thread::receive` |
 //! | either, if that was lost | its next heartbeat | [`KeyQueue::reply`](key_queue::KeyQueue::reply) |
 //!
-//! Then [`Shared::apply`] wakes the caller's task. On a quorum, the next ticket has to acquire the lock itself: see `backend/quorum`.
+//! Then [`Shared::apply`] wakes the caller's task. On a quorum, the next ticket has to acquire the lock itself: see `backend/redis/quorum`.
 
 mod caller;
 mod key_queue;

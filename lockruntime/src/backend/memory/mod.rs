@@ -5,6 +5,7 @@
 //! that request is one of their heartbeats.
 
 mod attempts;
+mod url;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -12,6 +12,8 @@ mod keys;
 mod node;
 mod once;
 mod operating;
+#[cfg(feature = "quorum")]
+pub mod quorum;
 mod recent;
 mod record;
 mod renewal;
@@ -24,6 +26,7 @@ mod server_error;
 mod server_info;
 mod servers;
 mod trial;
+pub(crate) mod url;
 
 use std::fmt;
 use std::pin::pin;
@@ -51,7 +54,6 @@ use recent::{Recent, RecentRelease};
 use renewal::Renewal;
 use replicas::Replicas;
 use script::{Pair, Script, Scripts};
-pub(crate) use servers::Servers;
 
 /// How long a request waits for a connection. A first call gives up after a second, and the reason has to be known before.
 const CONNECT_LIMIT: Duration = Duration::from_millis(900);

@@ -10,14 +10,12 @@ use super::RedisBackend;
 use super::connect::Cluster;
 #[cfg(feature = "sentinel")]
 use super::connect::Sentinels;
-#[cfg(feature = "tls")]
-use super::connect::Trust;
-use super::connect::{Endpoint, Source, Supplier, Topology};
+use super::connect::{Endpoint, Source, Topology};
 use super::replicas::Replicas;
-use crate::credentials::CredentialsSource;
+use crate::credentials::{CredentialsSource, Supplier};
 use crate::error::ConfigError;
 #[cfg(feature = "tls")]
-use crate::tls::{TlsFiles, TlsSettings};
+use crate::tls::{TlsFiles, TlsSettings, Trust};
 
 /// Servers, each with its own URL `redis://user:password@host:port/database`.
 pub(crate) struct Servers {

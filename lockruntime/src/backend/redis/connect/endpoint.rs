@@ -20,12 +20,12 @@ use super::failure::Failure;
 use super::framing::Limited;
 use super::login::{self, Login, Session};
 use super::plain_connection::PlainConnection;
-use super::supplier::Supplier;
-#[cfg(feature = "tls")]
-use super::tls::{Tls, Trust};
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::server_error;
+use crate::credentials::Supplier;
 use crate::health::Finding;
+#[cfg(feature = "tls")]
+use crate::tls::{self, Tls, Trust};
 
 /// The TCP keep-alive of every connection. It finds a dead connection before a call needs it, and stops NAT gateways and load
 /// balancers from dropping an idle one, which they do after a minute or more.
@@ -129,7 +129,7 @@ impl Endpoint {
 
     /// The failure of connections that wait for credentials, if any do.
     pub(in crate::backend::redis) fn awaits_credentials(&self) -> Option<Failure> {
-        self.login.supplier.as_ref()?.awaited()
+        Some(self.login.supplier.as_ref()?.awaited()?.into())
     }
 
     /// Whether user and password can change.
@@ -140,7 +140,7 @@ impl Endpoint {
     /// Waits until there are credentials for a new connection.
     pub(super) async fn prepare(&self) -> Result<(), Failure> {
         match &self.login.supplier {
-            Some(supplier) => supplier.get().await.map(drop),
+            Some(supplier) => supplier.get().await.map(drop).map_err(Failure::from),
             None => Ok(()),
         }
     }
@@ -272,7 +272,10 @@ impl Endpoint {
                 let stream = tcp(host, *port).await?;
                 #[cfg(feature = "tls")]
                 if let Some(tls) = &self.tls {
-                    return Ok(Some(Limited::new(Box::new(tls.secure(stream).await?))));
+                    let failure =
+                        |error| tls::refusal(&error).map_or_else(|| error.into(), Failure::Tls);
+                    let stream = tls.secure(stream).await.map_err(failure)?;
+                    return Ok(Some(Limited::new(Box::new(stream))));
                 }
                 Box::new(stream)
             }

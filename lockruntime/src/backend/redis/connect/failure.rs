@@ -5,19 +5,23 @@ use redis::RedisError;
 use crate::backend::redis::rights::Missing;
 use crate::backend::redis::server_error;
 use crate::backend::{BackendError, BackendErrorKind};
+use crate::credentials::NoCredentials;
 use crate::health::Health;
 
 /// Why an attempt to connect failed.
 #[derive(Clone)]
 pub(in crate::backend::redis) enum Failure {
     /// No reply in time. With `tls` it may be the handshake that got none.
-    NoReply { tls: bool },
+    NoReply {
+        tls: bool,
+    },
     /// An error of the client library or the server.
     Redis(RedisError),
     /// The server or a proxy refused `HELLO`, or `closed` the connection at it.
-    NoHello { closed: bool },
-    /// There are no credentials from their source, or the server refused them. The text names the source.
-    Credentials(BackendErrorKind, String),
+    NoHello {
+        closed: bool,
+    },
+    Credentials(NoCredentials),
     /// The TLS handshake failed.
     #[cfg(feature = "tls")]
     Tls(String),
@@ -65,7 +69,7 @@ impl Failure {
                     "Redis at {address}, or a proxy before it, doesn't support HELLO and RESP3; add ?protocol=2 to the URL"
                 ),
             ),
-            Self::Credentials(kind, reason) => {
+            Self::Credentials(NoCredentials(kind, reason)) => {
                 BackendError::new(kind, format!("no login to Redis at {address}: {reason}"))
             }
             #[cfg(feature = "tls")]
@@ -113,6 +117,12 @@ impl Failure {
 impl From<RedisError> for Failure {
     fn from(error: RedisError) -> Self {
         Self::Redis(error)
+    }
+}
+
+impl From<NoCredentials> for Failure {
+    fn from(reason: NoCredentials) -> Self {
+        Self::Credentials(reason)
     }
 }
 

@@ -9,16 +9,14 @@ use redis::{Cmd, ProtocolVersion, RedisConnectionInfo, RedisError, Value};
 
 use super::connection::Liveness;
 use super::failure::Failure;
-use super::supplier::{Supplied, Supplier};
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::server_error;
 use crate::clock;
+use crate::credentials::{Supplied, Supplier, without_secret};
 
 /// Pauses between attempts to log in again on an open connection, doubling.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LAST_PAUSE: Duration = Duration::from_secs(5);
-/// A shorter password may be a word of any message, and replacing that would show the password.
-const SHORTEST_SECRET: usize = 9;
 
 /// User, password, database and protocol for new connections.
 #[derive(Clone)]
@@ -56,7 +54,7 @@ impl Login {
             }
         }
         if let Some(reason) = refusal(&outcome) {
-            return Err(supplier.refused(&reason));
+            return Err(supplier.refused(&reason).into());
         }
         let connection = outcome?;
         supplier.accepted();
@@ -187,12 +185,4 @@ fn discreet(error: RedisError, settings: &RedisConnectionInfo) -> RedisError {
     let reply = redis::parse_redis_value(format!("-{shown}\r\n").as_bytes());
     let shown = reply.and_then(Value::extract_error).err();
     shown.unwrap_or_else(|| (redis::ErrorKind::AuthenticationFailed, "the login failed").into())
-}
-
-/// A message from outside, without this password.
-pub(super) fn without_secret(text: &str, password: &str) -> String {
-    if password.len() < SHORTEST_SECRET {
-        return text.to_owned();
-    }
-    text.replace(password, "<password>")
 }

@@ -21,9 +21,6 @@ mod sentinel;
 mod strict_proxy;
 mod subscriber;
 mod supervisor;
-mod supplier;
-#[cfg(feature = "tls")]
-mod tls;
 mod topology;
 mod upkeep;
 mod wait_connection;
@@ -39,7 +36,4 @@ pub(super) use runtime_connections::{RuntimeConnections, is_same};
 #[cfg(feature = "sentinel")]
 pub(super) use sentinel::Sentinels;
 pub(super) use supervisor::{Source, Supervisor};
-pub(super) use supplier::Supplier;
-#[cfg(feature = "tls")]
-pub(super) use tls::Trust;
 pub(super) use topology::Topology;

@@ -3,6 +3,7 @@
 //! Files with certificates are read again for each connection. While they don't fit together, the ones before stay in use: a certificate
 //! and its key are rarely replaced in one step.
 
+use std::io;
 use std::sync::{Arc, Mutex};
 
 use tokio::net::TcpStream;
@@ -19,21 +20,16 @@ use tokio_rustls::rustls::{
     crypto,
 };
 
-use super::failure::Failure;
+use super::{TlsFiles, TlsSettings};
 use crate::error::ConfigError;
 use crate::mutex::lock;
-use crate::tls::{TlsFiles, TlsSettings};
 
 /// The trusted certificates and our own, for any server.
 #[derive(Clone)]
-pub(in crate::backend::redis) struct Trust {
+pub(crate) struct Trust {
     loaded: Arc<Mutex<Loaded>>,
     files: Option<Arc<TlsFiles>>,
     /// The host names in the URL.
-    #[cfg_attr(
-        not(any(feature = "cluster", feature = "sentinel")),
-        expect(dead_code, reason = "nobody else announces servers")
-    )]
     names: Arc<[ServerName<'static>]>,
 }
 
@@ -47,7 +43,7 @@ struct Loaded {
 
 /// One server that speaks TLS.
 #[derive(Clone)]
-pub(in crate::backend::redis) struct Tls {
+pub(crate) struct Tls {
     /// The name that the handshake asks for.
     name: ServerName<'static>,
     /// Other names for which its certificate may be.
@@ -103,7 +99,7 @@ impl Loaded {
 
 impl Trust {
     /// `files`: where `settings` came from, if they can change. `hosts` are those of the URL.
-    pub(in crate::backend::redis) fn new<'a>(
+    pub(crate) fn new<'a>(
         settings: TlsSettings,
         files: Option<TlsFiles>,
         hosts: impl Iterator<Item = &'a str>,
@@ -117,7 +113,7 @@ impl Trust {
     }
 
     /// A server of the URL.
-    pub(super) fn server(&self, host: &str) -> Result<Tls, ConfigError> {
+    pub(crate) fn server(&self, host: &str) -> Result<Tls, ConfigError> {
         Ok(Tls {
             name: name_of(host)?,
             others: Vec::new(),
@@ -160,8 +156,7 @@ fn is_host_name(name: &ServerName<'_>) -> bool {
 impl Tls {
     /// A server that a cluster or a sentinel announces. Its certificate may be for `host`, or for a host name in the URL: services announce
     /// IP addresses, and have certificates only for their names.
-    #[cfg(any(feature = "cluster", feature = "sentinel"))]
-    pub(super) fn announced(&self, host: &str) -> Result<Self, ConfigError> {
+    pub(crate) fn announced(&self, host: &str) -> Result<Self, ConfigError> {
         let mut tls = self.trust.server(host)?;
         let others = self.trust.names.iter().filter(|name| **name != tls.name);
         tls.others = others.cloned().collect();
@@ -172,7 +167,7 @@ impl Tls {
         Ok(tls)
     }
 
-    pub(super) async fn secure(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, Failure> {
+    pub(crate) async fn secure(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let Loaded {
             mut config,
             verifier,
@@ -188,16 +183,17 @@ impl Tls {
         TlsConnector::from(config)
             .connect(self.name.clone(), stream)
             .await
-            .map_err(|error| {
-                match error
-                    .get_ref()
-                    .and_then(|inner| inner.downcast_ref::<rustls::Error>())
-                {
-                    Some(refused) => Failure::Tls(refused.to_string()),
-                    None => error.into(),
-                }
-            })
     }
+}
+
+/// Why rustls refused the handshake. `None` if the error is one of the network.
+pub(crate) fn refusal(error: &io::Error) -> Option<String> {
+    Some(
+        error
+            .get_ref()?
+            .downcast_ref::<rustls::Error>()?
+            .to_string(),
+    )
 }
 
 /// Accepts certificates from the authorities, and any certificate that is itself in `tls_ca`.

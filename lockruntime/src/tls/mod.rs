@@ -1,8 +1,11 @@
-//! Certificates for `rediss://`.
+//! Certificates for storages with TLS.
+
+mod trust;
 
 use std::fmt;
 
 use crate::error::ConfigError;
+pub(crate) use trust::{Tls, Trust, refusal};
 
 /// Certificates for `rediss://` as PEM text, for [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls). You can also name files in
 /// the URL: `rediss://host:6380?tls_ca=/etc/ca.pem&tls_cert=/etc/client.pem&tls_key=/etc/client.key`. The manager reads these

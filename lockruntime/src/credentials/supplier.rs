@@ -18,10 +18,9 @@ use std::time::Duration;
 use futures_util::future;
 use tokio::sync::watch;
 
-use super::failure::Failure;
-use crate::backend::BackendErrorKind;
+use super::{Credentials, CredentialsSource, without_secret};
 use crate::clock::{self, Moment};
-use crate::credentials::{Credentials, CredentialsSource};
+use crate::error::BackendErrorKind;
 use crate::health::Finding;
 use crate::telemetry::{self, Event};
 
@@ -39,9 +38,13 @@ const PATIENCE: Duration = Duration::from_millis(200);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
 
+/// There are no credentials from their source, or the server refused them. The text names the source.
+#[derive(Clone)]
+pub(crate) struct NoCredentials(pub(crate) BackendErrorKind, pub(crate) String);
+
 /// The credentials of one call.
-pub(super) struct Supplied {
-    pub(super) credentials: Credentials,
+pub(crate) struct Supplied {
+    pub(crate) credentials: Credentials,
     /// When the call began, and when it returned.
     called: Moment,
     returned: Moment,
@@ -91,25 +94,25 @@ struct State {
 }
 
 /// See the [module](self).
-pub(in crate::backend::redis) struct Supplier {
+pub(crate) struct Supplier {
     source: CredentialsSource,
     state: watch::Sender<State>,
 }
 
 impl Supplier {
-    pub(in crate::backend::redis) fn new(source: CredentialsSource) -> Arc<Self> {
+    pub(crate) fn new(source: CredentialsSource) -> Arc<Self> {
         let state = watch::Sender::default();
         Arc::new(Self { source, state })
     }
 
     /// The latest credentials, unless they have expired. Needs no timer.
-    pub(super) fn latest(&self) -> Option<Arc<Supplied>> {
+    pub(crate) fn latest(&self) -> Option<Arc<Supplied>> {
         let latest = self.state.borrow().latest.clone();
         latest.filter(|latest| !latest.is_expired(clock::now()))
     }
 
     /// Credentials for a new connection.
-    pub(super) async fn get(self: &Arc<Self>) -> Result<Arc<Supplied>, Failure> {
+    pub(crate) async fn get(self: &Arc<Self>) -> Result<Arc<Supplied>, NoCredentials> {
         let Some(latest) = self.latest() else {
             return self.need().await;
         };
@@ -123,10 +126,10 @@ impl Supplier {
     }
 
     /// Credentials for a connection whose server has refused these. They may be the same.
-    pub(super) async fn instead_of(
+    pub(crate) async fn instead_of(
         self: &Arc<Self>,
         refused: &Supplied,
-    ) -> Result<Arc<Supplied>, Failure> {
+    ) -> Result<Arc<Supplied>, NoCredentials> {
         let is_other = |latest: &Arc<Supplied>| !latest.credentials.is_same(&refused.credentials);
         if let Some(other) = self.latest().filter(is_other) {
             return Ok(other);
@@ -136,7 +139,7 @@ impl Supplier {
     }
 
     /// A server has refused these on an open connection, which goes on with its old login. Asks for others.
-    pub(super) async fn not_renewed(self: &Arc<Self>, refused: &Supplied, reason: &str) {
+    pub(crate) async fn not_renewed(self: &Arc<Self>, refused: &Supplied, reason: &str) {
         self.state.send_modify(|state| {
             if (state.latest.as_deref()).is_some_and(|latest| std::ptr::eq(latest, refused)) {
                 state.miss();
@@ -147,7 +150,7 @@ impl Supplier {
     }
 
     /// A server has accepted a login.
-    pub(super) fn accepted(&self) {
+    pub(crate) fn accepted(&self) {
         self.state.send_modify(|state| {
             (state.accepted, state.misses, state.is_missed) = (true, 0, false);
             state.refusal = None;
@@ -156,13 +159,13 @@ impl Supplier {
 
     /// The failure that a server refuses the newest credentials. It passes if the source has worked before: the server's password may
     /// have changed a moment before the source's.
-    pub(super) fn refused(&self, reason: &str) -> Failure {
+    pub(crate) fn refused(&self, reason: &str) -> NoCredentials {
         let kind = if self.state.borrow().accepted {
             BackendErrorKind::NotReady
         } else {
             BackendErrorKind::Permission
         };
-        Failure::Credentials(kind, self.refusal(reason))
+        NoCredentials(kind, self.refusal(reason))
     }
 
     fn refusal(&self, reason: &str) -> String {
@@ -171,7 +174,7 @@ impl Supplier {
     }
 
     /// Completes when the latest credentials aren't these. Needs no timer.
-    pub(super) async fn other_than(&self, used: &Supplied) -> Arc<Supplied> {
+    pub(crate) async fn other_than(&self, used: &Supplied) -> Arc<Supplied> {
         let mut changes = self.state.subscribe();
         loop {
             let latest = changes.borrow_and_update().latest.clone();
@@ -184,13 +187,13 @@ impl Supplier {
     }
 
     /// The failure of connections that wait for credentials, if any do.
-    pub(super) fn awaited(&self) -> Option<Failure> {
+    pub(crate) fn awaited(&self) -> Option<NoCredentials> {
         let needed = self.state.borrow().needed;
         needed.then(|| self.failure())
     }
 
-    fn failure(&self) -> Failure {
-        Failure::Credentials(BackendErrorKind::NotReady, self.why_none())
+    fn failure(&self) -> NoCredentials {
+        NoCredentials(BackendErrorKind::NotReady, self.why_none())
     }
 
     fn why_none(&self) -> String {
@@ -202,7 +205,7 @@ impl Supplier {
     }
 
     /// The finding that credentials can't be renewed at the moment.
-    pub(super) fn finding(&self) -> Option<Finding> {
+    pub(crate) fn finding(&self) -> Option<Finding> {
         let (fails, refusal) = {
             let state = self.state.borrow();
             let hangs = |since| clock::now().since(since) >= OVERLAP;
@@ -217,7 +220,7 @@ impl Supplier {
     }
 
     /// Renews the credentials in time, forever. Emits one event each time that this stops working. Several may run at once.
-    pub(super) async fn keep_fresh(self: &Arc<Self>, address: &str) {
+    pub(crate) async fn keep_fresh(self: &Arc<Self>, address: &str) {
         let mut changes = self.state.subscribe();
         loop {
             let due = changes.borrow_and_update().renew_at(self.source.interval);
@@ -247,7 +250,7 @@ impl Supplier {
         }
     }
 
-    async fn need(self: &Arc<Self>) -> Result<Arc<Supplied>, Failure> {
+    async fn need(self: &Arc<Self>) -> Result<Arc<Supplied>, NoCredentials> {
         self.state.send_modify(|state| state.needed = true);
         self.call().await.ok_or_else(|| self.failure())
     }
@@ -327,7 +330,7 @@ impl Supplier {
                 }
                 Err(reason) => {
                     let secret = before.map_or("", |before| &before.password);
-                    state.failure = Some(super::login::without_secret(&reason, secret));
+                    state.failure = Some(without_secret(&reason, secret));
                     state.misses = state.misses.saturating_add(1);
                 }
             }

@@ -1,5 +1,7 @@
 //! User and password that change while the program runs.
 
+mod supplier;
+
 use std::fmt;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -7,11 +9,15 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use crate::clock;
+use crate::error::ConfigError;
+pub(crate) use supplier::{NoCredentials, Supplied, Supplier};
 
 /// How often a password file is read for the connections that are open.
 const FILE_INTERVAL: Duration = Duration::from_secs(5);
+/// A shorter password may be a word of any message, and replacing that would show the password.
+const SHORTEST_SECRET: usize = 9;
 
-/// User and password for Redis, and how long they last. The function of
+/// User and password for the storage, and how long they last. The function of
 /// [`LockManagerBuilder::credentials`](crate::LockManagerBuilder::credentials) returns them. `Debug` shows neither.
 ///
 /// ```
@@ -126,9 +132,40 @@ impl CredentialsSource {
         })
     }
 
+    /// The only source of a password that can change. `is_fixed`: the URL contains a password. `file`: the name of the URL's parameter
+    /// for a password file, and its value.
+    pub(crate) fn only(
+        is_fixed: bool,
+        (parameter, file): (&str, Option<&str>),
+        function: Option<&Self>,
+    ) -> Result<Option<Self>, ConfigError> {
+        let twice = |one: &str, other: &str| {
+            Err(ConfigError::new(format!(
+                "the password is given twice, by {one} and by {other}; remove one of them"
+            )))
+        };
+        match (file, function) {
+            (Some(_), Some(function)) => twice(parameter, &function.name),
+            (Some(_), None) if is_fixed => twice("the lock URL", parameter),
+            (None, Some(function)) if is_fixed => twice("the lock URL", &function.name),
+            (Some(path), None) => Self::file(parameter, path)
+                .map(Some)
+                .map_err(ConfigError::new),
+            (None, function) => Ok(function.cloned()),
+        }
+    }
+
     pub(crate) fn call(&self) -> Call<'_> {
         self.function.call()
     }
+}
+
+/// A message from outside, without this password.
+pub(crate) fn without_secret(text: &str, password: &str) -> String {
+    if password.len() < SHORTEST_SECRET {
+        return text.to_owned();
+    }
+    text.replace(password, "<password>")
 }
 
 /// The password in a file's text, without what editors and `echo` add.

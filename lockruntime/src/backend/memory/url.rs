@@ -1,0 +1,15 @@
+//! `memory://`, which has no settings.
+
+use super::MemoryBackend;
+use crate::error::ConfigError;
+use crate::lock_url::{self, LockUrl};
+
+impl MemoryBackend {
+    pub(crate) fn from_url(url: &LockUrl) -> Result<Self, ConfigError> {
+        url.check()?;
+        match url.parameters.first() {
+            Some((name, _)) => Err(lock_url::unknown_parameter(name, &[], false)),
+            None => Ok(Self::new()),
+        }
+    }
+}

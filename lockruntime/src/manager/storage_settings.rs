@@ -1,0 +1,177 @@
+//! The builder's settings for the storage.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::LockManagerBuilder;
+use super::variable::{set, variable};
+use crate::backend::Backend;
+use crate::credentials::{Credentials, CredentialsSource};
+use crate::error::ConfigError;
+#[cfg(feature = "tls")]
+use crate::tls::TlsSettings;
+
+impl LockManagerBuilder {
+    /// Stores locks in this backend. Don't set a URL too.
+    pub fn backend(mut self, backend: impl Backend) -> Self {
+        self.storage.backend = Some(Arc::new(backend));
+        #[cfg(feature = "redis")]
+        {
+            self.storage.client = None;
+        }
+        self
+    }
+
+    /// Uses the Redis server that your `redis::Client` connects to, as in [`LockManager::from_client`](crate::LockManager::from_client). Don't set a URL too.
+    #[cfg(feature = "redis")]
+    pub fn client(mut self, client: &redis::Client) -> Self {
+        self.storage.client = Some(client.clone());
+        self
+    }
+
+    /// Logs in with what `supply` returns, for passwords that are rotated and tokens that expire. Leave the password out of the URL.
+    ///
+    /// The manager calls `supply` for its first connection, when half of the time of [`Credentials::valid_for`] has passed, and when a
+    /// server refuses the credentials. Without `valid_for`, it calls `supply` for each new connection, at most once a second. All servers
+    /// get the same credentials. Connections that are open log in again when the credentials change, so held locks aren't affected.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use lockruntime::{Credentials, LockManager};
+    ///
+    /// # async fn token_of_your_cloud() -> std::io::Result<String> { Ok(String::new()) }
+    /// async fn credentials() -> std::io::Result<Credentials> {
+    ///     let token = token_of_your_cloud().await?;
+    ///     Ok(Credentials::new("payments", token).valid_for(Duration::from_secs(15 * 60)))
+    /// }
+    ///
+    /// let url = "memory://"; // rediss://host:6379
+    /// let locks = LockManager::builder().url(url).credentials(credentials).build()?;
+    /// # Ok::<(), lockruntime::ConfigError>(())
+    /// ```
+    ///
+    /// - Each call runs on a thread and a tokio runtime of its own, so it can't delay renewals. Tasks that it spawns end with it. To use
+    ///   your own runtime, spawn on its `Handle` and await the result.
+    /// - If `supply` fails, panics or hangs, the manager tries again, and uses the last credentials while they last. Calls that find no
+    ///   connection get a temporary error with the function's name and the text of its error. Don't put secrets into that text.
+    /// - If a call takes longer than 3 s, the next one begins beside it. A call is dropped after 20 s. One that blocks its thread can't
+    ///   be dropped, and at most 8 run at once, so give blocking work a timeout.
+    /// - With `memory://`, `supply` is never called.
+    ///
+    /// For a password in a file you need no function: write `?password_file=/run/secrets/redis` in the URL.
+    pub fn credentials<E: fmt::Display>(
+        mut self,
+        supply: impl AsyncFn() -> Result<Credentials, E> + Send + Sync + 'static,
+    ) -> Self {
+        self.storage.credentials = Some(CredentialsSource::function("credentials", supply));
+        self
+    }
+
+    /// Like [`credentials`](Self::credentials), for the sentinels themselves. In a URL, write `?sentinel_password_file=`.
+    #[cfg(feature = "sentinel")]
+    pub fn sentinel_credentials<E: fmt::Display>(
+        mut self,
+        supply: impl AsyncFn() -> Result<Credentials, E> + Send + Sync + 'static,
+    ) -> Self {
+        self.storage.sentinel_credentials =
+            Some(CredentialsSource::function("sentinel_credentials", supply));
+        self
+    }
+
+    /// Certificates for a `rediss://` URL, instead of the files that the URL can name.
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: TlsSettings) -> Self {
+        self.storage.tls = Some(tls);
+        self
+    }
+
+    /// Stores locks on the servers of this URL, as in [`LockManager::from_url`](crate::LockManager::from_url). Don't set a backend too. An empty string counts as not
+    /// set. This rule also applies to the other strings of this builder, and to the variables `LOCK_URL`, `LOCK_APP` and `LOCK_ENV`.
+    pub fn url(mut self, url: &str) -> Self {
+        self.storage.url = set(url).map(Ok);
+        self
+    }
+
+    /// Takes the URL from the environment variable `LOCK_URL`, as in [`LockManager::from_env`](crate::LockManager::from_env). If the variable isn't set,
+    /// [`build`](Self::build) returns an error.
+    ///
+    /// ```no_run
+    /// let wait = std::time::Duration::from_secs(5);
+    /// let locks = lockruntime::LockManager::builder().from_env().wait(wait).build()?;
+    /// # Ok::<(), lockruntime::ConfigError>(())
+    /// ```
+    pub fn from_env(mut self) -> Self {
+        let not_set = || {
+            ConfigError::new(
+                "LOCK_URL is not set, or empty; set it to redis://host:6379, or to memory:// for a single process",
+            )
+        };
+        self.storage.url_of = Some("LOCK_URL");
+        self.storage.url = Some(variable("LOCK_URL").and_then(|url| url.ok_or_else(not_set)));
+        self
+    }
+
+    /// Creates the backend, and drops it before it connects.
+    #[cfg(fuzzing)]
+    pub(crate) fn open_storage(self) -> Result<(), ConfigError> {
+        self.storage.open().map(drop)
+    }
+
+    /// Like [`url`](Self::url), with the source of the URL for errors.
+    #[cfg(feature = "cli")]
+    pub(crate) fn url_of(mut self, source: &'static str, url: &str) -> Self {
+        self.storage.url_of = Some(source);
+        self.url(url)
+    }
+
+    /// Acquires a lock only if at least this many replicas have stored it. Otherwise the lock is released, and the call returns
+    /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the same way: if too few replicas store the
+    /// renewals, the lock is lost when its lease ends. In a URL, write `?confirm_replicas=1`.
+    ///
+    /// This setting works with a single Redis that has replicas, with Sentinel and with Cluster. A failover can still lose the lock if the
+    /// promoted replica hasn't stored the lock. To rule that out, pass the total number of replicas.
+    pub fn confirm_replicas(mut self, replicas: usize) -> Self {
+        self.storage.confirm_replicas = Some(replicas);
+        self
+    }
+}
+
+impl super::LockManager {
+    /// A manager for the server of your `redis::Client` (crate `redis`, version 1). The manager copies the client's address, user,
+    /// database, protocol and TLS settings, and opens its own connections. `LOCK_APP` and `LOCK_ENV` work as in
+    /// [`from_env`](Self::from_env).
+    ///
+    /// If the client uses TLS, install a process-wide crypto provider of rustls. Without a provider, every call returns an error.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if the client's settings can't be used.
+    #[cfg(feature = "redis")]
+    pub fn from_client(client: &redis::Client) -> Result<Self, ConfigError> {
+        Self::builder().client(client).build()
+    }
+}
+
+#[cfg(all(test, feature = "quorum"))]
+mod tests {
+    use std::time::Duration;
+
+    use crate::manager::LockManager;
+
+    #[test]
+    fn a_lease_that_the_backend_does_not_give_is_refused_when_the_manager_is_built() {
+        let build = |seconds| {
+            LockManager::builder()
+                .url("redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3")
+                .lease(Duration::from_secs(seconds))
+                .build()
+        };
+        build(60).unwrap();
+        let error = build(61).unwrap_err().to_string();
+        assert_eq!(
+            error,
+            "the lease 61s is longer than this backend gives; set one of 60s at most"
+        );
+    }
+}
