@@ -105,6 +105,7 @@
 mod acquisition;
 mod argument;
 pub mod backend;
+mod backoff;
 mod blocking;
 #[cfg(feature = "cli")]
 #[doc(hidden)]

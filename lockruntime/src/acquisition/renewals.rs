@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use crate::backoff::Backoff;
 use crate::clock::Moment;
 use crate::lease::Lease;
 
@@ -19,8 +20,8 @@ const LAST_RETRY: Duration = Duration::from_millis(500);
 
 /// The pause after a number of failed attempts. It doubles from 20 ms to half a second, and is at most a sixth of the lease.
 pub(super) fn retry_pause(tries: u8, lease: Duration) -> Duration {
-    let pause = FIRST_RETRY * 2_u32.pow(u32::from(tries.min(5)));
-    pause.min(LAST_RETRY).min((lease / 6).max(FIRST_RETRY))
+    let longest = (lease / 6).clamp(FIRST_RETRY, LAST_RETRY);
+    Backoff::new(FIRST_RETRY, longest).after(tries.into())
 }
 
 /// Counts how often the function has extended the lock. Times can't say which renewal belongs to an extension, because threads read the

@@ -15,6 +15,7 @@ use super::{
 use crate::backend::{
     AcquireReply, Acquired, BackendError, BackendErrorKind, Handoff, Released, Renewed, Withdrawn,
 };
+use crate::backoff::Backoff;
 use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
 use crate::lease::Lease;
@@ -712,7 +713,7 @@ impl<'a> Step<'a> {
             // a server that is too busy to reply doesn't get more requests because of that
             interval.saturating_sub(self.now.since(sent))
         } else {
-            (SHORTEST_PAUSE * 2_u32.pow(u32::from(tries.min(8)))).min(interval)
+            Backoff::new(SHORTEST_PAUSE, interval).after(tries.min(8).into())
         };
         let pause = pause.mul_f64(1.0 - self.acquisition.ticket.share() / 4.0);
         // a waiting ticket keeps its place, and a heartbeat shows whether it needs another request

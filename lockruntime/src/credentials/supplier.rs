@@ -19,6 +19,7 @@ use futures_util::future;
 use tokio::sync::watch;
 
 use super::{Credentials, CredentialsSource, without_secret};
+use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::error::BackendErrorKind;
 use crate::health::Finding;
@@ -361,7 +362,7 @@ impl State {
 /// One miss is an ordinary rotation.
 fn pause_after(misses: u32) -> Duration {
     match misses.checked_sub(2) {
-        Some(more) => (FIRST_PAUSE * 2_u32.pow(more.min(8))).min(LAST_PAUSE),
+        Some(more) => Backoff::new(FIRST_PAUSE, LAST_PAUSE).after(more),
         None => Duration::ZERO,
     }
 }

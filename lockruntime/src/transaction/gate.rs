@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::connection::in_time;
 use super::statements::{self, RowId};
 use super::{Database, failure};
+use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold};
@@ -12,8 +13,7 @@ use crate::options::{Mode, SHORTEST_LEASE};
 use crate::telemetry::Event;
 
 /// The first pause between two tries. Usually the last holder's rollback is just on its way.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
 /// The longest time before an eviction.
 const LONGEST_GRACE: Duration = Duration::from_secs(10);
 /// The longest time before a call that settles evicts. The idle transaction is most likely its own, which nobody will end.
@@ -23,7 +23,7 @@ const GRACE_TO_SETTLE: Duration = Duration::from_secs(1);
 pub(super) struct GateWait<'a> {
     lock: &'a HeldLock,
     database: &'a Database,
-    pause: Duration,
+    pauses: Backoff,
     /// The place of the key that blocks the call, and since when it does, or when the call last evicted.
     blocked: Option<(usize, Moment)>,
 }
@@ -33,14 +33,13 @@ impl<'a> GateWait<'a> {
         Self {
             lock,
             database,
-            pause: FIRST_PAUSE,
+            pauses: PAUSES,
             blocked: None,
         }
     }
 
     pub(super) async fn pause(&mut self) {
-        clock::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        clock::sleep(self.pauses.advance()).await;
     }
 
     /// Waits until the next try to enter is due. `place` is that of the blocked key.
@@ -76,7 +75,7 @@ impl<'a> GateWait<'a> {
 
     async fn evict(&mut self, key: &KeyHold, only_idle: bool) -> Result<(), LockError> {
         let (acquisition, pool) = (&key.acquisition, &self.database.pool);
-        (self.blocked, self.pause) = (None, FIRST_PAUSE);
+        (self.blocked, self.pauses) = (None, PAUSES);
         // A renewal shows that the other transaction isn't a later holder's. A lease that must not grow can only be checked here.
         if acquisition.spec.watchdog {
             self.lock.extend(SHORTEST_LEASE).await?;

@@ -11,12 +11,12 @@ use super::connection::Liveness;
 use super::failure::Failure;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::server_error;
+use crate::backoff::Backoff;
 use crate::clock;
 use crate::credentials::{Supplied, Supplier, without_secret};
 
-/// Pauses between attempts to log in again on an open connection, doubling.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LAST_PAUSE: Duration = Duration::from_secs(5);
+/// Pauses between attempts to log in again on an open connection.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// User, password, database and protocol for new connections.
 #[derive(Clone)]
@@ -122,7 +122,7 @@ impl Session {
 
     /// Logs in again whenever there are other credentials, until the connection ends. A refused `AUTH` leaves the old login as it is.
     pub(super) async fn keep(mut self, mut connection: MultiplexedConnection, liveness: &Liveness) {
-        let mut pause = FIRST_PAUSE;
+        let mut pauses = PAUSES;
         loop {
             let (supplier, newer) = self.newer().await;
             let (old, new) = (
@@ -136,14 +136,13 @@ impl Session {
             let reply = connection.send_packed_command(&auth).await;
             let Err(error) = reply.and_then(Value::extract_error) else {
                 supplier.accepted();
-                (self.used, pause) = (Some(newer), FIRST_PAUSE);
+                (self.used, pauses) = (Some(newer), PAUSES);
                 continue;
             };
             let Some(reason) = server_error::message(&discreet(error, &new)) else {
                 return liveness.suspect();
             };
-            clock::sleep(pause).await;
-            pause = (pause * 2).min(LAST_PAUSE);
+            clock::sleep(pauses.advance()).await;
             supplier.not_renewed(&newer, &reason).await;
         }
     }

@@ -27,14 +27,14 @@ use super::connection::Connection;
 use super::topology::Topology;
 use crate::backend::BackendError;
 use crate::backend::redis::server_error;
+use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 
 /// After this many attempts a redirection is followed only after a pause: servers may redirect in a circle.
 #[cfg(feature = "cluster")]
 const FAST_RETRIES: u32 = 3;
 /// Pauses between attempts, doubling.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LAST_PAUSE: Duration = Duration::from_millis(160);
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(160));
 
 /// The route of one call. See the [module](self).
 pub(in crate::backend::redis) struct Route<'a> {
@@ -178,7 +178,7 @@ impl<'a> Route<'a> {
 
     /// Returns `false` if the time limit would end during the pause.
     async fn pause(&mut self) -> bool {
-        let pause = (FIRST_PAUSE * 2_u32.pow(self.retries.min(8))).min(LAST_PAUSE);
+        let pause = PAUSES.after(self.retries);
         self.retries += 1;
         if self.time_left() <= pause {
             return false;

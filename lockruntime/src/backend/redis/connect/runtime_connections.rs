@@ -34,6 +34,7 @@ use super::failure::Failure;
 use super::login::Session;
 use super::supervisor::LONGEST_ATTEMPT;
 use crate::backend::redis::server_error;
+use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 
@@ -61,7 +62,7 @@ struct RuntimeEntry<D> {
     /// How many frequent calls there were in a row.
     calls: u32,
     own: Option<OwnConnection<D>>,
-    pause: Duration,
+    pauses: Backoff,
     /// No attempt to connect before this.
     next_attempt: Moment,
 }
@@ -119,7 +120,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
                     last_call: Moment::ZERO,
                     calls: 0,
                     own: None,
-                    pause: FIRST_PAUSE,
+                    pauses: Backoff::new(FIRST_PAUSE, LAST_PAUSE),
                     next_attempt: Moment::ZERO,
                 });
             }
@@ -160,8 +161,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
                 end: EndOnDrop(Arc::clone(&end)),
             });
             // reset when this attempt succeeds
-            entry.next_attempt = now + entry.pause;
-            entry.pause = (entry.pause * 2).min(LAST_PAUSE);
+            entry.next_attempt = now + entry.pauses.advance();
             (end, old)
         };
         drop(old);
@@ -233,7 +233,7 @@ impl<D: Clone + Send + Sync + 'static> KeepOpen<D> {
             && let Some(own) = entry.own.as_mut().filter(|own| self.keeps(own))
         {
             own.open = Some((connection, made));
-            entry.pause = FIRST_PAUSE;
+            entry.pauses.reset();
             entry.next_attempt = own.since + LEAST_PAUSE;
         }
     }

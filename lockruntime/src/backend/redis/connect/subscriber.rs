@@ -19,6 +19,7 @@ use super::failure::Failure;
 use super::login::Session;
 use crate::backend::Notifier;
 use crate::backend::redis::{reply, rights, server_error};
+use crate::backoff::Backoff;
 use crate::clock;
 
 /// How often a second connection is checked with `PING`, and how long the reply may take.
@@ -155,13 +156,13 @@ struct Second {
 }
 
 async fn keep_trying(endpoint: &Endpoint, channel: &str) -> Second {
-    let mut pause = FIRST_PAUSE;
+    // the caller has made the first pause
+    let mut pauses = Backoff::new(FIRST_PAUSE * 2, LAST_PAUSE);
     loop {
         if let Some(Ok(second)) = clock::within(CHECK, open_second(endpoint, channel)).await {
             return second;
         }
-        pause = (pause * 2).min(LAST_PAUSE);
-        clock::sleep(pause).await;
+        clock::sleep(pauses.advance()).await;
     }
 }
 

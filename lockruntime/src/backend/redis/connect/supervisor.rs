@@ -43,6 +43,7 @@ use super::watchers::Watchers;
 use super::{health_check, upkeep};
 use crate::backend::redis::{info, reply, rights, server_error};
 use crate::backend::{BackendError, Notifier};
+use crate::backoff::Backoff;
 use crate::clock::{self, Moment, millis_up};
 use crate::health::Finding;
 use crate::options::SLOW_ROUND_TRIP;
@@ -54,10 +55,11 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
+const PAUSES: Backoff = Backoff::new(FIRST_PAUSE, LAST_PAUSE);
 /// Invariant 4: a connection that lasts this long has worked.
 const SHORT_LIFE: Duration = Duration::from_secs(1);
-/// The first and the longest pause before a long round trip is measured again.
-const MEASURING_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The pauses before a long round trip is measured again.
+const MEASURING_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Keeps one connection open. See the [module](self).
 pub(in crate::backend::redis) struct Supervisor {
@@ -272,7 +274,7 @@ impl Supervisor {
     }
 
     async fn supervise(&self, channel: &str, notifier: &Notifier) {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = PAUSES;
         // `None` if the last connection has worked
         let mut pause_after_short_life = None;
         let mut current: Option<Current> = None;
@@ -312,7 +314,7 @@ impl Supervisor {
             self.state
                 .send_replace(ConnectionState::Up(Arc::clone(&connection)));
             self.emit_reached();
-            pause = FIRST_PAUSE;
+            pause.reset();
             if let Some(old) = &current {
                 old.liveness.replaced();
                 notifier.reconnected();
@@ -347,7 +349,7 @@ impl Supervisor {
             // invariant 4
             match &mut pause_after_short_life {
                 _ if clock::now().since(opened) >= SHORT_LIFE => pause_after_short_life = None,
-                None => pause_after_short_life = Some(FIRST_PAUSE),
+                None => pause_after_short_life = Some(PAUSES),
                 Some(pause) => {
                     let pausing = self.pause(pause, future::pending::<()>());
                     self.while_following(Some(new), pausing).await;
@@ -385,18 +387,17 @@ impl Supervisor {
     }
 
     /// Waits before the next attempt, unless an earlier one succeeds meanwhile.
-    async fn pause<T>(&self, pause: &mut Duration, earlier: impl Future<Output = T>) -> Option<T> {
+    async fn pause<T>(&self, pause: &mut Backoff, earlier: impl Future<Output = T>) -> Option<T> {
+        let pause = pause.advance();
         let pausing = async {
             clock::sleep(FIRST_PAUSE).await;
             // a caller that waits for a connection ends the pause, but not the first part of it
-            let _ = clock::within(*pause - FIRST_PAUSE, self.demand.notified()).await;
+            let _ = clock::within(pause - FIRST_PAUSE, self.demand.notified()).await;
         };
-        let connected = match future::select(pin!(earlier), pin!(pausing)).await {
+        match future::select(pin!(earlier), pin!(pausing)).await {
             Either::Left((connected, _)) => Some(connected),
             Either::Right(_) => None,
-        };
-        *pause = (*pause * 2).min(LAST_PAUSE);
-        connected
+        }
     }
 
     /// Runs `work`. If another server becomes the master meanwhile, retires the current connection at once, because everything that
@@ -473,10 +474,9 @@ impl Supervisor {
         channel: &str,
         notifier: &Notifier,
     ) {
-        let (mut pause, longest) = MEASURING_PAUSES;
+        let mut pauses = MEASURING_PAUSES;
         while connection.is_slow() {
-            clock::sleep(pause).await;
-            pause = (pause * 2).min(longest);
+            clock::sleep(pauses.advance()).await;
             let ([unknown_script, _], sent) = (self.rights_requests(channel), clock::now());
             // any other error may come from a proxy on the way
             if let Err(error) = connection.send(&unknown_script).await

@@ -27,6 +27,7 @@ use super::tally::{Tally, Verdict, majority};
 use super::{FORGETS, Quorum, next_token};
 use crate::backend::redis::{Node, NodeReply};
 use crate::backend::{AcquireReply, AcquireRequest, Acquired, BackendError, BackendErrorKind};
+use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::identity;
 use crate::options::Mode;
@@ -34,8 +35,7 @@ use crate::token::{FencingToken, OwnerToken};
 
 /// If several callers tried at the same time and none has a majority, each waits for a random part of this time, so that one of them comes
 /// first. It doubles.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LAST_PAUSE: Duration = Duration::from_millis(25);
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(25));
 /// A node that has been without data for less than this may be one of a new quorum.
 const JUST_STARTED: Duration = Duration::from_secs(1);
 const SLOWEST_START: Duration = Duration::from_secs(10);
@@ -179,11 +179,10 @@ impl Quorum {
             self.connect(until).await?;
         }
         let arrival = self.arrival(request);
-        let mut longest = FIRST_PAUSE;
+        let mut pauses = PAUSES;
         loop {
             let (token, votes) = self.attempt(request, arrival, until).await;
-            let pause = longest.mul_f64(identity::spread());
-            longest = (longest * 2).min(LAST_PAUSE);
+            let pause = pauses.advance().mul_f64(identity::spread());
             // a request at the last moment would get no reply in time
             let has_time = clock::now() + pause + request.valid / 4 < until;
             if votes.has_data {

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::background::Background;
 use crate::backend::redis::Node;
+use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 use crate::options::LONGEST_PRESENCE;
@@ -134,7 +135,7 @@ impl Cleaner {
     }
 
     async fn run(&self) {
-        let mut pause = FIRST_PAUSE;
+        let mut pauses = Backoff::new(FIRST_PAUSE, LAST_PAUSE);
         loop {
             let mut jobs = match self.next() {
                 CleanerStep::Release(jobs) => jobs,
@@ -151,7 +152,7 @@ impl Cleaner {
             };
             match replied {
                 Ok(again) => {
-                    pause = FIRST_PAUSE;
+                    pauses.reset();
                     let rest = join_all(jobs.into_iter().map(|job| self.release(job))).await;
                     let rest = rest.into_iter().filter_map(|job| job.unwrap_or_else(Some));
                     lock(&self.work).jobs.extend(again.into_iter().chain(rest));
@@ -161,8 +162,7 @@ impl Cleaner {
                     lock(&self.work).jobs.extend([job].into_iter().chain(jobs));
                     clock::sleep(FIRST_PAUSE).await;
                     // a new leftover may mean that the node can be reached again
-                    clock::within(pause - FIRST_PAUSE, self.news.notified()).await;
-                    pause = (pause * 2).min(LAST_PAUSE);
+                    clock::within(pauses.advance() - FIRST_PAUSE, self.news.notified()).await;
                 }
             }
         }

@@ -34,6 +34,7 @@ use super::supervisor::{Source, Supervisor};
 use super::topology::Addressed;
 use super::watchers::Watchers;
 use crate::backend::{BackendError, BackendErrorKind, Notification, Notifier};
+use crate::backoff::Backoff;
 use crate::clock;
 use crate::health::{Finding, Health};
 use crate::mutex::lock;
@@ -208,19 +209,19 @@ impl Cluster {
     }
 
     async fn keep_map(&self, notifier: &Notifier) {
-        let mut pause = FIRST_PAUSE;
+        let mut pauses = Backoff::new(FIRST_PAUSE, LAST_PAUSE);
         loop {
             let known = self.slots.borrow().servers();
             match self.probe.query(&known, &self.server).await {
                 Ok(found) => {
                     *lock(&self.failure) = None;
                     if self.learn(found, notifier) {
-                        pause = FIRST_PAUSE;
+                        pauses.reset();
                     }
                 }
                 Err(failure) => *lock(&self.failure) = Some(failure),
             }
-            clock::sleep(pause).await;
+            clock::sleep(pauses.advance()).await;
             // read it often only while a call requested it or a master is unreachable: waiters of that master depend on it
             let masters = self.slots.borrow().masters();
             let is_down = lock(&self.members)
@@ -230,12 +231,10 @@ impl Cluster {
             let requested = clock::within(limit, self.refresh.notified())
                 .await
                 .is_some();
-            pause = if requested || is_down {
-                (pause * 2).min(LAST_PAUSE)
-            } else {
+            if !requested && !is_down {
                 self.stop_unused();
-                FIRST_PAUSE
-            };
+                pauses.reset();
+            }
         }
     }
 
