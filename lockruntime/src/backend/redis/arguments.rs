@@ -4,36 +4,11 @@ use redis::{Cmd, RedisWrite};
 
 use super::connect::Connection;
 use super::record;
+use super::text::Text;
 use crate::backend::{AcquireRequest, ReleaseRequest, WithdrawRequest};
 use crate::clock::millis_up;
 use crate::options::Mode;
 use crate::token::{Digits, OwnerToken};
-
-/// The text of an argument, written in parts. With `write!` this would take most of the time of a call.
-#[derive(Default)]
-pub(super) struct Text(pub(super) String);
-
-impl Text {
-    /// Room for a record.
-    fn long() -> Self {
-        Self(String::with_capacity(512))
-    }
-
-    pub(super) fn add(&mut self, text: &str) -> &mut Self {
-        self.0.push_str(text);
-        self
-    }
-
-    pub(super) fn number(&mut self, number: impl itoa::Integer) -> &mut Self {
-        self.add(itoa::Buffer::new().format(number))
-    }
-
-    /// Adds it to the command, and begins the next argument.
-    pub(super) fn end(&mut self, command: &mut Cmd) {
-        command.write_arg(self.0.as_bytes());
-        self.0.clear();
-    }
-}
 
 pub(super) fn number(number: impl itoa::Integer, command: &mut Cmd) {
     command.write_arg(itoa::Buffer::new().format(number).as_bytes());

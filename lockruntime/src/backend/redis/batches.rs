@@ -138,7 +138,7 @@ impl RedisShared {
         let parts = (called.await.map_err(|no| no.error)).and_then(|(connection, value)| {
             let read = reply::heartbeat(&value).filter(|(_, parts)| parts.len() == requests.len());
             let (now, parts) = read.ok_or_else(|| connection.unreadable_reply())?;
-            connection.set_server_time(now, clock::now());
+            connection.clock.set(now, clock::now());
             Ok(parts)
         });
         if let Err(error) = &parts

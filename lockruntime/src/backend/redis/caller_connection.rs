@@ -94,7 +94,7 @@ impl RedisCallerConnection {
 
 impl CallerConnection for RedisCallerConnection {
     fn last_execution(&self, valid: Duration) -> u64 {
-        self.connection.server_now() + millis_up(valid)
+        self.connection.clock.now() + millis_up(valid)
     }
 
     fn acquire(self: Arc<Self>, request: AcquireRequest, last: u64) -> Pending<AcquireReply> {
@@ -117,7 +117,7 @@ impl CallerConnection for RedisCallerConnection {
                 return self.not_for_us(&value);
             };
             // if the request came too late, the watchdog sends it again
-            connection.set_server_time(now, clock::now());
+            connection.clock.set(now, clock::now());
             Some(AcquireReply::new(Ok(acquired?), 0))
         }))
     }

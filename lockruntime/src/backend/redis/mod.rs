@@ -25,6 +25,7 @@ mod script;
 mod server_error;
 mod server_info;
 mod servers;
+mod text;
 mod trial;
 pub(crate) mod url;
 
@@ -203,7 +204,7 @@ impl RedisShared {
     async fn acquire(&self, request: &AcquireRequest) -> AcquireReply {
         let last = AtomicU64::new(0);
         let arguments = |connection: &Connection, command: &mut Cmd| {
-            let until = connection.server_now() + millis_up(request.valid);
+            let until = connection.clock.now() + millis_up(request.valid);
             last.store(until, Ordering::Relaxed);
             arguments::acquire(request, connection, until, command);
             if request.once {
@@ -240,7 +241,7 @@ impl RedisShared {
             else {
                 return AcquireReply::new(Err(connection.unreadable_reply()), last);
             };
-            connection.set_server_time(now, clock::now());
+            connection.clock.set(now, clock::now());
             if let Some(acquired) = acquired {
                 let mut reply = self.confirm(&connection, request, acquired, last).await;
                 reply.interrupted = once::found_mark(&value);
@@ -345,7 +346,7 @@ impl RedisShared {
         let (connection, value) = called.await.map_err(|no| no.error)?;
         let (now, released) =
             reply::withdrawn(&value).ok_or_else(|| connection.unreadable_reply())?;
-        connection.set_server_time(now, clock::now());
+        connection.clock.set(now, clock::now());
         Ok(Withdrawn::new(self.confirmed(released), now))
     }
 

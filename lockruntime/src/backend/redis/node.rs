@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use redis::{Cmd, RedisWrite, Value};
 
-use super::arguments::Text;
 use super::connect::Connection;
 use super::record;
 use super::script::{Script, Scripts};
+use super::text::Text;
 use super::{CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, operating, reply, trial};
 use crate::backend::{AcquireRequest, Backend, BackendError, Renewed};
 use crate::clock::{self, Moment, millis_up};
@@ -104,7 +104,7 @@ impl Node {
     /// A lower and an upper bound of the server's clock, in microseconds.
     pub(crate) fn server_micros(&self) -> Option<(u64, u64)> {
         let connection = self.backend.shared.topology.single()?.current()?;
-        let (least, most) = (connection.server_now(), connection.server_now_at_most());
+        let (least, most) = (connection.clock.now(), connection.clock.at_most());
         Some((least * 1_000, most * 1_000))
     }
 
@@ -164,7 +164,7 @@ impl Node {
         read: impl Fn(&str, &[Value]) -> Option<T>,
     ) -> Result<T, BackendError> {
         let write = |connection: &Connection, command: &mut Cmd| {
-            let last = connection.server_now() + millis_up(valid);
+            let last = connection.clock.now() + millis_up(valid);
             keys::write(record, keys::ALONE, command);
             command.write_arg(marker(record).as_bytes());
             write(connection, last, command);
@@ -183,8 +183,8 @@ impl Node {
             };
             let (word, now) = (reply::text(word), reply::number(now));
             let (word, now) = word.zip(now).ok_or_else(unknown)?;
-            connection.set_server_time(now, clock::now());
-            connection.bound_server_time(now, sent);
+            connection.clock.set(now, clock::now());
+            connection.clock.bound(now, sent);
             if word != "STALE" {
                 return read(word, rest).ok_or_else(unknown);
             }

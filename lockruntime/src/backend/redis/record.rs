@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 
-use super::arguments::Text;
+use super::text::Text;
 use crate::backend::{AcquireRequest, Held, Holder, RECORD_VERSION};
 use crate::clock::millis_up;
 use crate::options::Sharing;

@@ -1,22 +1,8 @@
-//! One live connection, and what is known about the server at its other end.
-//!
-//! ```text
-//! open ◄──► silent ──► suspect ──► closed ──► retired
-//! ```
-//!
-//! - **silent**: requests get no reply. The reason may be this process, if it was paused or too busy to read the replies.
-//! - **suspect**: the connection stays silent, or needs another user. The supervisor opens a new connection. Until that one is there,
-//!   this one stays in use.
-//! - **closed**: nothing can be sent any more.
-//! - **retired**: another server has become the master. Replies that still arrive are turned into errors, because the new master
-//!   doesn't have what they report. The same happens if the connection is out of step: a proxy has lost a request or a reply, so that
-//!   requests get each other's replies. And it happens if the login has expired.
-//!
-//! A connection can skip states, but only a silent one goes back.
+//! One live connection, and what is known about the server at its other end. Its states are those of its [`Liveness`].
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{self, Either};
@@ -26,167 +12,28 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, ErrorKind, RedisError, Value};
 use tokio::sync::Notify;
 
-use super::plain_connection::PlainConnection;
+use super::liveness::{LEAST_SILENCE, Liveness, SILENT_PAUSE, Silence};
+use super::server_clock::ServerClock;
 use super::strict_proxy::StrictProxy;
+use super::transport::Transport;
 use super::wait_connection::WaitConnection;
 use crate::backend::redis::server_error;
-use crate::clock::{self, Moment, millis_up};
+use crate::clock;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Finding;
 use crate::options::SLOW_ROUND_TRIP;
 
-/// A connection counts as silent after this many timeouts in a row.
-const SILENT_TIMEOUTS: u32 = 2;
-/// It must also have had no reply for this long: on a busy machine, short requests time out while others get replies.
-const LEAST_SILENCE: Duration = Duration::from_millis(200);
 /// A connection also counts as silent if an urgent request has waited this long, and no other request got a reply meanwhile. A `reject`
 /// call has only a second to reconnect. Shorter pauses happen on a busy machine.
 const LONG_SILENCE: Duration = Duration::from_millis(300);
 /// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection. The next request is urgent.
 const IDLE: Duration = Duration::from_secs(1);
-/// A silent connection becomes suspect after this many pauses. The runtime reads the socket during each pause. One long pause wouldn't do:
-/// on a busy thread, it can be over before the requests are even written.
-const SILENT_PAUSES: u32 = 10;
-const SILENT_PAUSE: Duration = Duration::from_millis(2);
-
 fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// How long a connection has not replied.
-#[derive(Default)]
-struct Silence {
-    timeouts: AtomicU32,
-    /// When the latest reply came, by the boot-time clock in nanoseconds.
-    last_reply: AtomicU64,
-}
-
-impl Silence {
-    fn end(&self) {
-        self.timeouts.store(0, Ordering::Relaxed);
-        let now = clock::now().as_nanos();
-        self.last_reply.store(now, Ordering::Relaxed);
-    }
-
-    fn lasts(&self, at_least: Duration) -> bool {
-        let last_reply = Moment::from_nanos(self.last_reply.load(Ordering::Relaxed));
-        clock::now().since(last_reply) >= at_least
-    }
-
-    /// Counts a timeout. Returns whether the connection is silent now.
-    fn timed_out(&self, at_least: Duration) -> bool {
-        let timeouts = self.timeouts.fetch_add(1, Ordering::Relaxed) + 1;
-        timeouts >= SILENT_TIMEOUTS && self.lasts(at_least)
-    }
-}
-
-/// The state of one connection, shared with the task that replaces it.
-#[derive(Default)]
-pub(super) struct Liveness {
-    closed: AtomicBool,
-    silent: AtomicBool,
-    suspect: AtomicBool,
-    retired: AtomicBool,
-    out_of_step: AtomicBool,
-    /// Notified at a timeout, after which the connection may be out of step.
-    doubt: Notify,
-    silence: Silence,
-    broken: Notify,
-    /// A new connection is in use, to the same server or to another one.
-    replaced: AtomicBool,
-    replacement: Notify,
-}
-
-impl Liveness {
-    pub(super) fn close(&self) {
-        self.closed.store(true, Ordering::Release);
-        self.broken.notify_one();
-    }
-
-    /// Another server is the master. Replies on this connection no longer count, whenever the request was sent.
-    pub(super) fn retire(&self) {
-        self.retired.store(true, Ordering::Release);
-        self.close();
-    }
-
-    fn is_retired(&self) -> bool {
-        self.retired.load(Ordering::Acquire)
-    }
-
-    fn timed_out(&self) {
-        self.doubt.notify_one();
-        if self.silence.timed_out(LEAST_SILENCE) {
-            self.mark_silent();
-        }
-    }
-
-    fn mark_silent(&self) {
-        self.silent.store(true, Ordering::Relaxed);
-        self.broken.notify_one();
-    }
-
-    fn replied(&self) {
-        self.silence.end();
-        self.silent.store(false, Ordering::Relaxed);
-    }
-
-    fn is_unusable(&self) -> bool {
-        self.is_closed() || self.suspect.load(Ordering::Acquire)
-    }
-
-    pub(super) fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::Acquire)
-    }
-
-    /// Marks the connection as suspect.
-    pub(super) fn suspect(&self) {
-        self.suspect.store(true, Ordering::Release);
-        self.broken.notify_one();
-    }
-
-    /// A new connection is in use. Calls that still wait on this one end, and their callers repeat them.
-    pub(super) fn replaced(&self) {
-        self.replaced.store(true, Ordering::Release);
-        self.replacement.notify_waiters();
-    }
-
-    /// Completes when there is a new connection.
-    async fn replacement(&self) {
-        let mut notified = pin!(self.replacement.notified());
-        // register before the check, or a notification between the two is lost
-        notified.as_mut().enable();
-        if !self.replaced.load(Ordering::Acquire) {
-            notified.await;
-        }
-    }
-
-    /// Completes when the connection is silent, suspect or closed. Needs no timer.
-    pub(super) async fn broken(&self) {
-        self.broken.notified().await;
-    }
-
-    /// Completes when the connection is suspect or closed. Must run on the runtime that reads the socket.
-    pub(super) async fn unusable(&self) {
-        let mut pauses = 0;
-        while !self.is_unusable() {
-            if !self.silent.load(Ordering::Relaxed) {
-                pauses = 0;
-                self.broken().await;
-            } else if pauses < SILENT_PAUSES {
-                pauses += 1;
-                clock::sleep(SILENT_PAUSE).await;
-            } else {
-                self.suspect();
-            }
-        }
-    }
-}
-
-/// What carries the requests.
-pub(super) enum Transport {
-    Multiplexed(MultiplexedConnection),
-    Plain(PlainConnection),
-}
+/// A server's address, and the connection to it.
+pub(super) type Addressed = (Arc<str>, Result<Arc<Connection>, BackendError>);
 
 /// A connection with its subscription. All requests share it, in order.
 pub(in crate::backend::redis) struct Connection {
@@ -196,11 +43,7 @@ pub(in crate::backend::redis) struct Connection {
     wait_connection: Option<WaitConnection>,
     wait_silence: Silence,
     liveness: Arc<Liveness>,
-    /// The server's clock minus ours, in milliseconds.
-    offset: AtomicI64,
-    /// An upper bound of that difference.
-    #[cfg(feature = "quorum")]
-    greatest_offset: AtomicI64,
+    pub(in crate::backend::redis) clock: ServerClock,
     /// The shortest round trip so far, in nanoseconds.
     round_trip: AtomicU64,
     /// One bit for each script whose text was sent on this connection.
@@ -236,9 +79,7 @@ impl Connection {
             wait_connection: wait_connection.map(WaitConnection::new),
             wait_silence: Silence::default(),
             liveness,
-            offset: AtomicI64::new(0),
-            #[cfg(feature = "quorum")]
-            greatest_offset: AtomicI64::new(0),
+            clock: ServerClock::default(),
             round_trip: AtomicU64::new(nanos(round_trip)),
             scripts: AtomicU64::new(0),
             subscribed,
@@ -269,8 +110,7 @@ impl Connection {
         );
         sibling.refused = Arc::clone(&self.refused);
         sibling.has_supplier = self.has_supplier;
-        let offset = self.offset.load(Ordering::Relaxed);
-        sibling.offset.store(offset, Ordering::Relaxed);
+        sibling.clock.set_like(&self.clock);
         sibling
     }
 
@@ -502,43 +342,4 @@ impl Connection {
         }
         reply
     }
-
-    /// The server's clock now, in milliseconds, estimated from its latest reply. It is never ahead of the real one, unless a clock
-    /// was set.
-    pub(in crate::backend::redis) fn server_now(&self) -> u64 {
-        now_with(&self.offset)
-    }
-
-    /// Takes the server's clock from a reply that arrived at `received`.
-    pub(in crate::backend::redis) fn set_server_time(&self, server: u64, received: Moment) {
-        self.offset
-            .store(offset(server, received), Ordering::Relaxed);
-    }
-
-    /// An upper bound of the server's clock now, in milliseconds. Rounding can make it up to 3 ms too small.
-    /// [`server_now`](Self::server_now) is the lower bound.
-    #[cfg(feature = "quorum")]
-    pub(in crate::backend::redis) fn server_now_at_most(&self) -> u64 {
-        now_with(&self.greatest_offset)
-    }
-
-    /// Takes the upper bound from the reply to a request that was sent at `sent`.
-    #[cfg(feature = "quorum")]
-    pub(in crate::backend::redis) fn bound_server_time(&self, server: u64, sent: Moment) {
-        self.greatest_offset
-            .store(offset(server, sent), Ordering::Relaxed);
-    }
-}
-
-/// The server's clock minus ours, in milliseconds.
-fn offset(server: u64, ours: Moment) -> i64 {
-    let server = i64::try_from(server).unwrap_or(i64::MAX);
-    let ours = i64::try_from(millis_up(ours.since(Moment::ZERO))).unwrap_or(i64::MAX);
-    server.saturating_sub(ours)
-}
-
-/// Our clock plus `offset`, in milliseconds.
-fn now_with(offset: &AtomicI64) -> u64 {
-    let ours = i64::try_from(clock::now().as_nanos() / 1_000_000).unwrap_or(i64::MAX);
-    u64::try_from(ours.saturating_add(offset.load(Ordering::Relaxed))).unwrap_or(0)
 }

@@ -15,17 +15,22 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, lookup_host};
 
-use super::connection::Transport;
 use super::failure::Failure;
 use super::framing::Limited;
 use super::login::{self, Login, Session};
 use super::plain_connection::PlainConnection;
+use super::transport::Transport;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::server_error;
 use crate::credentials::Supplier;
 use crate::health::Finding;
 #[cfg(feature = "tls")]
 use crate::tls::{self, Tls, Trust};
+
+/// After this time without a connection, the next attempt begins.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long one attempt may take. Over a slow network, connecting takes several round trips.
+pub(super) const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
 
 /// The TCP keep-alive of every connection. It finds a dead connection before a call needs it, and stops NAT gateways and load
 /// balancers from dropping an idle one, which they do after a minute or more.

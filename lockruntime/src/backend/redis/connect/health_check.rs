@@ -5,37 +5,11 @@ use std::time::Duration;
 use redis::FromRedisValue;
 
 use super::connection::Connection;
-use super::failure::Failure;
-use super::supervisor::Supervisor;
+use crate::backend::BackendErrorKind;
 use crate::backend::redis::{info, server_error};
-use crate::backend::{BackendError, BackendErrorKind};
 use crate::health::{Finding, Health};
 
 const LIMIT: Duration = Duration::from_secs(1);
-
-/// Checks a supervisor's server, after connecting if necessary. A server that can be reached but can't hold locks is a finding, not
-/// an error.
-pub(super) async fn run(supervisor: &Supervisor, limit: Duration) -> Result<Health, BackendError> {
-    let connection = match supervisor.try_connection(limit).await {
-        Ok(connection) => connection,
-        Err(Failure::Rights(rights)) => {
-            let mut health = Health::new();
-            health.findings = rights.findings();
-            return Ok(health);
-        }
-        Err(Failure::Replica(health)) => return Ok(*health),
-        Err(failure) => return Err(failure.into_error(supervisor.name())),
-    };
-    let mut health = query(&connection).await.ok_or_else(|| {
-        let message = format!(
-            "Redis at {} gave no reply to INFO in time; it may be overloaded or cut off",
-            connection.address()
-        );
-        BackendError::new(BackendErrorKind::Timeout, message)
-    })?;
-    health.findings.extend(supervisor.credentials_findings());
-    Ok(health)
-}
 
 /// Reads `INFO`, and adds what was found while connecting. `None` if there is no reply.
 pub(super) async fn query(connection: &Connection) -> Option<Health> {

@@ -7,8 +7,8 @@ use futures_util::future;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, ProtocolVersion, RedisConnectionInfo, RedisError, Value};
 
-use super::connection::Liveness;
 use super::failure::Failure;
+use super::liveness::Liveness;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::server_error;
 use crate::backoff::Backoff;

@@ -10,6 +10,7 @@ mod endpoint;
 mod failure;
 mod framing;
 pub(super) mod health_check;
+mod liveness;
 mod login;
 mod plain_connection;
 #[cfg(any(feature = "cluster", feature = "sentinel"))]
@@ -18,10 +19,12 @@ mod route;
 mod runtime_connections;
 #[cfg(feature = "sentinel")]
 mod sentinel;
+mod server_clock;
 mod strict_proxy;
 mod subscriber;
 mod supervisor;
 mod topology;
+mod transport;
 mod upkeep;
 mod wait_connection;
 mod watchers;

@@ -28,11 +28,12 @@ use redis::{AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, PushKind, Red
 use tokio::runtime::{Handle, Id};
 use tokio::sync::Notify;
 
-use super::connection::{Connection, Liveness};
+use super::connection::Connection;
+use super::endpoint::LONGEST_ATTEMPT;
 use super::endpoint::{self, Endpoint};
 use super::failure::Failure;
+use super::liveness::Liveness;
 use super::login::Session;
-use super::supervisor::LONGEST_ATTEMPT;
 use crate::backend::redis::server_error;
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};

@@ -26,11 +26,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::{Msg, Pipeline, RedisError, Value};
 use tokio::sync::{Notify, watch};
 
+use super::endpoint::CONNECT_TIMEOUT;
 use super::endpoint::{self, Endpoint};
 use super::failure::Failure;
 use super::queries::Queries;
 use super::subscriber;
-use super::supervisor::CONNECT_TIMEOUT;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::{reply, server_error};
 use crate::clock::{self, Moment};

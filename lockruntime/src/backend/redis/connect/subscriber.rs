@@ -13,9 +13,9 @@ use futures_util::stream::StreamExt;
 use redis::aio::{MultiplexedConnection, PubSub, SendError};
 use redis::{Msg, PushInfo, PushKind, RedisError, Value};
 
-use super::connection::Liveness;
 use super::endpoint::Endpoint;
 use super::failure::Failure;
+use super::liveness::Liveness;
 use super::login::Session;
 use crate::backend::Notifier;
 use crate::backend::redis::{reply, rights, server_error};

@@ -1,21 +1,16 @@
 //! The servers behind one URL: a single one, or the masters of a cluster.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(feature = "cluster")]
 use super::cluster::{Cluster, slot_of};
-use super::connection::Connection;
-use super::health_check;
+use super::connection::Addressed;
 use super::supervisor::{Source, Supervisor};
 use crate::backend::{BackendError, Notifier};
 use crate::health::Health;
 
 /// How long a health check waits for a connection.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A server's address, and the connection to it.
-pub(super) type Addressed = (Arc<str>, Result<Arc<Connection>, BackendError>);
 
 /// The servers that hold the locks.
 pub(in crate::backend::redis) enum Topology {
@@ -113,7 +108,7 @@ impl Topology {
 
     pub(in crate::backend::redis) async fn health(&self) -> Result<Health, BackendError> {
         match self {
-            Self::Single(supervisor) => health_check::run(supervisor, CHECK_TIMEOUT).await,
+            Self::Single(supervisor) => supervisor.health(CHECK_TIMEOUT).await,
             #[cfg(feature = "cluster")]
             Self::Cluster(cluster) => cluster.health(CHECK_TIMEOUT).await,
         }

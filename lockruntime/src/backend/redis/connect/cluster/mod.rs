@@ -27,11 +27,11 @@ use futures_util::future::{self, BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{Notify, mpsc, watch};
 
+use super::connection::Addressed;
 use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::supervisor::{Source, Supervisor};
-use super::topology::Addressed;
 use super::watchers::Watchers;
 use crate::backend::{BackendError, BackendErrorKind, Notification, Notifier};
 use crate::backoff::Backoff;
@@ -304,7 +304,7 @@ impl Cluster {
         };
         let checks = masters.iter().map(|master| async move {
             match self.supervisor(master) {
-                Ok(supervisor) => super::health_check::run(&supervisor, limit).await,
+                Ok(supervisor) => supervisor.health(limit).await,
                 Err(failure) => Err(failure.into_error(master)),
             }
         });

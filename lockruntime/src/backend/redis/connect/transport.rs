@@ -1,0 +1,11 @@
+//! What carries the requests of a connection.
+
+use redis::aio::MultiplexedConnection;
+
+use super::plain_connection::PlainConnection;
+
+/// The client library, or our own connection over plain TCP.
+pub(super) enum Transport {
+    Multiplexed(MultiplexedConnection),
+    Plain(PlainConnection),
+}
