@@ -11,7 +11,7 @@
 //!
 //! Each manager has one thread for this. It doesn't depend on the callers' runtimes, so it also works while they block. The thread or
 //! caller that takes a step of an [`Acquisition`] also performs its effects, in [`Shared::apply`]. The caller's side is in
-//! `caller.rs`, and the thread's in `thread.rs`.
+//! `caller.rs`, and the thread's in `thread/`.
 //!
 //! # Who wakes the next waiter
 //!

@@ -2,17 +2,14 @@
 //!
 //! The thread turns each timer, reply and message into a step of an [`Acquisition`]. Requests run concurrently, each with its own timeout,
 //! so a slow key doesn't delay the others.
-//!
-//! A shutdown has three stages. It ends early when no acquisition and no [`Work`](super::Work) is left.
-//!
-//! 1. At once, the table refuses new calls, and waiting calls leave their queues. Calls that running functions make are exempt.
-//! 2. Shortly before the budget is over, running functions are stopped, and release their locks. All calls are refused.
-//! 3. When the budget is over, `shutdown` returns. The thread still sends the releases that are left.
+
+mod sending;
+mod shutdown;
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,18 +20,15 @@ use super::shared::Shared;
 use super::table::TableState;
 use crate::acquisition::{Acquisition, Input, Request};
 use crate::backend::{
-    AcquireReply, Backend, BackendError, BackendErrorKind, BoxFuture, CallerConnection, Handoff,
-    HeartbeatReply, HeartbeatRequest, Notification, Notifier, RenewRequest, Replies,
+    Backend, BackendError, BoxFuture, CallerConnection, Handoff, HeartbeatReply, Notification,
+    Notifier, RenewRequest,
 };
 use crate::clock::{self, Moment};
 use crate::telemetry;
+use shutdown::{BackendEnd, Shutdown};
 
-/// The largest batch of renewals or heartbeats, so that no batch keeps the server busy for long.
-const BATCH: usize = 500;
 /// How many messages are received before timers are checked.
 const MESSAGES: usize = 256;
-/// How long the backend may take at the end to finish its background work.
-const FINISH: Duration = Duration::from_secs(1);
 /// How often to check for locks and waits that take longer than `warn_after`: after this fraction of it.
 const STUCK_SHARE: u32 = 8;
 const STUCK_CHECKS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(30));
@@ -73,21 +67,6 @@ pub(super) enum Message {
         budget: Duration,
         done: oneshot::Sender<()>,
     },
-}
-
-/// Whether the backend has finished its background work at the end.
-#[derive(PartialEq)]
-enum BackendEnd {
-    NotYet,
-    Finishing,
-    Finished,
-}
-
-/// A running shutdown.
-struct Shutdown {
-    functions_until: Moment,
-    /// The callers that wait for it, each until the end of its own budget.
-    waiting: Vec<(Moment, oneshot::Sender<()>)>,
 }
 
 pub(super) struct Thread {
@@ -303,185 +282,6 @@ impl Thread {
         }
     }
 
-    // --- requests
-
-    fn send(&mut self, acquisition: &Arc<Acquisition>, request: Request, sent: Moment) {
-        let (backend, shared) = (Arc::clone(&self.backend), Arc::clone(&self.shared));
-        let acquisition = Arc::clone(acquisition);
-        let (part, lease) = (
-            backend.part(&acquisition.spec.record),
-            acquisition.spec.lease,
-        );
-        let done: BoxFuture<Option<Message>> = match request {
-            Request::Renew { token, lease } => {
-                let timing = shared.timing(&acquisition);
-                let renew = RenewRequest {
-                    record: Arc::clone(&acquisition.spec.record),
-                    ticket: acquisition.ticket,
-                    sharing: acquisition.spec.sharing,
-                    token,
-                    lease,
-                    timeout: timing.renewal_timeout(acquisition.spec.lease),
-                };
-                self.renewals.push((acquisition, sent, renew));
-                return;
-            }
-            Request::Acquire => Box::pin(async move {
-                let valid = acquisition.acquire_timeout(&shared.timing(&acquisition));
-                let windows = if acquisition.may_have_lock() {
-                    &shared.claiming
-                } else {
-                    &shared.acquiring
-                };
-                let permit = windows.of(part).enter(valid, lease).await;
-                let begun = if permit.is_ok() { clock::now() } else { sent };
-                let outcome = match permit {
-                    Ok(_permit) if acquisition.waits() => {
-                        let request =
-                            shared.acquire_request(&acquisition, &shared.timing(&acquisition));
-                        Ok(backend.acquire(request).await)
-                    }
-                    Ok(_) => Err(BackendError::new(
-                        BackendErrorKind::Timeout,
-                        "the call has ended",
-                    )),
-                    Err(error) => Err(error),
-                };
-                let reply = outcome.unwrap_or_else(|error| AcquireReply::new(Err(error), 0));
-                let known = shared.known.load(Ordering::Relaxed);
-                if reply.outcome.is_ok() {
-                    shared.known.store(true, Ordering::Relaxed);
-                }
-                let input = Input::AcquireReply {
-                    reply,
-                    step: sent,
-                    sent: begun,
-                    known,
-                };
-                Some(Message::Reply(acquisition, input, sent))
-            }),
-            Request::Release { keep } => Box::pin(async move {
-                let timing = shared.timing(&acquisition);
-                let window = shared.releasing.of(part);
-                let call = || backend.release(shared.release_request(&acquisition, keep, &timing));
-                let limits = (timing.request_timeout(lease), lease);
-                let (begun, reply) = window.send(sent, limits, call).await;
-                Some(Message::Reply(
-                    acquisition,
-                    Input::ReleaseReply(reply),
-                    begun,
-                ))
-            }),
-            Request::Withdraw => Box::pin(async move {
-                let timing = shared.timing(&acquisition);
-                let window = shared.releasing.of(part);
-                let call = || backend.withdraw(shared.withdraw_request(&acquisition, &timing));
-                let limits = (timing.request_timeout(lease), lease);
-                let (begun, reply) = window.send(sent, limits, call).await;
-                Some(Message::Reply(
-                    acquisition,
-                    Input::WithdrawReply(reply),
-                    begun,
-                ))
-            }),
-        };
-        self.requests.push(done);
-    }
-
-    /// Sends the renewals of this loop iteration. Their replies arrive as messages.
-    fn send_renewals(&mut self) {
-        let mut due = std::mem::take(&mut self.renewals);
-        while !due.is_empty() {
-            let rest = due.split_off(due.len().min(BATCH));
-            let (subjects, batch): (Vec<_>, Vec<_>) = due
-                .into_iter()
-                .map(|(acquisition, sent, renew)| ((acquisition, sent), renew))
-                .unzip();
-            self.send_batch(
-                subjects,
-                |backend, replies| backend.renew(batch, replies),
-                |&(ref acquisition, sent), reply| {
-                    Message::Reply(
-                        Arc::clone(acquisition),
-                        Input::RenewReply { reply, sent },
-                        sent,
-                    )
-                },
-            );
-            due = rest;
-        }
-    }
-
-    fn send_heartbeats(&mut self, mut due: Vec<(Arc<str>, bool, Duration)>, now: Moment) {
-        let timing = self.shared.general_timing();
-        let process = self.shared.settings.process;
-        let presence_timeout = self.shared.presence(&timing);
-        while !due.is_empty() {
-            let rest = due.split_off(due.len().min(BATCH));
-            let records: Vec<_> = due.iter().map(|(record, ..)| Arc::clone(record)).collect();
-            let batch = due
-                .into_iter()
-                .map(|(record, shares, interval)| HeartbeatRequest {
-                    record,
-                    process,
-                    shares,
-                    presence_timeout,
-                    timeout: interval.max(timing.round_trip * 2),
-                })
-                .collect();
-            self.send_batch(
-                records,
-                |backend, replies| backend.heartbeat(batch, replies),
-                move |record, reply| Message::HeartbeatReply {
-                    record: Arc::clone(record),
-                    sent: now,
-                    reply,
-                },
-            );
-            due = rest;
-        }
-    }
-
-    /// Sends a batch of requests. Each reply becomes a message, and so does each missing one.
-    fn send_batch<K: Send + Sync + 'static, T: Send + 'static>(
-        &mut self,
-        subjects: Vec<K>,
-        send: impl FnOnce(&dyn Backend, Replies<T>) -> BoxFuture<()>,
-        message: impl Fn(&K, Result<T, BackendError>) -> Message + Send + Sync + 'static,
-    ) {
-        // without handles there is nothing to renew, and nobody waits
-        let Some(outbox) = self.outbox.upgrade() else {
-            return;
-        };
-        let pending = |subject| (subject, AtomicBool::new(true));
-        let subjects: Arc<[_]> = subjects.into_iter().map(pending).collect();
-        let all = Arc::clone(&subjects);
-        let report = Arc::new(move |index: usize, reply| {
-            if let Some((subject, pending)) = subjects.get(index) {
-                pending.store(false, Ordering::Relaxed);
-                drop(outbox.send(message(subject, reply)));
-            }
-        });
-        let reported = Arc::clone(&report);
-        let replies = Replies::new(move |index, reply| reported(index, reply));
-        let sent = send(&*self.backend, replies);
-        self.requests.push(Box::pin(async move {
-            sent.await;
-            for (index, (_, pending)) in all.iter().enumerate() {
-                if pending.load(Ordering::Relaxed) {
-                    let message = "there was no reply in time";
-                    report(
-                        index,
-                        Err(BackendError::new(BackendErrorKind::Timeout, message)),
-                    );
-                }
-            }
-            None
-        }));
-    }
-
-    // --- timers
-
     fn run_timers(&mut self) {
         let now = clock::now();
         let due = self.shared.table.due(now);
@@ -511,59 +311,6 @@ impl Thread {
         let (shortest, longest) = STUCK_CHECKS;
         self.next_stuck_check = now + (warn_after / STUCK_SHARE).clamp(shortest, longest);
         self.step_all(|| Input::StuckCheck { warn_after });
-    }
-
-    // --- the end
-
-    fn begin_shutdown(&mut self, budget: Duration, done: oneshot::Sender<()>) {
-        let now = clock::now();
-        self.shared.table.close(TableState::ShuttingDown);
-        // the time that is left to release the locks after the functions were stopped
-        let reserve = (budget / 5).min(Duration::from_secs(1));
-        let shutdown = self.shutdown.get_or_insert(Shutdown {
-            functions_until: Moment::END,
-            waiting: Vec::new(),
-        });
-        // with several shutdowns, functions are stopped after the shortest budget, and each caller waits for its own
-        let functions_until = now + (budget - reserve);
-        shutdown.functions_until = shutdown.functions_until.min(functions_until);
-        shutdown.waiting.push((now + budget, done));
-        self.step_all(|| Input::ShuttingDown);
-    }
-
-    fn advance_shutdown(&mut self) {
-        let now = clock::now();
-        let Some(shutdown) = &mut self.shutdown else {
-            return;
-        };
-        let nothing_left = self.shared.table.is_idle() && self.backend_end == BackendEnd::Finished;
-        let over = |until: &Moment| nothing_left || now >= *until;
-        for (_, done) in shutdown.waiting.extract_if(.., |(until, _)| over(until)) {
-            // fails if the caller is gone
-            let _ = done.send(());
-        }
-        if now >= shutdown.functions_until {
-            shutdown.functions_until = Moment::END;
-            self.shared.table.close(TableState::Stopped);
-            self.step_all(|| Input::FunctionsStop);
-            self.shared.stopped.send_replace(true);
-            self.finish_backend();
-        }
-    }
-
-    /// Lets the backend finish its background work when there are no more requests.
-    fn finish_backend(&mut self) {
-        let ends = !self.open || self.shutdown.is_some();
-        if ends && self.shared.table.is_idle() && self.backend_end == BackendEnd::NotYet {
-            self.shared.table.close(TableState::Stopped);
-            self.backend_end = BackendEnd::Finishing;
-            let finish = self.backend.finish();
-            self.requests.push(Box::pin(async move {
-                // if this takes longer, leases end what is left
-                let _ended = clock::within(FINISH, finish).await;
-                Some(Message::BackendFinished)
-            }));
-        }
     }
 }
 

@@ -1,0 +1,197 @@
+//! Sends the requests of acquisitions, and batches of renewals and heartbeats. Each reply returns to the thread as a message.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::{Message, Thread};
+use crate::acquisition::{Acquisition, Input, Request};
+use crate::backend::{
+    AcquireReply, Backend, BackendError, BackendErrorKind, BoxFuture, HeartbeatRequest,
+    RenewRequest, Replies,
+};
+use crate::clock::{self, Moment};
+
+/// The largest batch of renewals or heartbeats, so that no batch keeps the server busy for long.
+const BATCH: usize = 500;
+
+impl Thread {
+    pub(super) fn send(&mut self, acquisition: &Arc<Acquisition>, request: Request, sent: Moment) {
+        let (backend, shared) = (Arc::clone(&self.backend), Arc::clone(&self.shared));
+        let acquisition = Arc::clone(acquisition);
+        let (part, lease) = (
+            backend.part(&acquisition.spec.record),
+            acquisition.spec.lease,
+        );
+        let done: BoxFuture<Option<Message>> = match request {
+            Request::Renew { token, lease } => {
+                let timing = shared.timing(&acquisition);
+                let renew = RenewRequest {
+                    record: Arc::clone(&acquisition.spec.record),
+                    ticket: acquisition.ticket,
+                    sharing: acquisition.spec.sharing,
+                    token,
+                    lease,
+                    timeout: timing.renewal_timeout(acquisition.spec.lease),
+                };
+                self.renewals.push((acquisition, sent, renew));
+                return;
+            }
+            Request::Acquire => Box::pin(async move {
+                let valid = acquisition.acquire_timeout(&shared.timing(&acquisition));
+                let windows = if acquisition.may_have_lock() {
+                    &shared.claiming
+                } else {
+                    &shared.acquiring
+                };
+                let permit = windows.of(part).enter(valid, lease).await;
+                let begun = if permit.is_ok() { clock::now() } else { sent };
+                let outcome = match permit {
+                    Ok(_permit) if acquisition.waits() => {
+                        let request =
+                            shared.acquire_request(&acquisition, &shared.timing(&acquisition));
+                        Ok(backend.acquire(request).await)
+                    }
+                    Ok(_) => Err(BackendError::new(
+                        BackendErrorKind::Timeout,
+                        "the call has ended",
+                    )),
+                    Err(error) => Err(error),
+                };
+                let reply = outcome.unwrap_or_else(|error| AcquireReply::new(Err(error), 0));
+                let known = shared.known.load(Ordering::Relaxed);
+                if reply.outcome.is_ok() {
+                    shared.known.store(true, Ordering::Relaxed);
+                }
+                let input = Input::AcquireReply {
+                    reply,
+                    step: sent,
+                    sent: begun,
+                    known,
+                };
+                Some(Message::Reply(acquisition, input, sent))
+            }),
+            Request::Release { keep } => Box::pin(async move {
+                let timing = shared.timing(&acquisition);
+                let window = shared.releasing.of(part);
+                let call = || backend.release(shared.release_request(&acquisition, keep, &timing));
+                let limits = (timing.request_timeout(lease), lease);
+                let (begun, reply) = window.send(sent, limits, call).await;
+                Some(Message::Reply(
+                    acquisition,
+                    Input::ReleaseReply(reply),
+                    begun,
+                ))
+            }),
+            Request::Withdraw => Box::pin(async move {
+                let timing = shared.timing(&acquisition);
+                let window = shared.releasing.of(part);
+                let call = || backend.withdraw(shared.withdraw_request(&acquisition, &timing));
+                let limits = (timing.request_timeout(lease), lease);
+                let (begun, reply) = window.send(sent, limits, call).await;
+                Some(Message::Reply(
+                    acquisition,
+                    Input::WithdrawReply(reply),
+                    begun,
+                ))
+            }),
+        };
+        self.requests.push(done);
+    }
+
+    /// Sends the renewals of this loop iteration. Their replies arrive as messages.
+    pub(super) fn send_renewals(&mut self) {
+        let mut due = std::mem::take(&mut self.renewals);
+        while !due.is_empty() {
+            let rest = due.split_off(due.len().min(BATCH));
+            let (subjects, batch): (Vec<_>, Vec<_>) = due
+                .into_iter()
+                .map(|(acquisition, sent, renew)| ((acquisition, sent), renew))
+                .unzip();
+            self.send_batch(
+                subjects,
+                |backend, replies| backend.renew(batch, replies),
+                |&(ref acquisition, sent), reply| {
+                    Message::Reply(
+                        Arc::clone(acquisition),
+                        Input::RenewReply { reply, sent },
+                        sent,
+                    )
+                },
+            );
+            due = rest;
+        }
+    }
+
+    pub(super) fn send_heartbeats(
+        &mut self,
+        mut due: Vec<(Arc<str>, bool, Duration)>,
+        now: Moment,
+    ) {
+        let timing = self.shared.general_timing();
+        let process = self.shared.settings.process;
+        let presence_timeout = self.shared.presence(&timing);
+        while !due.is_empty() {
+            let rest = due.split_off(due.len().min(BATCH));
+            let records: Vec<_> = due.iter().map(|(record, ..)| Arc::clone(record)).collect();
+            let batch = due
+                .into_iter()
+                .map(|(record, shares, interval)| HeartbeatRequest {
+                    record,
+                    process,
+                    shares,
+                    presence_timeout,
+                    timeout: interval.max(timing.round_trip * 2),
+                })
+                .collect();
+            self.send_batch(
+                records,
+                |backend, replies| backend.heartbeat(batch, replies),
+                move |record, reply| Message::HeartbeatReply {
+                    record: Arc::clone(record),
+                    sent: now,
+                    reply,
+                },
+            );
+            due = rest;
+        }
+    }
+
+    /// Sends a batch of requests. Each reply becomes a message, and so does each missing one.
+    fn send_batch<K: Send + Sync + 'static, T: Send + 'static>(
+        &mut self,
+        subjects: Vec<K>,
+        send: impl FnOnce(&dyn Backend, Replies<T>) -> BoxFuture<()>,
+        message: impl Fn(&K, Result<T, BackendError>) -> Message + Send + Sync + 'static,
+    ) {
+        // without handles there is nothing to renew, and nobody waits
+        let Some(outbox) = self.outbox.upgrade() else {
+            return;
+        };
+        let pending = |subject| (subject, AtomicBool::new(true));
+        let subjects: Arc<[_]> = subjects.into_iter().map(pending).collect();
+        let all = Arc::clone(&subjects);
+        let report = Arc::new(move |index: usize, reply| {
+            if let Some((subject, pending)) = subjects.get(index) {
+                pending.store(false, Ordering::Relaxed);
+                drop(outbox.send(message(subject, reply)));
+            }
+        });
+        let reported = Arc::clone(&report);
+        let replies = Replies::new(move |index, reply| reported(index, reply));
+        let sent = send(&*self.backend, replies);
+        self.requests.push(Box::pin(async move {
+            sent.await;
+            for (index, (_, pending)) in all.iter().enumerate() {
+                if pending.load(Ordering::Relaxed) {
+                    let message = "there was no reply in time";
+                    report(
+                        index,
+                        Err(BackendError::new(BackendErrorKind::Timeout, message)),
+                    );
+                }
+            }
+            None
+        }));
+    }
+}
