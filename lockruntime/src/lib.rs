@@ -124,7 +124,6 @@ mod key;
 mod key_macro;
 #[cfg(test)]
 mod layers;
-mod lease;
 mod lock_url;
 mod manager;
 mod mutex;
@@ -141,6 +140,7 @@ mod stored;
 mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod timing;
 #[cfg(feature = "tls")]
 mod tls;
 mod token;

@@ -67,6 +67,7 @@
 //! | a guard, or its release | `guard::LockGuard` | the release continues in the background |
 
 mod effects;
+mod lease;
 mod leaving;
 mod renewals;
 mod spec;
@@ -86,9 +87,10 @@ use crate::clock::Moment;
 use crate::error::{BackendError, LockError, LossReason};
 use crate::identity::Origin;
 use crate::mutex::lock;
-use crate::options::{Mode, Timing};
+use crate::options::Mode;
 use crate::stored::{AttemptEnd, StoredResult};
 use crate::telemetry::{Event, Observer, Subject};
+use crate::timing::Timing;
 use crate::token::{FencingToken, OwnerToken};
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
 pub(crate) use leaving::ReleaseOutcome;

@@ -11,9 +11,9 @@
 
 use std::time::Duration;
 
+use crate::acquisition::lease::Lease;
 use crate::backoff::Backoff;
 use crate::clock::Moment;
-use crate::lease::Lease;
 
 const FIRST_RETRY: Duration = Duration::from_millis(20);
 const LAST_RETRY: Duration = Duration::from_millis(500);

@@ -12,15 +12,16 @@ use super::renewals::{Extensions, Renewals};
 use super::{
     AcquirePoll, Acquisition, CallSpec, Effects, Input, QueueChange, ReleaseOutcome, Request,
 };
+use crate::acquisition::lease::Lease;
 use crate::backend::{
     AcquireReply, Acquired, BackendError, BackendErrorKind, Handoff, Released, Renewed, Withdrawn,
 };
 use crate::backoff::Backoff;
 use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
-use crate::lease::Lease;
-use crate::options::{Mode, Timing};
+use crate::options::Mode;
 use crate::stored::AttemptEnd;
+use crate::timing::Timing;
 use crate::token::FencingToken;
 
 /// The shortest pause between two requests of one ticket.

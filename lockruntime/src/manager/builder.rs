@@ -10,9 +10,10 @@ use super::variable::{set, variable};
 use crate::backend::Backend;
 use crate::error::ConfigError;
 use crate::manager::{Inner, LockManager};
-use crate::options::{Defaults, LONGEST_LEASE, LONGEST_PRESENCE, SHORTEST_LEASE};
+use crate::options::{Defaults, LONGEST_LEASE, SHORTEST_LEASE};
 use crate::redact::Redact;
 use crate::telemetry::{self, Event, Hook, Observer};
+use crate::timing::LONGEST_PRESENCE;
 use crate::watchdog::{Settings, Watchdog};
 
 /// Starts a watchdog.

@@ -29,7 +29,7 @@ use std::time::Duration;
 use crate::acquisition::Acquisition;
 use crate::backend::HeartbeatReply;
 use crate::clock::Moment;
-use crate::options::Timing;
+use crate::timing::Timing;
 use crate::token::OwnerToken;
 
 /// The shortest pause between two heartbeats.

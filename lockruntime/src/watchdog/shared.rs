@@ -16,7 +16,7 @@ use crate::backend::{
     ReleaseRequest, WithdrawRequest,
 };
 use crate::clock::{self, Moment};
-use crate::options::Timing;
+use crate::timing::Timing;
 use crate::token::OwnerToken;
 
 /// The claim timeout for callers on a runtime that has just missed another lock.

@@ -23,7 +23,7 @@ use crate::acquisition::{Acquisition, Effects, Input, QueueChange};
 use crate::backend::{Handoff, HeartbeatReply};
 use crate::clock::Moment;
 use crate::mutex::lock;
-use crate::options::Timing;
+use crate::timing::Timing;
 use crate::token::{ByToken, OwnerToken};
 
 /// Fewer timers than this aren't worth a search.

@@ -17,7 +17,7 @@ use tokio::task::coop::unconstrained;
 
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture};
 use crate::clock::{self, Moment};
-use crate::options::SLOW_ROUND_TRIP;
+use crate::timing::SLOW_ROUND_TRIP;
 
 const SMALLEST: usize = 32;
 /// The largest window on a fast network. It keeps the server busy. More requests would only delay the releases behind them, so that more

@@ -31,8 +31,9 @@ use crate::backend::{
 use crate::clock::Moment;
 use crate::error::LockError;
 use crate::key::LockKey;
-use crate::options::{Mode, OnInterrupted, OnLost, Sharing, Timing};
+use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
 use crate::stored::{OnceCall, OnceOptions};
+use crate::timing::Timing;
 use crate::token::{OwnerToken, ProcessId};
 use payments::Payments;
 

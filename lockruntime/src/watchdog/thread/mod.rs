@@ -334,7 +334,7 @@ mod tests {
 
     use super::*;
     use crate::backend::memory::MemoryBackend;
-    use crate::options::Timing;
+    use crate::timing::Timing;
     use crate::token::ProcessId;
     use crate::watchdog::{Settings, Watchdog};
 

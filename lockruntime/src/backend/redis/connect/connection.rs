@@ -21,7 +21,7 @@ use crate::backend::redis::server_error;
 use crate::clock;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Finding;
-use crate::options::SLOW_ROUND_TRIP;
+use crate::timing::SLOW_ROUND_TRIP;
 
 /// A connection also counts as silent if an urgent request has waited this long, and no other request got a reply meanwhile. A `reject`
 /// call has only a second to reconnect. Shorter pauses happen on a busy machine.

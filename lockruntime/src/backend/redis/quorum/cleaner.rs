@@ -16,7 +16,7 @@ use crate::backend::redis::Node;
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
-use crate::options::LONGEST_PRESENCE;
+use crate::timing::LONGEST_PRESENCE;
 use crate::token::{FencingToken, OwnerToken};
 
 /// Pauses between attempts to reach a node that doesn't reply.

@@ -8,7 +8,7 @@ use crate::backend::Notifier;
 use crate::backend::redis::connect::connection::Connection;
 use crate::backoff::Backoff;
 use crate::clock;
-use crate::options::SLOW_ROUND_TRIP;
+use crate::timing::SLOW_ROUND_TRIP;
 
 /// The pauses before a long round trip is measured again.
 const MEASURING_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::options::Timing;
+use crate::timing::Timing;
 use crate::token::FencingToken;
 
 /// For leases of at least this length, renewals may be sent up to 2 ms early.

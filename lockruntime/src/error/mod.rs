@@ -1,12 +1,18 @@
-//! The errors.
+//! The errors. [`LockError`] is that of a call.
 
-use std::error::Error;
+mod backend;
+mod config;
+mod loss;
+
 use std::fmt;
 use std::time::Duration;
 
 use crate::key::LockKey;
 use crate::options::{Mode, SHORTEST_LEASE, Sharing};
 use crate::stored::StoredValue;
+pub use backend::{BackendError, BackendErrorKind};
+pub use config::ConfigError;
+pub use loss::LossReason;
 
 /// Why a call didn't get its lock, or lost it.
 ///
@@ -324,42 +330,6 @@ pub enum LockError {
     },
 }
 
-/// Why a lock is no longer held.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum LossReason {
-    /// The lease ended before a renewal was confirmed. The storage couldn't be reached, or this process was paused.
-    LeaseOver,
-    /// A renewal found that the lock is gone or held by somebody else. The lock was deleted or evicted, or the storage lost its data.
-    Taken,
-    /// The manager was shut down, and the function didn't finish in the time that the shutdown allows.
-    ShutDown,
-    /// The watchdog, the thread that renews leases, ended unexpectedly. Or this process was forked from the process that has the lock. A
-    /// fork doesn't inherit the watchdog.
-    WatchdogEnded,
-    /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed. Calls return
-    /// [`LockError::HoldCapReached`] then.
-    CapReached,
-    /// The lock wasn't lost. It has already been released.
-    Released,
-    /// A call with `transaction` found that a holder with a greater fencing token has committed. Its function didn't run.
-    Fenced,
-}
-
-impl fmt::Display for LossReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::LeaseOver => "its lease ended before a renewal was confirmed",
-            Self::Taken => "a renewal found it gone or with another holder (it was deleted or evicted, or the storage lost its data)",
-            Self::ShutDown => "the manager was shut down",
-            Self::WatchdogEnded => "the thread that renews leases ended, or belongs to the process from which this one was forked",
-            Self::CapReached => "it was held for as long as its limit allows",
-            Self::Released => "it was already released",
-            Self::Fenced => "a holder with a greater fencing token has committed in the database",
-        })
-    }
-}
-
 impl LockError {
     /// The key of the call. For [`InvalidKey`](Self::InvalidKey) and [`NotConfigured`](Self::NotConfigured), this returns the key as you
     /// wrote it, such as the template `boleto:<id>`.
@@ -451,7 +421,7 @@ impl LockError {
     /// transaction stays done.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {
-        matches!(self, Self::Backend { source, .. } | Self::Permission { source, .. } if source.0.rolled_back)
+        matches!(self, Self::Backend { source, .. } | Self::Permission { source, .. } if source.is_rolled_back())
     }
 
     /// Whether the same call may succeed later, without a change of code or configuration.
@@ -546,151 +516,5 @@ fn invalid_length(what: &str, length: Duration, longest: Duration) -> String {
         "once" => format!("a result that is kept for {length:?}; it must be 1 ms to {longest}"),
         "extend" => format!("an extension to {length:?}; it must be {shortest} ms to {longest}"),
         _ => format!("a lease of {length:?}; it must be {shortest} ms to {longest}"),
-    }
-}
-
-/// The kind of a [`BackendError`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum BackendErrorKind {
-    /// There is no connection, or it broke.
-    Unreachable,
-    /// There was no reply in time. The request may have been executed.
-    Timeout,
-    /// Too few masters of a quorum replied.
-    NoQuorum,
-    /// Too few replicas confirmed the lock.
-    NotReplicated,
-    /// The server is loading its data, runs a long script, has no master or too few replicas, or can't save its data. Or PostgreSQL has
-    /// rolled a transaction back because of another one: a serialization failure, or a deadlock.
-    NotReady,
-    /// The server is a replica and refuses writes.
-    ReadOnly,
-    /// The server's memory is full.
-    OutOfMemory,
-    /// Wrong user or password, or a missing right.
-    Permission,
-    /// The TLS handshake failed. A certificate isn't trusted, isn't for this host, or is missing.
-    Tls,
-    /// A Redis key that this lock needs already contains other data. That data isn't changed.
-    Foreign,
-    /// The server's reply couldn't be understood, or the server refused the request for another reason.
-    Protocol,
-    /// The storage doesn't support the request, or the database lacks the library's [schema](crate::schema).
-    Unsupported,
-}
-
-impl BackendErrorKind {
-    /// Whether the error may be temporary.
-    #[must_use]
-    pub fn is_transient(self) -> bool {
-        match self {
-            Self::Unreachable
-            | Self::Timeout
-            | Self::NoQuorum
-            | Self::NotReplicated
-            | Self::NotReady
-            | Self::ReadOnly
-            | Self::OutOfMemory => true,
-            Self::Permission | Self::Tls | Self::Foreign | Self::Protocol | Self::Unsupported => {
-                false
-            }
-        }
-    }
-}
-
-/// An error of the storage. Its message contains the address, and never a password.
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-pub struct BackendError(Box<BackendErrorInner>);
-
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-struct BackendErrorInner {
-    kind: BackendErrorKind,
-    message: String,
-    source: Option<Box<dyn Error + Send + Sync>>,
-    /// No request was sent, so nothing was executed.
-    unsent: bool,
-    /// A transaction's function has run, and its writes are undone.
-    rolled_back: bool,
-}
-
-impl BackendError {
-    /// Why a manager does nothing in a process that inherited it.
-    pub(crate) fn inherited() -> Self {
-        Self::new(
-            BackendErrorKind::Protocol,
-            "this process was forked after its lock manager was built, and a forked process has neither the watchdog's thread nor \
-             connections of its own; build a manager in each process, after the fork",
-        )
-    }
-
-    /// For backends. The message should contain the address, and what to do.
-    #[must_use]
-    pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
-        Self(Box::new(BackendErrorInner {
-            kind,
-            message: message.into(),
-            source: None,
-            unsent: false,
-            rolled_back: false,
-        }))
-    }
-
-    pub(crate) fn unsent(mut self) -> Self {
-        self.0.unsent = true;
-        self
-    }
-
-    #[cfg(feature = "sqlx-0_9")]
-    pub(crate) fn rolled_back(mut self) -> Self {
-        self.0.message = format!("the transaction was rolled back: {}", self.0.message);
-        self.0.rolled_back = true;
-        self
-    }
-
-    /// The same error for another lock, without its source.
-    pub(crate) fn again(&self) -> Self {
-        let mut again = Self::new(self.0.kind, &*self.0.message);
-        again.0.unsent = self.0.unsent;
-        again
-    }
-
-    pub(crate) fn was_sent(&self) -> bool {
-        !self.0.unsent
-    }
-
-    /// Adds the error of the client library.
-    #[must_use]
-    pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        self.0.source = Some(source.into());
-        self
-    }
-
-    /// The kind of the error.
-    #[must_use]
-    pub fn kind(&self) -> BackendErrorKind {
-        self.0.kind
-    }
-
-    /// The same error without the parts of the key that must not be shown. The server's message may contain the key.
-    pub(crate) fn about(mut self, key: &LockKey) -> Self {
-        if let Some(message) = key.redacted(&self.0.message) {
-            self.0.message = message;
-            self.0.source = None;
-        }
-        self
-    }
-}
-
-/// A URL or setting that can't be used.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct ConfigError(String);
-
-impl ConfigError {
-    pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self(message.into())
     }
 }

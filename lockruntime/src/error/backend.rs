@@ -1,0 +1,144 @@
+//! The errors of a storage.
+
+use std::error::Error;
+
+use crate::key::LockKey;
+
+/// The kind of a [`BackendError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum BackendErrorKind {
+    /// There is no connection, or it broke.
+    Unreachable,
+    /// There was no reply in time. The request may have been executed.
+    Timeout,
+    /// Too few masters of a quorum replied.
+    NoQuorum,
+    /// Too few replicas confirmed the lock.
+    NotReplicated,
+    /// The server is loading its data, runs a long script, has no master or too few replicas, or can't save its data. Or PostgreSQL has
+    /// rolled a transaction back because of another one: a serialization failure, or a deadlock.
+    NotReady,
+    /// The server is a replica and refuses writes.
+    ReadOnly,
+    /// The server's memory is full.
+    OutOfMemory,
+    /// Wrong user or password, or a missing right.
+    Permission,
+    /// The TLS handshake failed. A certificate isn't trusted, isn't for this host, or is missing.
+    Tls,
+    /// A Redis key that this lock needs already contains other data. That data isn't changed.
+    Foreign,
+    /// The server's reply couldn't be understood, or the server refused the request for another reason.
+    Protocol,
+    /// The storage doesn't support the request, or the database lacks the library's [schema](crate::schema).
+    Unsupported,
+}
+
+impl BackendErrorKind {
+    /// Whether the error may be temporary.
+    #[must_use]
+    pub fn is_transient(self) -> bool {
+        match self {
+            Self::Unreachable
+            | Self::Timeout
+            | Self::NoQuorum
+            | Self::NotReplicated
+            | Self::NotReady
+            | Self::ReadOnly
+            | Self::OutOfMemory => true,
+            Self::Permission | Self::Tls | Self::Foreign | Self::Protocol | Self::Unsupported => {
+                false
+            }
+        }
+    }
+}
+
+/// An error of the storage. Its message contains the address, and never a password.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct BackendError(Box<BackendErrorInner>);
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct BackendErrorInner {
+    kind: BackendErrorKind,
+    message: String,
+    source: Option<Box<dyn Error + Send + Sync>>,
+    /// No request was sent, so nothing was executed.
+    unsent: bool,
+    /// A transaction's function has run, and its writes are undone.
+    rolled_back: bool,
+}
+
+impl BackendError {
+    /// Why a manager does nothing in a process that inherited it.
+    pub(crate) fn inherited() -> Self {
+        Self::new(
+            BackendErrorKind::Protocol,
+            "this process was forked after its lock manager was built, and a forked process has neither the watchdog's thread nor \
+             connections of its own; build a manager in each process, after the fork",
+        )
+    }
+
+    /// For backends. The message should contain the address, and what to do.
+    #[must_use]
+    pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
+        Self(Box::new(BackendErrorInner {
+            kind,
+            message: message.into(),
+            source: None,
+            unsent: false,
+            rolled_back: false,
+        }))
+    }
+
+    pub(crate) fn unsent(mut self) -> Self {
+        self.0.unsent = true;
+        self
+    }
+
+    #[cfg(feature = "sqlx-0_9")]
+    pub(crate) fn rolled_back(mut self) -> Self {
+        self.0.message = format!("the transaction was rolled back: {}", self.0.message);
+        self.0.rolled_back = true;
+        self
+    }
+
+    pub(super) fn is_rolled_back(&self) -> bool {
+        self.0.rolled_back
+    }
+
+    /// The same error for another lock, without its source.
+    pub(crate) fn again(&self) -> Self {
+        let mut again = Self::new(self.0.kind, &*self.0.message);
+        again.0.unsent = self.0.unsent;
+        again
+    }
+
+    pub(crate) fn was_sent(&self) -> bool {
+        !self.0.unsent
+    }
+
+    /// Adds the error of the client library.
+    #[must_use]
+    pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+        self.0.source = Some(source.into());
+        self
+    }
+
+    /// The kind of the error.
+    #[must_use]
+    pub fn kind(&self) -> BackendErrorKind {
+        self.0.kind
+    }
+
+    /// The same error without the parts of the key that must not be shown. The server's message may contain the key.
+    pub(crate) fn about(mut self, key: &LockKey) -> Self {
+        if let Some(message) = key.redacted(&self.0.message) {
+            self.0.message = message;
+            self.0.source = None;
+        }
+        self
+    }
+}

@@ -1,0 +1,12 @@
+//! The error of a manager that can't be built.
+
+/// A URL or setting that can't be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(String);
+
+impl ConfigError {
+    pub(crate) fn new(message: impl Into<String>) -> Self {
+        Self(message.into())
+    }
+}
