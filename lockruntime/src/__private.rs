@@ -14,20 +14,20 @@ use std::fmt::Display;
 use std::future::Future;
 use std::pin::Pin;
 
-pub use crate::argument::{AsManager, OrElse};
+pub use crate::attribute::Call;
+pub use crate::attribute::argument::{AsManager, OrElse};
+pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
+#[cfg(feature = "sqlx-0_9")]
+pub use crate::attribute::transaction::transact;
+pub use crate::call::once::{
+    Actix, Axum, OnceOutput, complete, hidden, responding, responding_or, stored,
+};
+use crate::call::once::{Format, replayed};
+use crate::call::run::{AwaitedCall, BackgroundCall, Run, RunInBackground};
 use crate::error::LockError;
 use crate::guard::HeldLock;
 pub use crate::key::KeyText;
-pub use crate::manager::Call;
-use crate::manager::run::{AwaitedCall, BackgroundCall, Run, RunInBackground};
-#[cfg(feature = "sqlx-0_9")]
-pub use crate::manager::transaction_request::transact;
-pub use crate::once::{
-    Actix, Axum, OnceOutput, complete, hidden, responding, responding_or, stored,
-};
-use crate::once::{Format, replayed};
 pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
-pub use crate::refusal::{FromLockError, FromRefusal, FromSkipped};
 #[cfg(feature = "sqlx-0_9")]
 pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};
 #[cfg(feature = "macros")]
@@ -88,7 +88,7 @@ pub fn run<R, F: Future<Output = R>>(
     body: Pin<Box<F>>,
     refused: fn(LockError) -> R,
 ) -> impl Future<Output = R> {
-    Run::new(AwaitedCall::of(call, or_refusal(refused)), body)
+    Run::new(AwaitedCall::new(call.enter(), or_refusal(refused)), body)
 }
 
 /// Converts the result of a call. This is generic over the output and not over the body, so it is compiled once for all functions with the
@@ -104,7 +104,10 @@ pub fn run_once<R, F: Future<Output = Result<R, LockError>>, O: FnOnce(LockError
     format: Format<R>,
     body: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
-    Run::new(AwaitedCall::of(call, or_replay(format, or_else)), body)
+    Run::new(
+        AwaitedCall::new(call.enter(), or_replay(format, or_else)),
+        body,
+    )
 }
 
 /// Like [`run_once`] with `release = "background"`.
@@ -118,7 +121,10 @@ pub fn run_once_in_background<
     format: Format<R>,
     body: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
-    RunInBackground::new(BackgroundCall::of(call, or_replay(format, or_else)), body)
+    RunInBackground::new(
+        BackgroundCall::new(call.enter(), or_replay(format, or_else)),
+        body,
+    )
 }
 
 /// Like [`or_refusal`], but returns the stored value if there is one.
@@ -140,7 +146,7 @@ pub fn run_or<R, F: Future<Output = R>, O: FnOnce(LockError) -> R>(
     call: Call,
     body: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
-    Run::new(AwaitedCall::of(call, or_refusal(or_else)), body)
+    Run::new(AwaitedCall::new(call.enter(), or_refusal(or_else)), body)
 }
 
 /// Like [`run`], for a function that returns `impl IntoResponse` or `impl Responder`. A `LockError` can't be converted to such a type, but
@@ -150,7 +156,7 @@ pub fn run_opaque<R, F: Future<Output = R>>(
     body: Pin<Box<F>>,
 ) -> impl Future<Output = Result<R, LockError>> {
     Run::new(
-        AwaitedCall::of(call, identity::<Result<R, LockError>>),
+        AwaitedCall::new(call.enter(), identity::<Result<R, LockError>>),
         body,
     )
 }
@@ -161,7 +167,7 @@ pub fn run_in_background<R, F: Future<Output = R>>(
     body: Pin<Box<F>>,
     refused: fn(LockError) -> R,
 ) -> impl Future<Output = R> {
-    RunInBackground::new(BackgroundCall::of(call, or_refusal(refused)), body)
+    RunInBackground::new(BackgroundCall::new(call.enter(), or_refusal(refused)), body)
 }
 
 /// Like [`run_or`] with `release = "background"`.
@@ -170,7 +176,7 @@ pub fn run_or_in_background<R, F: Future<Output = R>, O: FnOnce(LockError) -> R>
     call: Call,
     body: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
-    RunInBackground::new(BackgroundCall::of(call, or_refusal(or_else)), body)
+    RunInBackground::new(BackgroundCall::new(call.enter(), or_refusal(or_else)), body)
 }
 
 /// Like [`run_opaque`] with `release = "background"`.
@@ -179,7 +185,7 @@ pub fn run_opaque_in_background<R, F: Future<Output = R>>(
     body: Pin<Box<F>>,
 ) -> impl Future<Output = Result<R, LockError>> {
     RunInBackground::new(
-        BackgroundCall::of(call, identity::<Result<R, LockError>>),
+        BackgroundCall::new(call.enter(), identity::<Result<R, LockError>>),
         body,
     )
 }
@@ -196,7 +202,7 @@ pub async fn transact_or<R, F: Future<Output = Result<R, LockError>>, O: FnOnce(
 /// The lock of the running function, for the argument `guard`.
 #[must_use]
 pub fn held_lock() -> HeldLock {
-    crate::nesting::current().expect("the function runs under its lock")
+    crate::call::nesting::current().expect("the function runs under its lock")
 }
 
 /// The same if there is also an argument `when`.

@@ -103,10 +103,11 @@
 )]
 
 mod acquisition;
-mod argument;
+mod attribute;
 pub mod backend;
 mod backoff;
 mod blocking;
+mod call;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
@@ -120,21 +121,15 @@ pub mod guide;
 mod health;
 mod identity;
 mod key;
-#[cfg(feature = "macros")]
-mod key_macro;
 #[cfg(test)]
 mod layers;
 mod lock_url;
 mod manager;
 mod mutex;
-mod nesting;
-mod once;
 mod options;
 mod redact;
-mod refusal;
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 mod report;
-mod run_to_end;
 pub mod schema;
 mod stored;
 mod telemetry;
@@ -157,7 +152,10 @@ pub mod __fuzzing;
 pub mod __private;
 
 pub use __private::{FingerprintValue, KeyValue};
-pub use argument::{AsManager, OrElse};
+pub use attribute::argument::{AsManager, OrElse};
+pub use attribute::refusal::{FromLockError, FromRefusal, FromSkipped, Unrun};
+pub use call::nesting::current;
+pub use call::once::{OnceOutput, Storable};
 pub use credentials::Credentials;
 pub use deprecated::root::*;
 pub use error::{BackendError, BackendErrorKind, ConfigError, LockError, LossReason};
@@ -169,11 +167,8 @@ pub use key::LockKey;
 #[doc = include_str!("docs/attribute.md")]
 pub use lockmacro::distributed_lock;
 pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockRequest, OnceRequest};
-pub use nesting::current;
-pub use once::{OnceOutput, Storable};
 pub use options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use redact::Redact;
-pub use refusal::{FromLockError, FromRefusal, FromSkipped, Unrun};
 pub use telemetry::{Event, Subject};
 #[cfg(feature = "tls")]
 pub use tls::TlsSettings;

@@ -60,7 +60,7 @@ pub(crate) fn manager() -> Option<LockManager> {
 }
 
 pub(crate) fn scope<F: Future>(manager: LockManager, future: F) -> impl Future<Output = F::Output> {
-    MANAGER.scope(manager, crate::nesting::as_part(future))
+    MANAGER.scope(manager, crate::call::nesting::as_part(future))
 }
 
 /// Like [`scope`], but with a named future type, for services. `make` also runs inside the scope.

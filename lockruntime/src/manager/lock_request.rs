@@ -6,11 +6,11 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use crate::blocking::block_on;
+use crate::call::{CallSpecs, nesting, run, several};
 use crate::error::LockError;
 use crate::guard::LockGuard;
 use crate::key::LockKey;
-use crate::manager::{CallSpecs, LockManager, NamedKey, run, several};
-use crate::nesting;
+use crate::manager::{LockManager, NamedKey};
 use crate::options::{AcquireOptions, Mode, OnLost, Sharing};
 use crate::telemetry::NO_TEMPLATE;
 
@@ -331,14 +331,14 @@ impl<'a> LockRequest<'a> {
     ) -> Result<F::Output, LockError> {
         let in_background = self.options.in_background;
         let specs = self.specs(mode)?;
-        run::run_under(self.manager.clone(), specs, body, in_background).await
+        run::run_under(self.manager.watchdog().clone(), specs, body, in_background).await
     }
 
     async fn take(self, mode: Mode) -> Result<LockGuard, LockError> {
         let spec = match self.specs(mode)? {
             CallSpecs::One(spec) => spec,
             CallSpecs::Several(several) => {
-                let acquired = Box::pin(several::acquire(self.manager, several)).await;
+                let acquired = Box::pin(several::acquire(self.manager.watchdog(), several)).await;
                 return acquired.map_err(nesting::failed);
             }
         };
@@ -347,7 +347,9 @@ impl<'a> LockRequest<'a> {
         {
             return Err(spec.self_deadlock(outer.sharing));
         }
-        self.manager.acquire(spec).await.map_err(nesting::failed)
+        run::acquire(self.manager.watchdog(), spec)
+            .await
+            .map_err(nesting::failed)
     }
 
     pub(super) fn specs(&self, mode: Mode) -> Result<CallSpecs, LockError> {

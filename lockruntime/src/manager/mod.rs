@@ -1,50 +1,45 @@
 //! The lock manager: it acquires locks for calls, and owns the watchdog.
 
 mod builder;
-mod call;
 mod current;
 mod inspect;
 mod lock_request;
 mod naming;
 mod once_request;
-pub(crate) mod run;
-mod several;
+mod specs;
 mod storage;
 mod storage_settings;
 #[cfg(feature = "sqlx-0_9")]
 pub(crate) mod transaction_request;
 mod variable;
 
-use std::borrow::Cow;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use builder::LockManagerBuilder;
-pub use call::Call;
-use call::{CallArguments, CallKey};
 pub use current::InstallError;
+pub(crate) use current::manager as current;
 #[cfg(any(feature = "actix", feature = "axum"))]
-pub(crate) use current::{manager as current, scoped};
+pub(crate) use current::scoped;
 use lock_request::Keys;
 pub use lock_request::LockRequest;
 use naming::Naming;
 pub use once_request::{Done, OnceRequest};
-use several::Several;
+pub(crate) use specs::NamedKey;
 
-use crate::acquisition::CallSpec;
 use crate::backend::Capabilities;
-use crate::backend::memory::MemoryBackend;
-use crate::error::{BackendError, ConfigError, LockError};
-use crate::guard::{KeyHold, LockGuard};
+use crate::call::run_to_end::{self, RunsToEnd};
+use crate::call::several;
+#[cfg(doc)]
+use crate::error::LockError;
+use crate::error::{BackendError, ConfigError};
+#[cfg(doc)]
+use crate::guard::LockGuard;
 use crate::health::Health;
-use crate::key::LockKey;
-use crate::nesting;
-use crate::options::{AcquireOptions, Defaults, LONGEST_LEASE, Mode, SHORTEST_LEASE, Sharing};
+use crate::options::Defaults;
 use crate::redact::Redact;
-use crate::run_to_end::{self, RunsToEnd};
-use crate::telemetry::CallSpan;
 use crate::watchdog::Watchdog;
 
 /// Acquires locks, renews them, and releases them. A manager has default settings for all calls, and a backend that stores the locks.
@@ -105,7 +100,7 @@ impl LockManager {
     #[must_use]
     pub fn memory() -> Self {
         Self::builder()
-            .backend(MemoryBackend::new())
+            .url("memory://")
             .build()
             .expect("a thread can be started, and LOCK_APP and LOCK_ENV can be used")
     }
@@ -291,144 +286,6 @@ impl LockManager {
     pub(crate) fn watchdog(&self) -> &Watchdog {
         &self.inner.watchdog
     }
-
-    /// The locks that an annotated call needs.
-    fn specs_of_call(&self, call: Call) -> Result<CallSpecs, LockError> {
-        let CallArguments {
-            name_of,
-            options,
-            mut key,
-            mut before,
-            once,
-            fingerprint,
-            ..
-        } = *call.0;
-        let finish = |key: CallKey| {
-            let template = key.template;
-            let key = key.filling.finish(self.key_limit());
-            let key =
-                key.map_err(|reason| LockError::invalid_key(template, options.mode, reason))?;
-            Ok(NamedKey { key, template })
-        };
-        if let Some(once) = once {
-            if fingerprint && let Some(last) = before.pop() {
-                let CallKey { template, filling } = std::mem::replace(&mut key, last);
-                let text = filling.into_text();
-                let invalid = |reason| LockError::invalid_key(template, options.mode, reason);
-                once.set_fingerprint(&text.map_err(invalid)?);
-            }
-            let specs = self.spec_of_one(finish(key)?, options, name_of.into())?;
-            return self.with_once(specs, once);
-        }
-        if before.is_empty() {
-            return self.spec_of_one(finish(key)?, options, name_of.into());
-        }
-        let keys = before.into_iter().chain([key]).map(finish);
-        self.specs_of_several(keys.collect::<Result<_, _>>()?, options, name_of.into())
-    }
-
-    fn spec_of_one(
-        &self,
-        key: NamedKey,
-        options: AcquireOptions,
-        name_of: Cow<'static, str>,
-    ) -> Result<CallSpecs, LockError> {
-        let spec = self.spec(key, options, name_of)?;
-        Ok(CallSpecs::One(Box::new(spec)))
-    }
-
-    /// `keys` has at least one key.
-    fn specs_of_several(
-        &self,
-        keys: Vec<NamedKey>,
-        options: AcquireOptions,
-        name_of: Cow<'static, str>,
-    ) -> Result<CallSpecs, LockError> {
-        let name_of = std::iter::repeat_n(name_of, keys.len());
-        let specs = (keys.into_iter().zip(name_of))
-            .map(|(key, name_of)| self.spec(key, options, name_of))
-            .collect::<Result<_, _>>()?;
-        Ok(CallSpecs::Several(Several::new(specs, options.sharing)))
-    }
-
-    fn spec(
-        &self,
-        named: NamedKey,
-        options: AcquireOptions,
-        name_of: Cow<'static, str>,
-    ) -> Result<CallSpec, LockError> {
-        let Inner {
-            defaults, naming, ..
-        } = &*self.inner;
-        let NamedKey { key, template } = named;
-        let key = key.redact(self.inner.redact, template);
-        let AcquireOptions { mode, sharing, .. } = options;
-        if self.is_inherited() {
-            return Err(LockError::from_backend(
-                key,
-                mode,
-                BackendError::inherited(),
-            ));
-        }
-        let lease = options.lease.unwrap_or(defaults.lease);
-        let min_hold = options.min_hold.unwrap_or_default();
-        let longest = self.inner.capabilities.longest_lease.min(LONGEST_LEASE);
-        let invalid = |key, what, lease| LockError::InvalidLease {
-            key,
-            mode,
-            what,
-            lease,
-            longest,
-        };
-        if !(SHORTEST_LEASE..=longest).contains(&lease) {
-            return Err(invalid(key, "lease", lease));
-        }
-        if min_hold > longest {
-            return Err(invalid(key, "min_hold", min_hold));
-        }
-        let unsupported = match sharing {
-            _ if self.inner.capabilities.shares => None,
-            Sharing::Alone => None,
-            Sharing::Permits(_) => Some("permits"),
-            Sharing::Read | Sharing::Write => Some("readers and writers"),
-        };
-        if let Some(what) = unsupported {
-            return Err(LockError::Unsupported { key, mode, what });
-        }
-        if sharing == Sharing::Permits(0) {
-            return Err(LockError::InvalidPermits { key, mode });
-        }
-        let inner = nesting::is_inner(&key, mode)?;
-        // only queue calls wait
-        let waits = |_: &Duration| mode == Mode::Queue;
-        Ok(CallSpec {
-            record: naming.record(&key),
-            key,
-            template,
-            holder: naming.holder(name_of, options.endless),
-            mode,
-            sharing,
-            lease,
-            watchdog: options.watchdog,
-            stoppable: false,
-            reentrant: options.reentrant,
-            inner,
-            on_lost: options.on_lost,
-            wait: options.wait.or(defaults.wait).filter(waits),
-            max_waiters: options.max_waiters.or(defaults.max_waiters),
-            max_hold: options.max_hold,
-            min_hold,
-            once: None,
-            marks: false,
-        })
-    }
-
-    async fn acquire(&self, spec: Box<CallSpec>) -> Result<LockGuard, LockError> {
-        let (of, token) = self.watchdog().acquire(spec).await?;
-        let guard = LockGuard::new(KeyHold::new(of, token), self.watchdog().clone());
-        guard.start_work();
-        Ok(guard)
-    }
 }
 
 impl fmt::Debug for LockManager {
@@ -436,39 +293,5 @@ impl fmt::Debug for LockManager {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = self.inner.naming.prefix();
         f.debug_tuple("LockManager").field(&prefix).finish()
-    }
-}
-
-/// A key with the template that it was filled from.
-struct NamedKey {
-    key: LockKey,
-    template: &'static str,
-}
-
-/// The locks that a call needs.
-pub(crate) enum CallSpecs {
-    /// Boxed, so that the caller's future stays small.
-    One(Box<CallSpec>),
-    Several(Several),
-}
-
-impl CallSpecs {
-    /// Adds key and mode to the call's span.
-    fn describe(&self) {
-        let (first, more) = match self {
-            Self::One(spec) => (Some(&**spec), 0),
-            Self::Several(several) => several.first(),
-        };
-        if let Some(spec) = first {
-            let key = spec.key.logged();
-            match more {
-                0 => CallSpan::wants(&key, spec.template, spec.mode),
-                _ => CallSpan::wants(
-                    &format_args!("{key} and {more} more"),
-                    spec.template,
-                    spec.mode,
-                ),
-            }
-        }
     }
 }

@@ -4,14 +4,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{CallSpecs, LockManager, LockRequest, run};
+use super::LockRequest;
+use crate::call::once::{OnceOutput, Storable, replay, stored};
+use crate::call::run;
 use crate::error::LockError;
-use crate::once::{OnceOutput, Storable, replay, stored};
-use crate::options::{Mode, OnInterrupted, OnLost};
+use crate::options::{Mode, OnInterrupted};
 use crate::stored::{OnceCall, OnceOptions};
-
-/// The longest time for which a result is kept.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// A request to run a function once per key. [`LockRequest::once`] creates the request.
 ///
@@ -146,57 +144,12 @@ impl<'a> OnceRequest<'a> {
         let (manager, in_background) = (self.request.manager, self.request.options.in_background);
         let specs = manager.with_once(self.request.specs(mode)?, call)?;
         let done = |replayed| move |value| Done { value, replayed };
-        match run::run_under(manager.clone(), specs, function, in_background)
+        match run::run_under(manager.watchdog().clone(), specs, function, in_background)
             .await
             .flatten()
         {
             Ok(output) => Ok(output.map(done(false))),
             Err(error) => replay(format, error).map(|output| output.map(done(true))),
         }
-    }
-}
-
-impl LockManager {
-    /// Adds `once` to a call.
-    pub(super) fn with_once(
-        &self,
-        specs: CallSpecs,
-        call: Arc<OnceCall>,
-    ) -> Result<CallSpecs, LockError> {
-        let mut spec = match specs {
-            CallSpecs::One(spec) => spec,
-            CallSpecs::Several(several) => return Err(several.not_once()),
-        };
-        if !spec.sharing.is_alone() {
-            return Err(spec.not_once("others share it"));
-        }
-        if call.options.stores_with_lock && !self.inner.capabilities.once {
-            return Err(LockError::Unsupported {
-                key: spec.key,
-                mode: spec.mode,
-                what: "`once`",
-            });
-        }
-        if call.options.on_interrupted == OnInterrupted::Refuse && !self.inner.capabilities.marks {
-            return Err(LockError::Unsupported {
-                key: spec.key,
-                mode: spec.mode,
-                what: "marks of interrupted attempts, which `on_interrupted = \"refuse\"` needs",
-            });
-        }
-        let lease = call.options.keep;
-        if !(Duration::from_millis(1)..=LONGEST).contains(&lease) {
-            return Err(LockError::InvalidLease {
-                key: spec.key,
-                mode: spec.mode,
-                what: "once",
-                lease,
-                longest: LONGEST,
-            });
-        }
-        spec.on_lost = OnLost::Cancel;
-        spec.once = Some(call);
-        spec.marks = self.inner.capabilities.marks;
-        Ok(CallSpecs::One(spec))
     }
 }

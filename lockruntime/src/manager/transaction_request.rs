@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use sqlx::PgConnection;
 
-use super::{Call, CallSpecs, Done, LockManager, LockRequest, OnceRequest, run};
+use super::{Done, LockManager, LockRequest, OnceRequest};
+use crate::call::once::{OnceOutput, Storable, replay};
+use crate::call::{CallSpecs, nesting, run};
 use crate::error::LockError;
 use crate::key::LockKey;
-use crate::nesting;
-use crate::once::{OnceOutput, Storable, replay};
 use crate::options::Mode;
 use crate::stored::OnceCall;
 use crate::transaction::{self, AsDatabase, Database, Plan, Shield};
@@ -146,50 +146,16 @@ impl LockManager {
     }
 }
 
-/// Runs an annotated function with `transaction`. Returns the stored value if there is one.
-pub async fn transact<R>(
-    mut call: Call,
-    database: Database,
-    plan: Plan<R>,
-    in_background: bool,
-    function: impl AsyncFnOnce(&mut PgConnection) -> R,
-) -> Result<R, LockError> {
-    let format = match &plan {
-        Plan::Once(_, format) => Some(*format),
-        Plan::Plain(_) => None,
-    };
-    let manager = call.take_manager()?;
-    let locked = Locked {
-        specs: manager.specs_of_call(call)?,
-        manager,
-        in_background,
-        database,
-    };
-    // boxed, which keeps the caller's future small
-    match (Box::pin(locked.run(plan, function)).await, format) {
-        (Err(error), Some(format)) => replay(format, error),
-        (outcome, _) => outcome,
-    }
-}
-
-impl Call {
-    /// The `pool` argument of a call with `once`. Must come before [`result`](Self::result).
-    #[must_use]
-    pub fn stores_in(self, database: &Database) -> Self {
-        self.with_once(|once| once.stores_with_lock = database.copies_results())
-    }
-}
-
 /// A call with a transaction, without its function.
-struct Locked {
-    manager: LockManager,
-    specs: CallSpecs,
-    in_background: bool,
-    database: Database,
+pub(crate) struct Locked {
+    pub(crate) manager: LockManager,
+    pub(crate) specs: CallSpecs,
+    pub(crate) in_background: bool,
+    pub(crate) database: Database,
 }
 
 impl Locked {
-    async fn run<R>(
+    pub(crate) async fn run<R>(
         self,
         plan: Plan<R>,
         function: impl AsyncFnOnce(&mut PgConnection) -> R,
@@ -206,7 +172,14 @@ impl Locked {
             plan.run(&lock, &database, &shield, function).await
         }));
         let lent = Box::pin(transaction.lend());
-        match run::run_under(self.manager, self.specs, lent, self.in_background).await {
+        match run::run_under(
+            self.manager.watchdog().clone(),
+            self.specs,
+            lent,
+            self.in_background,
+        )
+        .await
+        {
             Ok(output) => output.map_err(nesting::failed),
             Err(error) => transaction.after(error).await.map_err(nesting::failed),
         }

@@ -185,7 +185,7 @@ async fn a_result_is_stored_although_the_function_releases_early() {
     let test = TestLocks::new();
     for replayed in [false, true] {
         let call = test.manager().lock("boleto:42").once(MINUTE);
-        let done = call.run(async { crate::nesting::current().unwrap().release().await });
+        let done = call.run(async { crate::call::nesting::current().unwrap().release().await });
         assert_eq!(done.await.unwrap().unwrap().replayed, replayed);
     }
 }
@@ -218,7 +218,7 @@ async fn a_task_of_a_local_set_is_not_nested() {
     let test = TestLocks::new();
     let (locks, tasks) = (test.manager().clone(), tokio::task::LocalSet::new());
     let other = tasks.spawn_local(async move {
-        assert!(crate::nesting::current().is_none());
+        assert!(crate::call::nesting::current().is_none());
         locks.lock("k").wait(MINUTE).run(async {}).await
     });
     let other = test.manager().lock("k").run(tasks.run_until(other)).await;
@@ -230,7 +230,7 @@ async fn a_call_waits_for_the_release_of_the_keys_that_it_still_has() {
     let (test, delay) = (TestLocks::new(), Duration::from_millis(50));
     test.slow_down(delay);
     let call = test.manager().lock_all(["a", "b"]).run(async {
-        let lock = crate::nesting::current().unwrap();
+        let lock = crate::call::nesting::current().unwrap();
         lock.of("a").unwrap().release().await.unwrap();
         Instant::now()
     });
@@ -257,7 +257,7 @@ async fn a_call_inside_once_can_release_its_own_key() {
     for keys in [["a", "b"], ["b", "a"]] {
         let test = TestLocks::new();
         let inner = test.manager().lock_all(keys).run(async {
-            let lock = crate::nesting::current().unwrap();
+            let lock = crate::call::nesting::current().unwrap();
             lock.release().await.unwrap();
             ["a", "b"].map(|key| lock.of(key).unwrap().is_held())
         });
@@ -286,7 +286,7 @@ async fn a_call_from_an_ended_nested_function_uses_the_outer_lock() {
 async fn a_lock_from_an_ended_nested_function_is_not_held() {
     let test = TestLocks::new();
     let lock = || test.manager().lock("a");
-    let inner = lock().run(async { crate::nesting::current().unwrap() });
+    let inner = lock().run(async { crate::call::nesting::current().unwrap() });
     let outer = async {
         let inner = lock().run(inner).await.unwrap().unwrap();
         assert!(!inner.is_held() && inner.remaining().is_zero());

@@ -7,10 +7,10 @@ use sqlx::PgConnection;
 use super::Database;
 use super::attempt::{Attempt, Ended, Ending};
 use super::shield::Shield;
+use crate::call::once::{self, Format};
 use crate::clock;
 use crate::error::LockError;
 use crate::guard::HeldLock;
-use crate::once::{self, Format};
 use crate::stored::{OnceCall, StoredResult};
 use crate::telemetry::Event;
 

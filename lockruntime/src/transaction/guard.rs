@@ -33,7 +33,7 @@ impl HeldLock {
         let (database, shield) = (pool.database(), Shield::default());
         let plan = Plan::Plain(Result::is_ok);
         let outcome = plan.run(self, &database, &shield, function).await;
-        outcome.map_err(crate::nesting::failed)
+        outcome.map_err(crate::call::nesting::failed)
     }
 }
 

@@ -3,8 +3,8 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use crate::call::run_to_end::RunsToEnd;
 use crate::manager::{self, LockManager};
-use crate::run_to_end::RunsToEnd;
 use crate::telemetry::in_current_span;
 
 /// Keeps a function with `once` from being dropped half-way when its client leaves: a layer for axum, a middleware for actix-web. It also
@@ -105,7 +105,7 @@ mod axum {
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
             Box::pin(RunsToEnd::new(
                 in_current_span(handler),
-                crate::run_to_end::spawn,
+                crate::call::run_to_end::spawn,
             ))
         }
     }

@@ -17,7 +17,7 @@ use super::fingerprint::Fingerprint;
 use super::problem::Problem;
 use super::request::read_body;
 use super::{HEADER, IdempotencyKeys, Settings};
-use crate::nesting;
+use crate::call::nesting;
 use crate::web::response::{Accepted, Replay};
 
 /// A service that replays the response to a repeated request, see [`IdempotencyKeys`].

@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 
 use super::Settings;
 use super::fingerprint::Fingerprint;
+use crate::call::once::Responded;
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::OnceRequest;
-use crate::once::Responded;
 use crate::options::Mode;
 use crate::web::response::{Accepted, Recordable, Recording, Replay, StoredResponse, record};
 

@@ -18,7 +18,7 @@ use super::completion::{RunToCompletion, rest};
 use super::fingerprint::Fingerprint;
 use super::request::read_body;
 use super::{HEADER, IdempotencyKeys, Settings};
-use crate::nesting;
+use crate::call::nesting;
 use crate::web::response::{Accepted, Replay};
 
 /// A service that replays the response to a repeated request, see [`IdempotencyKeys`].

@@ -9,7 +9,7 @@ use actix_web::{HttpRequest, HttpResponse, Responder};
 use futures_util::future::{AndThen, FutureExt, LocalBoxFuture, Map, Then, TryFutureExt};
 
 use super::{Web, Whole};
-use crate::once::{Actix, Complete, Format, Framework, OnceOutput, Storable, Value, Written};
+use crate::call::once::{Actix, Complete, Format, Framework, OnceOutput, Storable, Value, Written};
 
 super::outputs!(Json, StatusCode, HttpResponse, LocalBoxFuture);
 

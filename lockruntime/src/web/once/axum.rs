@@ -8,7 +8,7 @@ use futures_util::future::{AndThen, BoxFuture, FutureExt, Map, Then, TryFutureEx
 use http::StatusCode;
 
 use super::{Web, Whole};
-use crate::once::{Axum, Complete, Format, Framework, OnceOutput, Storable, Value, Written};
+use crate::call::once::{Axum, Complete, Format, Framework, OnceOutput, Storable, Value, Written};
 
 super::outputs!(Json, StatusCode, Response, BoxFuture);
 

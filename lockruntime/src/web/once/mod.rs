@@ -15,8 +15,8 @@ use serde::de::Error as _;
 use serde_json::{Error, Result};
 
 use super::response::{LARGEST_BODY, Recordable, Replay, StoredResponse, is_final_status, record};
+use crate::call::once::{Responded, Storable, Written};
 use crate::clock;
-use crate::once::{Responded, Storable, Written};
 
 /// How long a body may take to end. The client gets nothing meanwhile, and the function keeps its lock.
 const LONGEST_BODY: Duration = Duration::from_secs(10);

@@ -18,26 +18,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use super::Call;
+use super::{CallSpecs, Entered, several};
+use crate::acquisition::CallSpec;
+use crate::call::nesting::{self, ChainEntry, NewEntry};
 use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::guard::{KeyHold, LockGuard};
-use crate::manager::{CallSpecs, LockManager, several};
-use crate::nesting::{self, ChainEntry, NestedPermit, NewEntry};
 use crate::telemetry::CallSpan;
+use crate::watchdog::Watchdog;
 
-/// The lock under which a function runs.
-pub(crate) struct Entered {
-    /// `None` without a lock.
-    pub(crate) chain: Option<Arc<ChainEntry>>,
-    /// The lock that the call releases; `None` if an outer function releases it.
-    pub(crate) guard: Option<LockGuard>,
-    /// The turns of keys that the call chain holds already. Dropped after the function.
-    #[expect(dead_code, reason = "they are there to be dropped")]
-    pub(crate) permits: Vec<NestedPermit>,
-}
-
-type Entering = Pin<Box<dyn Future<Output = Result<Entered, LockError>> + Send>>;
+pub(crate) type Entering = Pin<Box<dyn Future<Output = Result<Entered, LockError>> + Send>>;
 type BoxedFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// One locked call, without its function.
@@ -267,12 +257,7 @@ where
 }
 
 impl<T, E> AwaitedCall<T, E> {
-    /// For an annotated function.
-    pub(crate) fn of(call: Call, end: E) -> Box<Self> {
-        Self::new(enter_call(call), end)
-    }
-
-    fn new(entering: Entering, end: E) -> Box<Self> {
+    pub(crate) fn new(entering: Entering, end: E) -> Box<Self> {
         Box::new(Self {
             value: None,
             locked: LockedCall::new(entering),
@@ -314,12 +299,7 @@ pub(crate) struct BackgroundCall<E> {
 }
 
 impl<E> BackgroundCall<E> {
-    /// For an annotated function.
-    pub(crate) fn of(call: Call, end: E) -> Box<Self> {
-        Self::new(enter_call(call), end)
-    }
-
-    fn new(entering: Entering, end: E) -> Box<Self> {
+    pub(crate) fn new(entering: Entering, end: E) -> Box<Self> {
         Box::new(Self {
             locked: LockedCall::new(entering),
             end: Some(end),
@@ -363,12 +343,12 @@ where
 
 /// Runs a function under these locks, and waits for the release unless `in_background`.
 pub(crate) async fn run_under<F: Future>(
-    manager: LockManager,
+    watchdog: Watchdog,
     specs: CallSpecs,
     function: Pin<Box<F>>,
     in_background: bool,
 ) -> Result<F::Output, LockError> {
-    let entering: Entering = Box::pin(async move { enter(&manager, specs).await });
+    let entering: Entering = Box::pin(async move { enter(&watchdog, specs).await });
     if in_background {
         let call = BackgroundCall::new(entering, std::convert::identity);
         RunInBackground::new(call, function).await
@@ -377,40 +357,24 @@ pub(crate) async fn run_under<F: Future>(
     }
 }
 
-/// Acquires the lock of an annotated function, unless its `when` argument is false.
-fn enter_call(mut call: Call) -> Entering {
-    Box::pin(async move {
-        if !call.0.locked {
-            return Ok(Entered {
-                chain: None,
-                guard: None,
-                permits: Vec::new(),
-            });
-        }
-        let manager = call.take_manager()?;
-        let specs = manager.specs_of_call(call)?;
-        enter(&manager, specs).await
-    })
-}
-
 /// Acquires the locks. Keys that this call chain already holds are used again. Dropping the future releases what was acquired.
-async fn enter(manager: &LockManager, specs: CallSpecs) -> Result<Entered, LockError> {
+pub(crate) async fn enter(watchdog: &Watchdog, specs: CallSpecs) -> Result<Entered, LockError> {
     specs.describe();
     let mut spec = match specs {
         CallSpecs::One(spec) => spec,
         // boxed, so that calls of one key stay small
-        CallSpecs::Several(several) => return Box::pin(several::enter(manager, several)).await,
+        CallSpecs::Several(several) => return Box::pin(several::enter(watchdog, several)).await,
     };
     let sharing = spec.sharing;
-    let (lock, guard, permits) = match nesting::holder(manager.watchdog(), &spec.record) {
+    let (lock, guard, permits) = match nesting::holder(watchdog, &spec.record) {
         Some(outer) => {
             let (permit, key) = outer.enter(&spec, &[]).await?;
-            let lock = crate::guard::HeldLock::new(key, manager.watchdog().downgrade());
+            let lock = crate::guard::HeldLock::new(key, watchdog.downgrade());
             (lock, None, vec![permit])
         }
         None => {
             spec.stoppable = true;
-            let guard = manager.acquire(spec).await?;
+            let guard = acquire(watchdog, spec).await?;
             (guard.held_lock(), Some(guard), Vec::new())
         }
     };
@@ -419,8 +383,19 @@ async fn enter(manager: &LockManager, specs: CallSpecs) -> Result<Entered, LockE
         permit: permits.first().map(|permit| permit.id),
     };
     Ok(Entered {
-        chain: ChainEntry::begin(&lock, [entry], manager.watchdog(), sharing),
+        chain: ChainEntry::begin(&lock, [entry], watchdog, sharing),
         guard,
         permits,
     })
+}
+
+/// Acquires one lock, whatever the call chain holds.
+pub(crate) async fn acquire(
+    watchdog: &Watchdog,
+    spec: Box<CallSpec>,
+) -> Result<LockGuard, LockError> {
+    let (of, token) = watchdog.acquire(spec).await?;
+    let guard = LockGuard::new(KeyHold::new(of, token), watchdog.clone());
+    guard.start_work();
+    Ok(guard)
 }

@@ -21,40 +21,37 @@
 //! 4. **A stolen job isn't nested.** While a function waits for rayon, rayon runs other jobs on its thread, and they see its call chain. So
 //!    on rayon's workers a function is polled with a new waker, and a call is only nested if it has that waker or asks for re-entry.
 //!
-//! A nested call can be dropped at any point, because it has nothing in the storage: [`WaitingCall`] removes its wait, and
+//! A nested call can be dropped at any point, because it has nothing in the storage: [`WaitingCall`](turns::WaitingCall) removes its wait, and
 //! [`NestedPermit`] ends its turn.
 
-use std::collections::BTreeMap;
+mod callers;
+mod turns;
+
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::{Either, select};
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+use tokio::sync::RwLock;
 use tokio::task;
 
 use crate::acquisition::CallSpec;
 use crate::clock::{self, Moment};
 use crate::error::{LockError, LossReason};
 use crate::guard::{HeldLock, KeyHold};
-use crate::key::LockKey;
-use crate::mutex::lock;
 use crate::options::{Mode, Sharing};
-use crate::run_to_end;
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
+pub(crate) use callers::{as_part, failed, interrupted, is_inner};
+pub(crate) use turns::NestedPermit;
+use turns::{TurnGuard, Turns};
 
 tokio::task_local! {
     /// The running function, and the id of its task. A function can poll other tasks, with `block_on` or a `LocalSet`. Those tasks see this
     /// value too, but their calls aren't nested.
     static CHAIN: (Option<task::Id>, Arc<ChainEntry>);
-    /// The function that has made this future, see [`as_part`]. Calls of the future aren't nested in it.
-    static PART_OF: Weak<ChainEntry>;
 }
-
-/// How deep locked calls can be nested. Each level takes a part of the stack, and this many fit into the 2 MiB of a thread.
-const DEEPEST: u16 = 256;
 
 /// One key of a running function, and the function that called it. The entry of a function's first key stands for the function.
 pub(crate) struct ChainEntry {
@@ -244,9 +241,14 @@ impl ChainEntry {
                 inner: false,
             });
         }
+        let mut under: Vec<_> = taken.iter().map(|permit| permit.id).collect();
+        for function in entries() {
+            let others = function.others.iter().filter_map(|entry| entry.permit);
+            under.extend(function.permit.into_iter().chain(others));
+        }
         let _waiting = self
             .turns()
-            .wait(self.turn(), taken)
+            .wait(self.turn(), under)
             .ok_or_else(|| spec.self_deadlock(self.sharing))?;
         let turn = Arc::clone(self.turn());
         let turn = Box::pin(async {
@@ -285,70 +287,6 @@ fn entries() -> impl Iterator<Item = Arc<ChainEntry>> {
     std::iter::successors(innermost(), |entry| entry.outer.clone())
 }
 
-/// The innermost function of this call chain, or else the running function that has made this future.
-fn caller() -> Option<Arc<ChainEntry>> {
-    innermost().or_else(|| PART_OF.try_with(Weak::upgrade).ok().flatten())
-}
-
-/// That function, and those around it.
-fn callers() -> impl Iterator<Item = Arc<ChainEntry>> {
-    std::iter::successors(caller(), |entry| entry.outer.clone())
-}
-
-/// Makes a future a part of the running function's work, even if it is spawned. It stays one until that function ends.
-pub(crate) fn as_part<F: Future>(future: F) -> impl Future<Output = F::Output> {
-    let function = caller().as_ref().map(Arc::downgrade);
-    PART_OF.scope(function.unwrap_or_default(), future)
-}
-
-/// Whether a call that is made now is part of work that has begun. An error if it would be nested too deep.
-pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
-    match innermost() {
-        None => Ok(run_to_end::has_begun()
-            || PART_OF
-                .try_with(Weak::strong_count)
-                .is_ok_and(|count| count > 0)),
-        Some(outer) if outer.depth + 1 < DEEPEST => Ok(true),
-        Some(_) => Err(LockError::InvalidKey {
-            template: key.shown().to_owned(),
-            mode,
-            reason: format!(
-                "locked calls can be nested {DEEPEST} deep at most; use a loop, or lock all keys in one call"
-            ),
-            misused: true,
-        }),
-    }
-}
-
-/// A call of this call chain ends with this error. Notes in the error whether outer functions have begun, and tells those with `once` if the
-/// call was interrupted.
-pub(crate) fn failed(mut error: LockError) -> LockError {
-    let is_middleware = |entry: Arc<ChainEntry>| {
-        (entry.key.acquisition.spec.once.as_ref()).is_some_and(|once| once.options.is_middleware)
-    };
-    // the error of a rollback says itself that the function has run
-    if !error.is_rolled_back() && (run_to_end::has_begun() || !callers().all(is_middleware)) {
-        error.set_inner();
-    }
-    if let LockError::Lost { .. }
-    | LockError::HoldCapReached { .. }
-    | LockError::CommitUnknown { .. }
-    | LockError::ShuttingDown { .. } = error
-    {
-        interrupted();
-    }
-    error
-}
-
-/// Work of this call chain was interrupted. Its functions with `once` leave a mark, even if they return an error.
-pub(crate) fn interrupted() {
-    for entry in callers() {
-        if let Some(once) = &entry.key.acquisition.spec.once {
-            once.interrupt_inside();
-        }
-    }
-}
-
 /// The lock of the running function. If calls are nested, this returns the innermost call's lock. `None` outside of a locked function, and
 /// in a task that the function spawned.
 ///
@@ -384,137 +322,5 @@ fn covers(key: &KeyHold, now: Moment) -> bool {
         None => true,
         Some(LossReason::Released) => false,
         Some(reason) => !acquisition.spec.runs_on(reason),
-    }
-}
-
-/// The turn of one nested call. Dropping it ends the turn.
-pub(crate) struct NestedPermit {
-    pub(crate) id: u64,
-    turns: Arc<Turns>,
-    key: KeyHold,
-    _turn: TurnGuard,
-}
-
-#[expect(dead_code, reason = "the guards are there to be dropped")]
-enum TurnGuard {
-    Reads(OwnedRwLockReadGuard<()>),
-    Alone(OwnedRwLockWriteGuard<()>),
-}
-
-impl Drop for NestedPermit {
-    fn drop(&mut self) {
-        // before the next call gets the turn (invariant 2)
-        self.key.end_nested();
-        lock(&self.turns.0).held.remove(&self.id);
-    }
-}
-
-/// Which nested calls inside one outermost call have a turn, and which wait for one.
-#[derive(Default)]
-struct Turns(Mutex<AllTurns>);
-
-#[derive(Default)]
-struct AllTurns {
-    last: u64,
-    /// The id of each permit, and the address of its turn.
-    held: BTreeMap<u64, usize>,
-    /// Calls that wait: their id, the permits under which they run, and the address of the turn that they wait for.
-    waiting: Vec<(u64, Vec<u64>, usize)>,
-}
-
-impl AllTurns {
-    fn next(&mut self) -> u64 {
-        self.last += 1;
-        self.last
-    }
-
-    /// Whether a call that runs under these permits would wait for itself if it waited for the turn `awaited`.
-    fn is_deadlock(&self, under: &[u64], awaited: usize, seen: &mut Vec<usize>) -> bool {
-        if seen.contains(&awaited) {
-            return false;
-        }
-        seen.push(awaited);
-        let holders = self.held.iter().filter(|(_, turn)| **turn == awaited);
-        holders.into_iter().any(|(holder, _)| {
-            let inside = |(_, permits, _): &&(u64, Vec<u64>, usize)| permits.contains(holder);
-            under.contains(holder)
-                || (self.waiting.iter().filter(inside))
-                    .any(|(_, _, awaited)| self.is_deadlock(under, *awaited, seen))
-        })
-    }
-}
-
-impl Turns {
-    fn hold(
-        self: &Arc<Self>,
-        mutex: &Arc<RwLock<()>>,
-        turn: TurnGuard,
-        key: KeyHold,
-    ) -> NestedPermit {
-        let mut all = lock(&self.0);
-        let id = all.next();
-        all.held.insert(id, Arc::as_ptr(mutex).addr());
-        NestedPermit {
-            id,
-            turns: Arc::clone(self),
-            key,
-            _turn: turn,
-        }
-    }
-
-    /// Registers that this call chain waits for a turn; `None` if it would wait for itself.
-    fn wait(
-        self: &Arc<Self>,
-        mutex: &Arc<RwLock<()>>,
-        taken: &[NestedPermit],
-    ) -> Option<WaitingCall> {
-        let mut under: Vec<_> = taken.iter().map(|permit| permit.id).collect();
-        for function in entries() {
-            let others = function.others.iter().filter_map(|entry| entry.permit);
-            under.extend(function.permit.into_iter().chain(others));
-        }
-        let awaited = Arc::as_ptr(mutex).addr();
-        let mut all = lock(&self.0);
-        // invariant 3
-        if all.is_deadlock(&under, awaited, &mut Vec::new()) {
-            return None;
-        }
-        let id = all.next();
-        all.waiting.push((id, under, awaited));
-        Some(WaitingCall {
-            id,
-            turns: Arc::clone(self),
-        })
-    }
-}
-
-struct WaitingCall {
-    id: u64,
-    turns: Arc<Turns>,
-}
-
-impl Drop for WaitingCall {
-    fn drop(&mut self) {
-        (lock(&self.turns.0).waiting).retain(|(id, ..)| *id != self.id);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_circle_of_any_length_is_found() {
-        // three functions, each with a turn of its own (1, 2, 3), of which two wait for the next one's
-        let all = AllTurns {
-            held: [(1, 10), (2, 20), (3, 30)].into(),
-            waiting: vec![(4, vec![1], 20), (5, vec![2], 30)],
-            ..AllTurns::default()
-        };
-        let circle = |under: &[u64], awaited| all.is_deadlock(under, awaited, &mut Vec::new());
-        assert!(circle(&[3], 10));
-        assert!(circle(&[3], 30), "its own");
-        assert!(!circle(&[3], 40), "free");
-        assert!(!circle(&[], 10), "it holds nothing");
     }
 }

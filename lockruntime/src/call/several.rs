@@ -18,17 +18,17 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::acquisition::{CallSpec, Input};
 use crate::backend::BoxFuture;
+use crate::call::Entered;
+use crate::call::nesting::{self, ChainEntry, NestedPermit, NewEntry};
 use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold, LockGuard};
 use crate::key::LockKey;
-use crate::manager::LockManager;
-use crate::manager::run::Entered;
-use crate::nesting::{self, ChainEntry, NestedPermit, NewEntry};
 use crate::options::{Mode, Sharing};
+use crate::watchdog::Watchdog;
 
 /// How many keys one call can name.
-pub(super) const MOST_KEYS: usize = 10_000;
+pub(crate) const MOST_KEYS: usize = 10_000;
 /// A shorter rest of the wait counts as none.
 const ONE_TRY: Duration = Duration::from_millis(20);
 
@@ -87,27 +87,24 @@ struct Unrenewed {
 }
 
 /// Locks all keys for a function.
-pub(crate) async fn enter(manager: &LockManager, several: Several) -> Result<Entered, LockError> {
+pub(crate) async fn enter(watchdog: &Watchdog, several: Several) -> Result<Entered, LockError> {
     let (named, sharing) = (several.named.clone(), several.sharing);
     let Taken {
         own, permits, keys, ..
-    } = take(manager, several, true).await?;
-    let lock = arrange(&named, &keys, manager);
+    } = take(watchdog, several, true).await?;
+    let lock = arrange(&named, &keys, watchdog);
     Ok(Entered {
-        chain: ChainEntry::begin(&lock, keys, manager.watchdog(), sharing),
+        chain: ChainEntry::begin(&lock, keys, watchdog, sharing),
         guard: LockGuard::joined(own),
         permits,
     })
 }
 
 /// Locks all keys for a guard.
-pub(crate) async fn acquire(
-    manager: &LockManager,
-    several: Several,
-) -> Result<LockGuard, LockError> {
+pub(crate) async fn acquire(watchdog: &Watchdog, several: Several) -> Result<LockGuard, LockError> {
     let named = several.named.clone();
-    let Taken { own, keys, .. } = take(manager, several, false).await?;
-    let lock = arrange(&named, &keys, manager);
+    let Taken { own, keys, .. } = take(watchdog, several, false).await?;
+    let lock = arrange(&named, &keys, watchdog);
     let guard = LockGuard::joined(own)
         .expect("a guard takes all its keys itself, and there is one at least");
     Ok(guard.arranged(lock))
@@ -115,7 +112,7 @@ pub(crate) async fn acquire(
 
 /// Locks the keys one after the other. Dropping the future releases those that are locked.
 async fn take(
-    manager: &LockManager,
+    watchdog: &Watchdog,
     several: Several,
     runs_function: bool,
 ) -> Result<Taken, LockError> {
@@ -134,13 +131,13 @@ async fn take(
             if left < ONE_TRY { Duration::ZERO } else { left }
         });
         // a guard that doesn't wait needs no check here: the storage replies that the key is busy
-        let outer = nesting::holder(manager.watchdog(), &spec.record)
+        let outer = nesting::holder(watchdog, &spec.record)
             .filter(|_| runs_function || spec.mode == Mode::Queue);
         if let Some(outer) = outer {
             let entered = if runs_function {
                 let turn = outer.enter(&spec, &taken.permits);
                 next(
-                    manager,
+                    watchdog,
                     turn,
                     (&taken.own, &mut taken.losses),
                     unrenewed.as_mut(),
@@ -163,9 +160,9 @@ async fn take(
             continue;
         }
         spec.stoppable = runs_function;
-        let acquiring = manager.watchdog().acquire(Box::new(spec));
+        let acquiring = watchdog.acquire(Box::new(spec));
         match next(
-            manager,
+            watchdog,
             acquiring,
             (&taken.own, &mut taken.losses),
             unrenewed.as_mut(),
@@ -178,7 +175,7 @@ async fn take(
                     key: key.clone(),
                     permit: None,
                 });
-                (taken.own).push(LockGuard::new(key.clone(), manager.watchdog().clone()));
+                (taken.own).push(LockGuard::new(key.clone(), watchdog.clone()));
                 (taken.losses).push(Box::pin(async move { key.ended(key.lost().await) }));
             }
             Err(error) => return Err(give_up(taken, error, begin).await),
@@ -201,12 +198,11 @@ async fn take(
 
 /// Waits for one more key while the others are held.
 async fn next<T>(
-    manager: &LockManager,
+    watchdog: &Watchdog,
     acquiring: impl Future<Output = Result<T, LockError>>,
     (held, losses): (&[LockGuard], &mut FuturesUnordered<BoxFuture<LockError>>),
     unrenewed: Option<&mut Unrenewed>,
 ) -> Result<T, LockError> {
-    let watchdog = manager.watchdog();
     let mut acquiring = pin!(acquiring);
     let mut renewing = pin!(async {
         if let Some(Unrenewed { lease, since }) = unrenewed.filter(|_| !held.is_empty()) {
@@ -254,13 +250,13 @@ async fn give_up(taken: Taken, mut error: LockError, begin: Moment) -> LockError
 }
 
 /// One lock for all keys, in the order in which the call names them.
-fn arrange(named: &[LockKey], keys: &[NewEntry], manager: &LockManager) -> HeldLock {
+fn arrange(named: &[LockKey], keys: &[NewEntry], watchdog: &Watchdog) -> HeldLock {
     let by_key: HashMap<&str, &KeyHold> = (keys.iter())
         .map(|new| (new.key.acquisition.spec.key.as_str(), &new.key))
         .collect();
     let find = |key: &LockKey| by_key.get(key.as_str()).copied().cloned();
     HeldLock::of_keys(
         named.iter().filter_map(find).collect(),
-        manager.watchdog().downgrade(),
+        watchdog.downgrade(),
     )
 }

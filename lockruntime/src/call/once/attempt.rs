@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::acquisition::Acquisition;
+use crate::call::nesting;
+use crate::call::run_to_end;
 use crate::clock;
 use crate::error::LockError;
-use crate::nesting;
-use crate::run_to_end;
 use crate::stored::{AttemptEnd, OnceCall};
 use crate::telemetry::Event;
 

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use super::Call;
 use crate::error::LockError;
-use crate::manager::{Call, LockManager};
+use crate::manager::LockManager;
 
 /// The value of the argument `manager`: a [`LockManager`], a reference to a manager, or an `Arc<LockManager>`.
 #[diagnostic::on_unimplemented(

@@ -4,40 +4,42 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LockManager, current};
+use crate::call::once::Format;
+use crate::call::run::{self, Entering};
+use crate::call::{CallSpecs, Entered};
 use crate::error::LockError;
 use crate::key::Filling;
-use crate::once::Format;
+use crate::manager::{self, LockManager, NamedKey};
 use crate::options::{AcquireOptions, Mode, OnInterrupted, OnLost, Sharing};
 use crate::stored::{Function, OnceCall, OnceOptions};
 
 /// One call of an annotated function: the attribute's arguments, and the keys with their values. Boxed to keep the caller's future small.
 #[derive(Debug)]
-pub struct Call(pub(super) Box<CallArguments>);
+pub struct Call(Box<CallArguments>);
 
 #[derive(Debug)]
-pub(super) struct CallArguments {
-    pub(super) name_of: &'static str,
-    pub(super) options: AcquireOptions,
+struct CallArguments {
+    name_of: &'static str,
+    options: AcquireOptions,
     /// The last key, which is being filled.
-    pub(super) key: CallKey,
+    key: CallKey,
     /// The keys before it.
-    pub(super) before: Vec<CallKey>,
+    before: Vec<CallKey>,
     /// The `manager` argument.
-    pub(super) manager: Option<LockManager>,
+    manager: Option<LockManager>,
     /// With the `once` argument.
-    pub(super) once: Option<Arc<OnceCall>>,
+    once: Option<Arc<OnceCall>>,
     /// The last key is the `fingerprint` argument.
-    pub(super) fingerprint: bool,
+    fingerprint: bool,
     /// False if the `when` argument is false.
-    pub(super) locked: bool,
+    locked: bool,
 }
 
 /// One key of a call.
 #[derive(Debug)]
-pub(super) struct CallKey {
-    pub(super) template: &'static str,
-    pub(super) filling: Filling,
+struct CallKey {
+    template: &'static str,
+    filling: Filling,
 }
 
 impl CallKey {
@@ -152,7 +154,7 @@ impl Call {
 
     /// The manager of the argument, or else the current one.
     pub(super) fn take_manager(&mut self) -> Result<LockManager, LockError> {
-        let manager = self.0.manager.take().or_else(current::manager);
+        let manager = self.0.manager.take().or_else(manager::current);
         manager.ok_or_else(|| LockError::NotConfigured {
             template: self.0.key.template.to_owned(),
             mode: self.0.options.mode,
@@ -257,5 +259,56 @@ impl Call {
     pub fn reentrant(mut self, reentrant: bool) -> Self {
         self.0.options.reentrant = Some(reentrant);
         self
+    }
+
+    /// The locks that this call needs.
+    pub(super) fn specs(self, manager: &LockManager) -> Result<CallSpecs, LockError> {
+        let CallArguments {
+            name_of,
+            options,
+            mut key,
+            mut before,
+            once,
+            fingerprint,
+            ..
+        } = *self.0;
+        let finish = |key: CallKey| {
+            let template = key.template;
+            let key = key.filling.finish(manager.key_limit());
+            let key =
+                key.map_err(|reason| LockError::invalid_key(template, options.mode, reason))?;
+            Ok(NamedKey { key, template })
+        };
+        if let Some(once) = once {
+            if fingerprint && let Some(last) = before.pop() {
+                let CallKey { template, filling } = std::mem::replace(&mut key, last);
+                let text = filling.into_text();
+                let invalid = |reason| LockError::invalid_key(template, options.mode, reason);
+                once.set_fingerprint(&text.map_err(invalid)?);
+            }
+            let specs = manager.spec_of_one(finish(key)?, options, name_of.into())?;
+            return manager.with_once(specs, once);
+        }
+        if before.is_empty() {
+            return manager.spec_of_one(finish(key)?, options, name_of.into());
+        }
+        let keys = before.into_iter().chain([key]).map(finish);
+        manager.specs_of_several(keys.collect::<Result<_, _>>()?, options, name_of.into())
+    }
+
+    /// Acquires the locks, unless the `when` argument is false.
+    pub(crate) fn enter(mut self) -> Entering {
+        Box::pin(async move {
+            if !self.0.locked {
+                return Ok(Entered {
+                    chain: None,
+                    guard: None,
+                    permits: Vec::new(),
+                });
+            }
+            let manager = self.take_manager()?;
+            let specs = self.specs(&manager)?;
+            run::enter(manager.watchdog(), specs).await
+        })
     }
 }

@@ -1,0 +1,11 @@
+//! What the code of `#[distributed_lock]` calls. That code reaches it through `__private`.
+
+pub(crate) mod argument;
+mod call;
+#[cfg(feature = "macros")]
+mod key_macro;
+pub(crate) mod refusal;
+#[cfg(feature = "sqlx-0_9")]
+pub(crate) mod transaction;
+
+pub use call::Call;

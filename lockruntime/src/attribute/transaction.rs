@@ -1,0 +1,43 @@
+//! Annotated functions with `transaction`.
+
+use sqlx::PgConnection;
+
+use super::Call;
+use crate::call::once::replay;
+use crate::error::LockError;
+use crate::manager::transaction_request::Locked;
+use crate::transaction::{Database, Plan};
+
+/// Runs an annotated function with `transaction`. Returns the stored value if there is one.
+pub async fn transact<R>(
+    mut call: Call,
+    database: Database,
+    plan: Plan<R>,
+    in_background: bool,
+    function: impl AsyncFnOnce(&mut PgConnection) -> R,
+) -> Result<R, LockError> {
+    let format = match &plan {
+        Plan::Once(_, format) => Some(*format),
+        Plan::Plain(_) => None,
+    };
+    let manager = call.take_manager()?;
+    let locked = Locked {
+        specs: call.specs(&manager)?,
+        manager,
+        in_background,
+        database,
+    };
+    // boxed, which keeps the caller's future small
+    match (Box::pin(locked.run(plan, function)).await, format) {
+        (Err(error), Some(format)) => replay(format, error),
+        (outcome, _) => outcome,
+    }
+}
+
+impl Call {
+    /// The `pool` argument of a call with `once`. Must come before [`result`](Self::result).
+    #[must_use]
+    pub fn stores_in(self, database: &Database) -> Self {
+        self.with_once(|once| once.stores_with_lock = database.copies_results())
+    }
+}

@@ -1,0 +1,81 @@
+//! What a call has to know about the functions around it, and what it tells them when it fails.
+
+use std::sync::{Arc, Weak};
+
+use super::{ChainEntry, innermost};
+use crate::call::run_to_end;
+use crate::error::LockError;
+use crate::key::LockKey;
+use crate::options::Mode;
+
+tokio::task_local! {
+    /// The function that has made this future, see [`as_part`]. Calls of the future aren't nested in it.
+    static PART_OF: Weak<ChainEntry>;
+}
+
+/// How deep locked calls can be nested. Each level takes a part of the stack, and this many fit into the 2 MiB of a thread.
+const DEEPEST: u16 = 256;
+
+/// The innermost function of this call chain, or else the running function that has made this future.
+fn caller() -> Option<Arc<ChainEntry>> {
+    innermost().or_else(|| PART_OF.try_with(Weak::upgrade).ok().flatten())
+}
+
+/// That function, and those around it.
+fn callers() -> impl Iterator<Item = Arc<ChainEntry>> {
+    std::iter::successors(caller(), |entry| entry.outer.clone())
+}
+
+/// Makes a future a part of the running function's work, even if it is spawned. It stays one until that function ends.
+pub(crate) fn as_part<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    let function = caller().as_ref().map(Arc::downgrade);
+    PART_OF.scope(function.unwrap_or_default(), future)
+}
+
+/// Whether a call that is made now is part of work that has begun. An error if it would be nested too deep.
+pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
+    match innermost() {
+        None => Ok(run_to_end::has_begun()
+            || PART_OF
+                .try_with(Weak::strong_count)
+                .is_ok_and(|count| count > 0)),
+        Some(outer) if outer.depth + 1 < DEEPEST => Ok(true),
+        Some(_) => Err(LockError::InvalidKey {
+            template: key.shown().to_owned(),
+            mode,
+            reason: format!(
+                "locked calls can be nested {DEEPEST} deep at most; use a loop, or lock all keys in one call"
+            ),
+            misused: true,
+        }),
+    }
+}
+
+/// A call of this call chain ends with this error. Notes in the error whether outer functions have begun, and tells those with `once` if the
+/// call was interrupted.
+pub(crate) fn failed(mut error: LockError) -> LockError {
+    let is_middleware = |entry: Arc<ChainEntry>| {
+        (entry.key.acquisition.spec.once.as_ref()).is_some_and(|once| once.options.is_middleware)
+    };
+    // the error of a rollback says itself that the function has run
+    if !error.is_rolled_back() && (run_to_end::has_begun() || !callers().all(is_middleware)) {
+        error.set_inner();
+    }
+    if let LockError::Lost { .. }
+    | LockError::HoldCapReached { .. }
+    | LockError::CommitUnknown { .. }
+    | LockError::ShuttingDown { .. } = error
+    {
+        interrupted();
+    }
+    error
+}
+
+/// Work of this call chain was interrupted. Its functions with `once` leave a mark, even if they return an error.
+pub(crate) fn interrupted() {
+    for entry in callers() {
+        if let Some(once) = &entry.key.acquisition.spec.once {
+            once.interrupt_inside();
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Checks the options of a call, and completes them with the manager's defaults.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Inner, LockManager};
+use crate::acquisition::CallSpec;
+use crate::call::several::Several;
+use crate::call::{CallSpecs, nesting};
+use crate::error::{BackendError, LockError};
+use crate::key::LockKey;
+use crate::options::{
+    AcquireOptions, LONGEST_LEASE, Mode, OnInterrupted, OnLost, SHORTEST_LEASE, Sharing,
+};
+use crate::stored::OnceCall;
+
+/// The longest time for which a result is kept.
+const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// A key with the template that it was filled from.
+pub(crate) struct NamedKey {
+    pub(crate) key: LockKey,
+    pub(crate) template: &'static str,
+}
+
+impl LockManager {
+    pub(crate) fn spec_of_one(
+        &self,
+        key: NamedKey,
+        options: AcquireOptions,
+        name_of: Cow<'static, str>,
+    ) -> Result<CallSpecs, LockError> {
+        let spec = self.spec(key, options, name_of)?;
+        Ok(CallSpecs::One(Box::new(spec)))
+    }
+
+    /// `keys` has at least one key.
+    pub(crate) fn specs_of_several(
+        &self,
+        keys: Vec<NamedKey>,
+        options: AcquireOptions,
+        name_of: Cow<'static, str>,
+    ) -> Result<CallSpecs, LockError> {
+        let name_of = std::iter::repeat_n(name_of, keys.len());
+        let specs = (keys.into_iter().zip(name_of))
+            .map(|(key, name_of)| self.spec(key, options, name_of))
+            .collect::<Result<_, _>>()?;
+        Ok(CallSpecs::Several(Several::new(specs, options.sharing)))
+    }
+
+    fn spec(
+        &self,
+        named: NamedKey,
+        options: AcquireOptions,
+        name_of: Cow<'static, str>,
+    ) -> Result<CallSpec, LockError> {
+        let Inner {
+            defaults, naming, ..
+        } = &*self.inner;
+        let NamedKey { key, template } = named;
+        let key = key.redact(self.inner.redact, template);
+        let AcquireOptions { mode, sharing, .. } = options;
+        if self.is_inherited() {
+            return Err(LockError::from_backend(
+                key,
+                mode,
+                BackendError::inherited(),
+            ));
+        }
+        let lease = options.lease.unwrap_or(defaults.lease);
+        let min_hold = options.min_hold.unwrap_or_default();
+        let longest = self.inner.capabilities.longest_lease.min(LONGEST_LEASE);
+        let invalid = |key, what, lease| LockError::InvalidLease {
+            key,
+            mode,
+            what,
+            lease,
+            longest,
+        };
+        if !(SHORTEST_LEASE..=longest).contains(&lease) {
+            return Err(invalid(key, "lease", lease));
+        }
+        if min_hold > longest {
+            return Err(invalid(key, "min_hold", min_hold));
+        }
+        let unsupported = match sharing {
+            _ if self.inner.capabilities.shares => None,
+            Sharing::Alone => None,
+            Sharing::Permits(_) => Some("permits"),
+            Sharing::Read | Sharing::Write => Some("readers and writers"),
+        };
+        if let Some(what) = unsupported {
+            return Err(LockError::Unsupported { key, mode, what });
+        }
+        if sharing == Sharing::Permits(0) {
+            return Err(LockError::InvalidPermits { key, mode });
+        }
+        let inner = nesting::is_inner(&key, mode)?;
+        // only queue calls wait
+        let waits = |_: &Duration| mode == Mode::Queue;
+        Ok(CallSpec {
+            record: naming.record(&key),
+            key,
+            template,
+            holder: naming.holder(name_of, options.endless),
+            mode,
+            sharing,
+            lease,
+            watchdog: options.watchdog,
+            stoppable: false,
+            reentrant: options.reentrant,
+            inner,
+            on_lost: options.on_lost,
+            wait: options.wait.or(defaults.wait).filter(waits),
+            max_waiters: options.max_waiters.or(defaults.max_waiters),
+            max_hold: options.max_hold,
+            min_hold,
+            once: None,
+            marks: false,
+        })
+    }
+
+    /// Adds `once` to a call.
+    pub(crate) fn with_once(
+        &self,
+        specs: CallSpecs,
+        call: Arc<OnceCall>,
+    ) -> Result<CallSpecs, LockError> {
+        let mut spec = match specs {
+            CallSpecs::One(spec) => spec,
+            CallSpecs::Several(several) => return Err(several.not_once()),
+        };
+        if !spec.sharing.is_alone() {
+            return Err(spec.not_once("others share it"));
+        }
+        if call.options.stores_with_lock && !self.inner.capabilities.once {
+            return Err(LockError::Unsupported {
+                key: spec.key,
+                mode: spec.mode,
+                what: "`once`",
+            });
+        }
+        if call.options.on_interrupted == OnInterrupted::Refuse && !self.inner.capabilities.marks {
+            return Err(LockError::Unsupported {
+                key: spec.key,
+                mode: spec.mode,
+                what: "marks of interrupted attempts, which `on_interrupted = \"refuse\"` needs",
+            });
+        }
+        let lease = call.options.keep;
+        if !(Duration::from_millis(1)..=LONGEST).contains(&lease) {
+            return Err(LockError::InvalidLease {
+                key: spec.key,
+                mode: spec.mode,
+                what: "once",
+                lease,
+                longest: LONGEST,
+            });
+        }
+        spec.on_lost = OnLost::Cancel;
+        spec.once = Some(call);
+        spec.marks = self.inner.capabilities.marks;
+        Ok(CallSpecs::One(spec))
+    }
+}
