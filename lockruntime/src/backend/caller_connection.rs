@@ -44,9 +44,5 @@ pub(crate) trait CallerConnection: Send + Sync {
 /// timeout here.
 pub(crate) enum Pending<T> {
     Now(T),
-    #[cfg_attr(
-        not(any(feature = "redis", test)),
-        expect(dead_code, reason = "memory replies at once")
-    )]
     Later(BoxFuture<Option<T>>),
 }

@@ -145,7 +145,6 @@ pub enum CheckState {
 }
 
 impl ServerInfo {
-    #[cfg(feature = "redis")]
     pub(crate) fn of(address: &str) -> Self {
         Self {
             address: address.to_owned(),
@@ -154,14 +153,12 @@ impl ServerInfo {
     }
 
     /// The result for a server that didn't reply.
-    #[cfg(feature = "redis")]
     pub(crate) fn silent(address: &str, result: impl Into<String>) -> Self {
         let mut info = Self::of(address);
         info.add("connection", CheckState::Bad, result);
         info
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn add(
         &mut self,
         topic: &'static str,

@@ -35,10 +35,6 @@ impl Handoff {
 pub(crate) enum Notification {
     Handoff(Handoff),
     /// The lock is free, and this ticket is first on a node of a quorum.
-    #[cfg_attr(
-        not(feature = "quorum"),
-        expect(dead_code, reason = "only for a quorum")
-    )]
     TryNow(OwnerToken),
     Reconnected,
     RoundTrip(Duration),
@@ -69,19 +65,16 @@ impl Notifier {
     }
 
     /// Whether the call of this ticket still waits for its lock.
-    #[cfg(feature = "quorum")]
     pub(crate) fn waits(&self, ticket: OwnerToken) -> bool {
         (self.waits)(ticket)
     }
 
     /// Makes a queued ticket send another acquire request. Unlike a handoff, this doesn't end the pause after a failed request.
-    #[cfg(feature = "quorum")]
     pub(crate) fn try_now(&self, ticket: OwnerToken) {
         (self.notify)(Notification::TryNow(ticket));
     }
 
     /// Forwards the event of another backend.
-    #[cfg(any(feature = "redis", feature = "testing"))]
     pub(crate) fn notify(&self, notification: Notification) {
         (self.notify)(notification);
     }

@@ -1,0 +1,105 @@
+//! Tests of who may import what, so that each module can be read without those that use it.
+
+mod source;
+
+use std::collections::BTreeSet;
+
+use source::Source;
+
+/// The top-level modules. Each imports only from the lines above its own, and from those to its left.
+const ROOMS: &str = "
+    clock identity mutex backoff blocking
+    redact key token timing options stored error health fingerprint schema
+    telemetry
+    lock_url credentials tls
+    backend
+    acquisition
+    watchdog
+    guard
+    call transaction
+    manager
+    attribute __private
+    report web cli testing deprecated guide __fuzzing
+";
+
+/// The storages in `backend`.
+const STORAGES: [&str; 3] = ["memory", "postgres", "redis"];
+
+#[test]
+fn modules_import_only_from_those_before_them() {
+    let place = |file: &str| {
+        let room = file.split('/').next().unwrap();
+        let place = ROOMS.split_whitespace().position(|name| name == room);
+        place.unwrap_or_else(|| panic!("add `{room}` to ROOMS, and import it by its module"))
+    };
+    let imports = Source::read().imports();
+    assert!(imports["manager"].contains("watchdog"));
+    for (file, imported) in &imports {
+        for other in imported {
+            assert!(place(other) <= place(file), "{file} imports {other}");
+        }
+    }
+}
+
+#[test]
+fn files_do_not_import_each_other_in_a_circle() {
+    let mut imports = Source::read().imports();
+    // a module and its parts may know each other
+    let is_part = |part: &str, whole: &str| part.starts_with(&format!("{whole}/"));
+    for (file, imported) in &mut imports {
+        imported.retain(|other| !is_part(file, other) && !is_part(other, file));
+    }
+    assert!(imports["call/run"].contains("call/several"));
+    // whatever imports nothing that is left, or isn't imported, can't be part of a circle
+    loop {
+        let before = imports.clone();
+        imports.retain(|file, imported| {
+            imported.iter().any(|other| before.contains_key(other))
+                && before.values().any(|others| others.contains(file))
+        });
+        if imports.len() == before.len() {
+            break;
+        }
+    }
+    let circle: Vec<_> = imports.keys().collect();
+    assert!(circle.is_empty(), "these import each other: {circle:#?}");
+}
+
+#[test]
+fn one_file_knows_the_storages_and_they_do_not_know_each_other() {
+    let storage_of = |file: &str| {
+        let name = file.strip_prefix("backend/")?.split('/').next()?;
+        STORAGES.into_iter().find(|storage| *storage == name)
+    };
+    let mut users = BTreeSet::new();
+    for (file, imported) in Source::read().imports() {
+        let mut storages = imported.iter().filter_map(|other| storage_of(other));
+        // `testing` is locks in memory
+        if storages.any(|storage| Some(storage) != storage_of(&file))
+            && !file.starts_with("testing")
+        {
+            users.insert(file);
+        }
+    }
+    // the first exports the quorum, and the second is only built for the fuzzer
+    let expected = ["backend", "__fuzzing", "manager/storage"];
+    assert_eq!(users, expected.map(str::to_owned).into());
+}
+
+#[test]
+fn the_core_does_not_name_redis() {
+    // public items, and what users read
+    let allowed = [
+        "backend",
+        "health",
+        "manager/storage",
+        "manager/storage_settings",
+        "__fuzzing",
+    ];
+    for (file, code) in Source::read().code {
+        let is_core = !file.starts_with("backend/redis") && !file.starts_with("cli");
+        if is_core && !allowed.contains(&&*file) {
+            assert!(!code.to_lowercase().contains("redis"), "{file} names Redis");
+        }
+    }
+}
