@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, FutureExt};
 use lockruntime::{HeldLock, LockError, LockManager, distributed_lock};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -327,7 +328,7 @@ impl Call {
         );
         let (shared, name) = (Arc::clone(&self.shared), self.name.clone());
         Watched {
-            body: Box::pin(self.inner(token)),
+            body: Box::pin(self.inner(token, held_lock.clone())),
             shared,
             name,
             deadline: held_lock
@@ -340,7 +341,7 @@ impl Call {
         .await
     }
 
-    async fn inner(self, token: u64) -> Result<(), CallError> {
+    async fn inner(self, token: u64, held_lock: Option<HeldLock>) -> Result<(), CallError> {
         let (witness, key) = (self.shared.witness.clone(), key(self.key));
         let id = format!("{}/{}", self.shared.process, self.name);
         // the store with fencing only works with exclusive locks
@@ -354,6 +355,12 @@ impl Call {
             0
         };
         let until = now() + nanos(self.length);
+        let straggles = stores && self.behaviour != Behaviour::Blocking;
+        let mut straggler = Straggler(held_lock.filter(|_| straggles).map(|held_lock| {
+            let (witness, key, id) = (witness.clone(), key.clone(), id.clone());
+            let write = async move { _ = witness.put(&key, token, &id, value + 1).await };
+            (held_lock, write.boxed())
+        }));
         let stay = async {
             while now() < until {
                 timing::pass(
@@ -361,6 +368,7 @@ impl Call {
                 )
                 .await;
             }
+            straggler.0 = None;
         };
         match self.behaviour {
             Behaviour::Plain | Behaviour::Cancel => stay.await,
@@ -390,6 +398,18 @@ impl Call {
             witness.put(&key, token, &id, value + 1).await;
         }
         Ok(())
+    }
+}
+
+/// A write that is sent although its function was stopped by a lost lock, like one that was already on its way. The store has to refuse it
+/// if the next holder was there first.
+struct Straggler(Option<(HeldLock, BoxFuture<'static, ()>)>);
+
+impl Drop for Straggler {
+    fn drop(&mut self) {
+        if let Some((_, write)) = self.0.take().filter(|(held_lock, _)| !held_lock.is_held()) {
+            drop(tokio::spawn(write));
+        }
     }
 }
 
