@@ -22,75 +22,23 @@
 //!
 //! (A boleto is a Brazilian payment slip.)
 //!
-//! - The function runs under a lock in Redis. The lock is renewed while the function runs, and released however the function ends.
-//! - `mode = "queue"` waits in a queue that all processes share, first in, first out. `mode = "reject"` returns an error at once if the
-//!   lock is held. `mode = "skip"` skips the function if the lock is held. Use `skip` for jobs that many processes start.
-//! - `permits = 3` and `access = "read"` let several calls share a lock.
-//! - A function that loses its lock is **stopped at its next `.await`**.
-//! - Each holder gets a [`FencingToken`], so that your database can reject late writes. A function gets its token from [`current`].
+//! - The function runs under a lock, which is renewed while the function runs, and released however the function ends.
+//! - Calls wait in a queue that all processes share, first in, first out. With `mode = "reject"` or `"skip"`, they don't wait.
+//! - With `once`, a function that has succeeded doesn't run again. Later calls get its result.
+//! - A function that loses its lock is **stopped at its next `.await`**. Each holder gets a [`FencingToken`], so that your database can
+//!   reject late writes.
 //! - Without the attribute, [`LockManager::lock`] returns a [`LockGuard`]. [`LockRequest::blocking_run`] is for code that isn't async.
 //!
-//! The [`guide`] says how to [choose lease and `wait`](guide::choosing), how to [shut down a service](guide::shutdown), and what to do [on
-//! call](guide::oncall).
+//! | to | read |
+//! | --- | --- |
+//! | keep a payment from happening twice | [`guide::payments`] |
+//! | know what you can rely on | [`guide::guarantees`], [`guide::failures`] |
+//! | choose lease, `wait` and a storage | [`guide::choosing`] |
+//! | look up a setting, a URL or a Cargo feature | [`guide::settings`] |
+//! | run a service | [`guide::shutdown`], [`guide::operating`], [`guide::oncall`] |
+//! | write a storage of your own | [`backend`] |
 //!
-//! # Storage
-//!
-//! | URL | storage | order of waiters |
-//! | --- | --- | --- |
-//! | `memory://` | this process, for tests and single programs | first in, first out |
-//! | `redis://`, `rediss://`, `redis+unix://` | one Redis, 6.2 or later; `rediss://` uses TLS, and `redis+unix://` uses a Unix socket | first in, first out |
-//! | `redis+sentinel://` | the master that the sentinels name, also after a failover | first in, first out |
-//! | `redis+cluster://` | a Redis Cluster; each lock is on the master of its slot | first in, first out |
-//! | `redlock://` | a majority of independent masters | roughly first in, first out |
-//!
-//! A URL can have these parts:
-//!
-//! - `redis://user:password@host:6379/2` names user, password and database. With a Unix socket, write all three as parameters:
-//!   `redis+unix:///run/redis.sock?user=u&pass=p&db=2`.
-//! - `?password_file=/run/secrets/redis` reads the password from a file, and again when it changes. For tokens that expire, see
-//!   [`LockManagerBuilder::credentials`].
-//! - `?app=payments&env=staging` separates systems that share a Redis. Without these parameters, all programs on a Redis share their locks.
-//! - `rediss://host:6380?tls_ca=ca.pem&tls_cert=client.pem&tls_key=client.key` trusts only the certificate authority in `ca.pem`, and
-//!   presents the certificate in `client.pem`. Without these parameters, the machine's trusted authorities apply.
-//! - `?protocol=2` uses RESP2, for proxies that don't support RESP3.
-//! - `?subscribe=no` is for proxies that close the connection upon `SUBSCRIBE`. Waiting calls then take up to 500 ms to notice a free lock.
-//!
-//! In a user, a password or a parameter, write `#` as `%23`, `/` as `%2F`, `?` as `%3F` and `@` as `%40`. Otherwise the manager refuses the
-//! URL. Only a file path in a parameter can keep its `/`. A parameter without a value counts as not given. Quotes around
-//! the URL are ignored, and each scheme can have `valkey` in place of `redis`.
-//!
-//! # Features
-//!
-//! | feature | default | what it adds |
-//! | --- | --- | --- |
-//! | `macros` | yes | the attribute |
-//! | `redis` | yes | `redis://` and `redis+unix://` |
-//! | `tls` | | `rediss://`, with rustls |
-//! | `sentinel` | | `redis+sentinel://` |
-//! | `cluster` | | `redis+cluster://` |
-//! | `quorum` | | `redlock://` |
-//! | `axum` | | errors as axum responses, and a layer that gives handlers their manager |
-//! | `actix` | | errors as actix-web responses, and a middleware that gives handlers their manager |
-//! | `sqlx-0_9` | | [`transaction`](guide::transaction): writes in PostgreSQL that happen exactly once, on your pool of sqlx 0.9. Needs Rust 1.94 |
-//! | `serde` | | [`FencingToken`] in JSON and other formats |
-//! | `tracing` | | a span for each locked call, and log events |
-//! | `metrics` | | counters, histograms and a gauge for the crate `metrics` 0.24; your program installs the exporter |
-//! | `cli` | | the program `lockctl`, which shows who holds a lock and who waits |
-//! | `dashboard` | | an axum router for a live web page that shows holders and waiters; with `cli` also `lockctl serve` |
-//! | `testing` | | the module `testing`: locks in memory for your tests, with virtual time and faults |
-//!
-#![doc = include_str!("docs/guarantees.md")]
-//!
-#![doc = include_str!("docs/sharing.md")]
-//!
-#![doc = include_str!("docs/wire.md")]
-//!
-#![doc = include_str!("docs/rights.md")]
-//!
-#![cfg_attr(feature = "redis", doc = include_str!("docs/errors.md"))]
-#![doc = include_str!("docs/operating.md")]
-#![doc = include_str!("docs/quorum.md")]
-#![doc = include_str!("docs/topologies.md")]
+//! The [`guide`] lists all pages.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 #![cfg_attr(
@@ -164,7 +112,7 @@ pub use guard::{HeldLock, LockGuard};
 pub use health::{Finding, Health};
 pub use key::LockKey;
 #[cfg(feature = "macros")]
-#[doc = include_str!("docs/attribute.md")]
+#[doc = concat!(include_str!("docs/links.md"), "\n", include_str!("docs/attribute.md"))]
 pub use lockmacro::distributed_lock;
 pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockRequest, OnceRequest};
 pub use options::{Mode, OnInterrupted, OnLost, Sharing};

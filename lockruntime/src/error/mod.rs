@@ -224,7 +224,7 @@ pub enum LockError {
         inner: bool,
     },
     /// The storage couldn't be reached, or returned an error. The storage may have granted the lock despite the error. In that case, the
-    /// manager releases the lock in the background. A failed release is tried again until the lease ends.
+    /// manager releases the lock in the background. A failed release is [tried again](crate::guide::errors).
     #[error("lock {key:?}: {source}")]
     #[non_exhaustive]
     Backend {

@@ -158,7 +158,11 @@ impl HeldLock {
     }
 
     /// Completes when the lock is lost. With several keys, completes as soon as any key is lost. Completes at once if the lock was
-    /// released. Cancel safe.
+    /// released.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future changes nothing.
     pub async fn lost(&self) -> LossReason {
         let lost = self.keys().map(|key| Box::pin(key.lost()));
         futures_util::future::select_all(lost).await.0
@@ -175,6 +179,10 @@ impl HeldLock {
     ///
     /// `max_hold` still applies. `extend` waits for the storage's reply. If the storage can't be reached, `extend` waits until the present
     /// lease ends, and then returns an error. Dropping the future doesn't cancel the extension.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the lease may still be extended.
     ///
     /// # Errors
     ///
@@ -219,14 +227,17 @@ impl HeldLock {
     }
 
     /// Releases the lock early and waits for the storage's reply. The manager's `release_timeout` limits the wait. The function keeps
-    /// running without the lock. Nested calls that run under this lock are stopped. Calling `release` again does nothing. Dropping the
-    /// future still releases the lock.
+    /// running without the lock. Nested calls that run under this lock are stopped. Calling `release` again does nothing.
     ///
     /// If a nested call runs under the lock of an outer function, `release` does nothing in the nested call. The outer function releases
     /// that lock.
     ///
     /// In a function with `once`, `release` does nothing either. The lock is held until the result is stored, so that no other call runs
     /// the function again.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the watchdog still releases the lock.
     ///
     /// # Errors
     ///

@@ -130,12 +130,20 @@ impl LockGuard {
         self.lock.is_held()
     }
 
-    /// Completes when the lock is lost; see [`HeldLock::lost`]. Cancel safe.
+    /// Completes when the lock is lost; see [`HeldLock::lost`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future changes nothing.
     pub async fn lost(&self) -> LossReason {
         self.lock.lost().await
     }
 
-    /// Extends the lease to `length`, counted from this call; see [`HeldLock::extend`]. Cancel safe.
+    /// Extends the lease to `length`, counted from this call; see [`HeldLock::extend`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the lease may still be extended.
     ///
     /// # Errors
     ///
@@ -145,8 +153,11 @@ impl LockGuard {
     }
 
     /// Releases the lock and waits for the storage's reply. The manager's `release_timeout` (1 s by default) limits the wait. If there is
-    /// no reply by then, the watchdog keeps trying to release the lock in the background, until the release is confirmed or the lease is
-    /// over. The watchdog also keeps trying if you drop the future.
+    /// no reply by then, the watchdog keeps trying to release the lock in the background, for [as long as that can help](crate::guide::errors).
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the watchdog still releases the lock.
     ///
     /// # Errors
     ///

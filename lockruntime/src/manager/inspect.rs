@@ -26,6 +26,10 @@ impl LockManager {
     /// Returns who holds a key and who waits for it now. Pass the key that you would pass to [`lock`](Self::lock), or a key from
     /// [`list`](Self::list). This method only reads.
     ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future changes nothing.
+    ///
     /// # Errors
     ///
     /// [`LockError::InvalidKey`], [`LockError::Backend`], [`LockError::Permission`], or [`LockError::NoQuorum`] on a quorum.
@@ -43,6 +47,10 @@ impl LockManager {
     /// For a function with `once`, returns the time until the stored result expires. `None` means that no result is stored, so the next
     /// call runs its function. This method only reads.
     ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future changes nothing.
+    ///
     /// # Errors
     ///
     /// As [`snapshot`](Self::snapshot).
@@ -53,6 +61,10 @@ impl LockManager {
     /// For a function with `once`, returns the time until the mark of an interrupted attempt expires. `None` means that there is no mark. An
     /// attempt of a process that has died counts as running until its lease ends. This method only reads.
     ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future changes nothing.
+    ///
     /// # Errors
     ///
     /// As [`snapshot`](Self::snapshot).
@@ -61,10 +73,14 @@ impl LockManager {
     }
 
     /// Deletes the stored result of a function with `once`, and the mark of an interrupted attempt. The next call then runs its function like
-    /// a first call. Returns whether there was a result or a mark. A function that is running now will still store its result. Dropping the future doesn't undo the deletion.
+    /// a first call. Returns whether there was a result or a mark. A function that is running now will still store its result.
     ///
     /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"`, that is
     /// `&key!("boleto:<id>")`.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the result and the mark may still be deleted.
     ///
     /// # Errors
     ///
@@ -139,6 +155,10 @@ impl LockManager {
     /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(list(&locks)).unwrap();
     /// ```
     ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future changes nothing.
+    ///
     /// # Errors
     ///
     /// [`BackendError`] if no server could be read: none replied, or the Redis user lacks the right to `SCAN`.
@@ -151,6 +171,10 @@ impl LockManager {
 
     /// Checks each server of the storage, for operators: version, memory, replicas, clock and more. Like
     /// [`health`](Self::health), it tries a lock on a key of its own.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the checks still run to their end.
     ///
     /// # Errors
     ///
@@ -172,6 +196,10 @@ impl LockManager {
     /// third of the lease: 10 s for a lease of 30 s. With `watchdog = false`, the holder only notices when its lease ends. Until the holder
     /// notices, two functions may run at the same time, and only fencing tokens protect your data. Dropping the future doesn't undo the
     /// release.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the lock may still be released.
     ///
     /// # Errors
     ///

@@ -182,7 +182,11 @@ impl<'a> LockRequest<'a> {
         self
     }
 
-    /// Waits for the lock. Cancel safe: dropping the future leaves the queue, and releases the lock if it was just acquired.
+    /// Waits for the lock.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the queue, and releases the lock if it was just acquired.
     ///
     /// # Errors
     ///
@@ -192,7 +196,11 @@ impl<'a> LockRequest<'a> {
         self.take(Mode::Queue).await
     }
 
-    /// Acquires the lock if it is free and nobody waits for it. With several keys, acquires all of them or none. Cancel safe.
+    /// Acquires the lock if it is free and nobody waits for it. With several keys, acquires all of them or none.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future releases the lock if it was just acquired.
     ///
     /// # Errors
     ///
@@ -202,7 +210,7 @@ impl<'a> LockRequest<'a> {
         self.take(Mode::Reject).await
     }
 
-    /// Like [`try_acquire`](Self::try_acquire), but returns `None` if somebody holds the lock or waits for it. Cancel safe.
+    /// Like [`try_acquire`](Self::try_acquire), but returns `None` if somebody holds the lock or waits for it.
     ///
     /// ```
     /// # async fn body() -> Result<(), lockruntime::LockError> {
@@ -214,6 +222,10 @@ impl<'a> LockRequest<'a> {
     /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
     /// ```
     ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future releases the lock if it was just acquired.
+    ///
     /// # Errors
     ///
     /// [`LockError`] if the lock can't be acquired for any reason other than being busy.
@@ -223,10 +235,13 @@ impl<'a> LockRequest<'a> {
 
     /// Waits for the lock, runs `body`, and releases the lock. Then waits up to the manager's `release_timeout` for the storage to confirm
     /// the release. Returns the value of `body` even if the release fails. If the lock is lost, `body` is dropped at its next await.
-    /// Dropping the future drops `body` and releases the lock.
     ///
     /// If the calling function already holds the lock, `body` runs under that lock. The `lease` and `max_hold` of the outer call apply
     /// then.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the queue, or drops `body` and releases the lock.
     ///
     /// # Errors
     ///
@@ -239,6 +254,10 @@ impl<'a> LockRequest<'a> {
     }
 
     /// Like [`run`](Self::run), but if somebody holds the lock or waits for it, returns `None` without running `body`.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
     ///
     /// # Errors
     ///

@@ -106,8 +106,8 @@ impl LockManager {
     }
 
     /// A manager for a URL: `memory://`, `redis://user:password@host:port/db`, `rediss://` or `redis+unix:///path?db=0`, or one of the
-    /// other URLs on the crate's page. If several systems share a Redis, add `app=` and `env=` to the query. Without these parameters,
-    /// `LOCK_APP` and `LOCK_ENV` apply. The manager connects in the background, so you only notice a wrong address at the first call.
+    /// other [URLs](crate::guide::settings#urls). If several systems share a Redis, add `app=` and `env=` to the query. Without these
+    /// parameters, `LOCK_APP` and `LOCK_ENV` apply. The manager connects in the background, so you only notice a wrong address at the first call.
     ///
     /// # Errors
     ///
@@ -224,7 +224,7 @@ impl LockManager {
     }
 
     /// Checks whether the storage can hold locks, and whether it will keep them. It acquires, renews and releases a lock on a key of its own.
-    /// When the manager first connects, it runs the checks that only read, and logs each finding once. Dropping the future cancels the check.
+    /// When the manager first connects, it runs the checks that only read, and logs each finding once.
     ///
     /// ```
     /// # async fn check(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
@@ -237,6 +237,10 @@ impl LockManager {
     /// # let locks = lockruntime::LockManager::memory();
     /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(check(&locks)).unwrap();
     /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the check still runs to its end.
     ///
     /// # Errors
     ///
@@ -264,8 +268,12 @@ impl LockManager {
     /// `shutdown` returns when the manager has no work left. It returns at the latest when the budget is over, even if the storage doesn't
     /// reply.
     ///
-    /// Dropping the future doesn't stop the shutdown. You can call `shutdown` more than once. Each `shutdown` call waits for at most its
-    /// own `budget`. Each also sets a deadline for running functions, and the earliest deadline applies.
+    /// You can call `shutdown` more than once. Each call waits for at most its own `budget`.
+    /// Each also sets a deadline for running functions, and the earliest deadline applies.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't stop the shutdown.
     pub async fn shutdown(&self, budget: Duration) {
         self.inner.watchdog.shutdown(budget).await;
     }

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_named_by_the_founding_standard() {
+    fn a_record_is_named_by_app_environment_and_key() {
         let new = || {
             let (app, environment) = ("App".to_owned(), "Env".to_owned());
             Naming::new(Some(("app", app)), Some(("environment", environment))).unwrap()

@@ -98,8 +98,11 @@ impl<'a> OnceRequest<'a> {
     /// stored, the call returns that value and drops `function` without running it. The same happens if another call stores a value while
     /// this call waits.
     ///
-    /// Dropping the future drops `function` and releases the lock. If `function` had begun and not ended, the attempt leaves a
-    /// mark. Inside of [`LockManager::run_to_end`], a function that has begun isn't dropped.
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops `function` and releases the lock. If `function` had begun and not ended, the attempt leaves a mark, and
+    /// **the next call runs the function again**. Inside of [`run_to_end`](crate::LockManager::run_to_end), a function that has
+    /// begun isn't dropped.
     ///
     /// # Errors
     ///
@@ -113,6 +116,10 @@ impl<'a> OnceRequest<'a> {
     }
 
     /// Like [`run`](Self::run), but returns [`LockError::Busy`] if somebody holds the lock or waits for it.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
     ///
     /// # Errors
     ///

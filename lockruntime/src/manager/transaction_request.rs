@@ -29,6 +29,10 @@ impl LockRequest<'_> {
     /// # Ok(()) }
     /// ```
     ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future rolls back, unless `COMMIT` was already sent, and releases the lock.
+    ///
     /// # Errors
     ///
     /// As [`run`](Self::run) and [`HeldLock::transaction`](crate::HeldLock::transaction).
@@ -52,6 +56,10 @@ impl OnceRequest<'_> {
     /// exactly once, whatever happens to this process or to the lock. This also works on a quorum. See the
     /// [guide](crate::guide::transaction).
     ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future rolls back, unless `COMMIT` was already sent. Otherwise as [`run`](Self::run).
+    ///
     /// # Errors
     ///
     /// As [`run`](Self::run) and [`HeldLock::transaction`](crate::HeldLock::transaction).
@@ -64,6 +72,10 @@ impl OnceRequest<'_> {
     }
 
     /// Like [`transaction`](Self::transaction), but returns [`LockError::Busy`] if somebody holds the lock or waits for it.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`transaction`](Self::transaction).
     ///
     /// # Errors
     ///
@@ -106,6 +118,10 @@ impl OnceRequest<'_> {
 impl LockManager {
     /// Like [`stored_result`](Self::stored_result), for a function with `once` and `transaction`. It also looks into this database.
     ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future changes nothing.
+    ///
     /// # Errors
     ///
     /// As [`snapshot`](Self::snapshot), also for the database.
@@ -120,6 +136,10 @@ impl LockManager {
 
     /// Like [`forget_result`](Self::forget_result), for a function with `once` and `transaction`. It also deletes the result in this
     /// database. Earlier holders of the key stay fenced.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the result may be deleted in the database, in both places, or in neither.
     ///
     /// # Errors
     ///

@@ -11,7 +11,11 @@ impl HeldLock {
     /// commit after one of a later holder. See the [guide](crate::guide::transaction).
     ///
     /// `Ok` commits. `Err` and a panic roll back. So does the end of the lock, which also stops `function`, whatever `on_lost` says.
-    /// Dropping the future rolls back, unless `COMMIT` was already sent. Several transactions of one lock take turns.
+    /// Several transactions of one lock take turns.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future rolls back, unless `COMMIT` was already sent.
     ///
     /// # Errors
     ///
@@ -48,6 +52,10 @@ impl LockGuard {
     /// guard.release().await?;
     /// # Ok(()) }
     /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`HeldLock::transaction`].
     ///
     /// # Errors
     ///

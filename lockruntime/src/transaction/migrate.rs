@@ -19,6 +19,10 @@ use crate::schema::MIGRATIONS;
 /// # Ok(()) }
 /// ```
 ///
+/// # Cancel safety
+///
+/// If you drop the future, either all migrations are applied or none.
+///
 /// # Errors
 ///
 /// If the database can't be reached, or the role may not create the schema `lockruntime` and its tables.
