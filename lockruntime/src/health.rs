@@ -123,9 +123,36 @@ pub enum Finding {
         /// What failed, with the name of the function or file.
         reason: String,
     },
+    /// A problem that only this kind of storage can have. Locks work, but may be lost or slow.
+    #[non_exhaustive]
+    Other {
+        /// What is wrong, and what to do.
+        problem: String,
+    },
 }
 
 impl Finding {
+    /// For backends: [`Other`](Self::Other).
+    #[must_use]
+    pub fn other(problem: impl Into<String>) -> Self {
+        let problem = problem.into();
+        Self::Other { problem }
+    }
+
+    /// For backends: [`LockFails`](Self::LockFails).
+    #[must_use]
+    pub fn lock_fails(reason: impl Into<String>) -> Self {
+        let reason = reason.into();
+        Self::LockFails { reason }
+    }
+
+    /// For backends: [`NotChecked`](Self::NotChecked).
+    #[must_use]
+    pub fn not_checked(what: impl Into<String>, reason: impl Into<String>) -> Self {
+        let (what, reason) = (what.into(), reason.into());
+        Self::NotChecked { what, reason }
+    }
+
     /// Whether this finding is a problem. `false` for a check that couldn't run.
     #[must_use]
     pub fn is_warning(&self) -> bool {
@@ -184,6 +211,7 @@ impl fmt::Display for Finding {
                 "version, role and memory policy couldn't be checked: the user has no right to {right}"
             ),
             Self::NotChecked { what, reason } => write!(f, "{what} couldn't be checked: {reason}"),
+            Self::Other { problem } => f.write_str(problem),
             Self::LockFails { reason } => write!(f, "a lock for this check failed: {reason}"),
             Self::MasterFails { reason } => write!(f, "a master of the quorum fails: {reason}"),
             Self::IgnoresMinReplicas { version } => write!(

@@ -114,6 +114,7 @@ pub use key::LockKey;
 #[cfg(feature = "macros")]
 #[doc = concat!(include_str!("docs/links.md"), "\n", include_str!("docs/attribute.md"))]
 pub use lockmacro::distributed_lock;
+pub use manager::backend_from_url;
 pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockRequest, OnceRequest};
 pub use options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use redact::Redact;

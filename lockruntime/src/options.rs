@@ -69,12 +69,14 @@ impl Sharing {
     }
 
     /// Whether two callers with these options may share a lock, if there is a permit left.
-    pub(crate) fn shares_with(self, other: Self) -> bool {
+    #[must_use]
+    pub fn shares_with(self, other: Self) -> bool {
         !self.is_alone() && self == other
     }
 
     /// How many callers may hold the lock at the same time.
-    pub(crate) fn most(self) -> usize {
+    #[must_use]
+    pub fn most(self) -> usize {
         match self {
             Self::Alone | Self::Write => 1,
             Self::Read => usize::MAX,

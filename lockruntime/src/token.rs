@@ -14,8 +14,18 @@ use crate::identity;
 pub struct ProcessId(u64);
 
 impl ProcessId {
-    pub(crate) fn random() -> Self {
+    /// For the tests of a backend: the id of a new manager.
+    #[must_use]
+    pub fn random() -> Self {
         Self(identity::random())
+    }
+
+    /// Reads the 16 hexadecimal digits that `Display` writes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        (text.len() == 16 && text.bytes().all(|b| b.is_ascii_hexdigit()))
+            .then(|| u64::from_str_radix(text, 16).ok())?
+            .map(Self)
     }
 }
 
@@ -70,8 +80,9 @@ impl Hasher for SecondHalf {
 }
 
 impl OwnerToken {
-    /// A new token for an acquisition of this manager.
-    pub(crate) fn new(process: ProcessId) -> Self {
+    /// For the tests of a backend: a new token for an acquisition of this manager.
+    #[must_use]
+    pub fn new(process: ProcessId) -> Self {
         Self(u128::from(process.0) << 64 | u128::from(identity::random()))
     }
 
@@ -82,8 +93,8 @@ impl OwnerToken {
         Self(u128::from(process.0) << 64 | u128::from(mixed))
     }
 
-    /// The owner in a record that stands for several holders.
-    pub(crate) const ALL: Self = Self(0);
+    /// For backends: the owner in an entry of a list that stands for all holders of a shared lock.
+    pub const ALL: Self = Self(0);
 
     /// The lock manager that this token belongs to.
     #[must_use]
@@ -203,6 +214,8 @@ mod tests {
         assert_ne!(token, OwnerToken::new(process));
         assert_eq!(token.process(), process);
         assert!(token.to_string().starts_with(&process.to_string()));
+        assert_eq!(ProcessId::parse(&process.to_string()), Some(process));
+        assert_eq!(ProcessId::parse(&"+7".repeat(8)), None);
         assert_eq!(OwnerToken(7).to_string().len(), 32);
         assert_eq!(OwnerToken::parse("7"), None);
         assert_eq!(OwnerToken::parse(&"+".repeat(32)), None);

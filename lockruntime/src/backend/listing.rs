@@ -16,7 +16,9 @@ pub struct Listing {
 }
 
 impl Listing {
-    pub(crate) fn new(prefix: &str, pattern: &str) -> Self {
+    /// For the tests of a backend.
+    #[must_use]
+    pub fn new(prefix: &str, pattern: &str) -> Self {
         Self {
             prefix: prefix.into(),
             pattern: pattern.into(),
@@ -90,6 +92,19 @@ pub struct Listed {
     pub waits: Vec<Duration>,
 }
 
+impl Listed {
+    /// For backends: a lock for which nobody waits. Set `waiting` and `waits` if tickets wait.
+    #[must_use]
+    pub fn new(key: impl Into<String>, state: LockState) -> Self {
+        Self {
+            key: key.into(),
+            state,
+            waiting: 0,
+            waits: Vec::new(),
+        }
+    }
+}
+
 /// The state of a [`Listed`] lock: held, free or broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -130,6 +145,18 @@ pub struct Check {
     pub result: String,
 }
 
+impl Check {
+    /// For backends.
+    #[must_use]
+    pub fn new(topic: &'static str, state: CheckState, result: impl Into<String>) -> Self {
+        Self {
+            topic,
+            state,
+            result: result.into(),
+        }
+    }
+}
+
 /// The result of a [`Check`] in one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -145,32 +172,26 @@ pub enum CheckState {
 }
 
 impl ServerInfo {
-    pub(crate) fn of(address: &str) -> Self {
+    /// For backends: a server without checks.
+    #[must_use]
+    pub fn of(address: &str) -> Self {
         Self {
             address: address.to_owned(),
             checks: Vec::new(),
         }
     }
 
-    /// The result for a server that didn't reply.
-    pub(crate) fn silent(address: &str, result: impl Into<String>) -> Self {
+    /// For backends: a server that didn't reply. `result` says why.
+    #[must_use]
+    pub fn silent(address: &str, result: impl Into<String>) -> Self {
         let mut info = Self::of(address);
         info.add("connection", CheckState::Bad, result);
         info
     }
 
-    pub(crate) fn add(
-        &mut self,
-        topic: &'static str,
-        state: CheckState,
-        result: impl Into<String>,
-    ) {
-        let result = result.into();
-        self.checks.push(Check {
-            topic,
-            state,
-            result,
-        });
+    /// For backends: adds a check.
+    pub fn add(&mut self, topic: &'static str, state: CheckState, result: impl Into<String>) {
+        self.checks.push(Check::new(topic, state, result));
     }
 }
 

@@ -34,8 +34,24 @@
 //! fencing token and lease. If a request and the holders want to share the lock in different ways (for example, 3 permits and 5 permits),
 //! the storage refuses the request with [`Acquired::SharingDiffers`].
 //!
-//! Arrival numbers (places in the queue) and fencing tokens grow strictly per key and are never used twice, even if the storage lost its
-//! data. If nobody renews a lock, the lock expires when its lease ends. All other data expires too.
+//! ## Numbers
+//!
+//! * Arrival numbers (places in the queue) and fencing tokens come from **one counter** for each key. The manager compares an arrival
+//!   number with a token to tell whether its ticket joined the queue before or after it got the lock.
+//! * The counter grows strictly, and no number is used twice, even if the storage lost its data. No number is 0 or above `i64::MAX`.
+//! * A number is the storage's time in **microseconds since 1970**, or the last number plus one if that is greater. So the counter needn't
+//!   be stored for ever. [`Held::since`] reads a token as a time.
+//! * A ticket keeps its arrival number while it is in the queue, and its token while it holds the lock. If it joins the queue again, or
+//!   gets the lock again, it gets a new number.
+//!
+//! ## Time
+//!
+//! * A lease and a presence count from when the storage executes the request, by the storage's clock. They may end later, but **never
+//!   earlier**, so round up. The manager counts from when it sent the request, and allows for clocks whose speeds differ by 1 %.
+//! * No acquire request, renewal or heartbeat shortens a lease or a presence.
+//! * If nobody renews a lock, the lock expires when its lease ends. All other data expires too.
+//!
+//! ## Handoffs
 //!
 //! Each manager listens to its own channel, and names this channel in every acquire request ([`AcquireRequest::channel`]). A waiting ticket
 //! can get the lock through a request from another process, such as a release. The storage then sends a handoff message to the channel of
@@ -46,11 +62,32 @@
 //! still counts as alive, but no longer than the requested lease. A renewal or an acquire request extends the lease. A heartbeat doesn't
 //! extend it.
 //!
+//! A release may instead reply [`Released::HandedOffHere`] if the next ticket belongs to the same process and doesn't share the lock. That
+//! ticket must then have its full lease, and needs no message.
+//!
+//! Tickets get the lock only from the front of the queue. So if [`HeartbeatReply::first`] isn't greater than a ticket's number, the manager
+//! concludes that the ticket had no lock when the heartbeat was executed, and counts the lease of a later handoff from then.
+//!
+//! A storage without [`Capabilities::fifo`] may order its queue by other numbers, and needn't hand off. It can leave the lock free, and
+//! send the first ticket a message with the fencing token 0.
+//!
+//! ## Failures
+//!
 //! Every method returns within its request's timeout, plus the time to connect if there is no connection. After an error the outcome is
 //! unknown, so the manager repeats the request or undoes it. If an acquire request fails, set [`AcquireReply::last`] to the latest time at
 //! which the storage may still execute the request. Set the field to 0 if the request wasn't sent, or can't be executed any more.
 //!
-//! The conformance suite in `tests/conformance` runs over every backend.
+//! Any other request may be executed however late, and the manager doesn't wait for renewals and heartbeats before it releases. These
+//! rules make that safe:
+//!
+//! * A ticket belongs to one attempt. Once the manager has begun to release or withdraw a ticket, it sends no new acquire request for it.
+//! * A release or a withdrawal of an unknown ticket is no error: the reply is [`Released::NotHeld`].
+//! * A heartbeat never brings a ticket back.
+//! * [`Withdrawn::now`] is on the same clock as [`AcquireReply::last`], and isn't later than the moment of the withdrawal. The manager
+//!   withdraws again until `now` is greater than `last`.
+//!
+//! The manager repeats an acquire request after an error that [is transient](BackendErrorKind::is_transient). Any other error ends the call.
+//! Reply only when the change is stored. Call [`Notifier::reconnected`] whenever the storage may have lost data or messages.
 //!
 //! # Marks
 //!
@@ -76,6 +113,7 @@ mod notifier;
 pub mod redis;
 mod reply;
 mod request;
+mod shared;
 mod snapshot;
 
 use std::fmt;
@@ -87,13 +125,11 @@ pub use caller_connection::CallerConnections;
 pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending};
 pub use capability::Capabilities;
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
-pub(crate) use notifier::Notification;
-pub use notifier::{Handoff, Notifier};
+pub use notifier::{Handoff, Notification, Notifier};
 pub use reply::{AcquireReply, Acquired, HeartbeatReply, Released, Renewed, Withdrawn};
 pub use request::{
     AcquireRequest, HeartbeatRequest, ReleaseRequest, RenewRequest, Replies, WithdrawRequest,
 };
-pub(crate) use snapshot::RECORD_VERSION;
 pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
 #[cfg(feature = "quorum")]
@@ -102,6 +138,10 @@ pub use crate::deprecated::backend::*;
 pub use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Health;
 pub use crate::stored::{AttemptEnd, StoredResult};
+pub use crate::token::ProcessId;
+
+/// The version of the record that this library writes. Records of newer versions are shown and never deleted.
+pub(crate) const RECORD_VERSION: u32 = 1;
 
 /// The future that a backend's methods return. It is boxed and owns its data.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
@@ -110,7 +150,7 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 ///
 /// All methods are called on the thread of the manager's watchdog, inside its tokio runtime (with time and I/O). The returned futures are
 /// polled and dropped there. If a future is dropped before it is ready, the outcome of its request is unknown, as after an error. The
-/// example `custom_backend` of the repository shows a backend that wraps another backend.
+/// example `custom_backend` of the repository is a complete backend.
 pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// What this backend can do.
     fn capabilities(&self) -> Capabilities;

@@ -4,6 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::error::BackendError;
+use crate::health::Finding;
+use crate::telemetry::{Event, Hook};
 use crate::token::{FencingToken, OwnerToken};
 
 /// A waiting ticket has got its lock.
@@ -30,28 +33,61 @@ impl Handoff {
     }
 }
 
-/// An event that a backend can report at any time.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Notification {
+/// What a backend has told its [`Notifier`] about locks and requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Notification {
+    /// See [`Notifier::handoff`].
     Handoff(Handoff),
     /// The lock is free, and this ticket is first on a node of a quorum.
     TryNow(OwnerToken),
+    /// See [`Notifier::reconnected`].
     Reconnected,
+    /// See [`Notifier::round_trip`].
     RoundTrip(Duration),
 }
 
-/// Receives the events of a backend. Cheap to clone; never blocks.
+/// Receives the events of a backend, on any thread. Cheap to clone; never blocks.
 #[derive(Clone)]
 pub struct Notifier {
     notify: Arc<dyn Fn(Notification) + Send + Sync>,
     waits: Arc<dyn Fn(OwnerToken) -> bool + Send + Sync>,
+    emit: Hook,
 }
 
 impl Notifier {
-    pub(crate) fn new(notify: impl Fn(Notification) + Send + Sync + 'static) -> Self {
+    /// For the tests of a backend: passes each notification to `notify`, and drops the [`Event`]s.
+    pub fn new(notify: impl Fn(Notification) + Send + Sync + 'static) -> Self {
         Self {
             notify: Arc::new(notify),
             waits: Arc::new(|_| true),
+            emit: Arc::new(|_| {}),
+        }
+    }
+
+    /// For the tests of a backend: passes the events of [`reachable`](Self::reachable), [`unreachable`](Self::unreachable) and
+    /// [`found`](Self::found) to `hook`.
+    #[must_use]
+    pub fn on_event(mut self, hook: impl Fn(&Event<'_>) + Send + Sync + 'static) -> Self {
+        self.emit = Arc::new(hook);
+        self
+    }
+
+    /// For a backend that wraps another: returns a notifier that passes on what `change` returns for each notification. [`Event`]s pass
+    /// unchanged.
+    #[must_use]
+    pub fn filter_map(
+        &self,
+        change: impl Fn(Notification) -> Option<Notification> + Send + Sync + 'static,
+    ) -> Self {
+        let notify = Arc::clone(&self.notify);
+        Self {
+            notify: Arc::new(move |notification| {
+                if let Some(changed) = change(notification) {
+                    notify(changed);
+                }
+            }),
+            ..self.clone()
         }
     }
 
@@ -74,8 +110,8 @@ impl Notifier {
         (self.notify)(Notification::TryNow(ticket));
     }
 
-    /// Forwards the event of another backend.
-    pub(crate) fn notify(&self, notification: Notification) {
+    /// Forwards the notification of another backend.
+    pub fn notify(&self, notification: Notification) {
         (self.notify)(notification);
     }
 
@@ -94,6 +130,32 @@ impl Notifier {
     /// queue.
     pub fn reconnected(&self) {
         (self.notify)(Notification::Reconnected);
+    }
+
+    /// Emits [`Event::Backend`] for logs and metrics: the server at `address` was reached for the first time, or again after `outage`.
+    /// After an outage, also call [`reconnected`](Self::reconnected).
+    pub fn reachable(&self, address: &str, outage: Option<Duration>) {
+        (self.emit)(&Event::Backend {
+            address,
+            failure: None,
+            outage,
+            is_node: false,
+        });
+    }
+
+    /// Emits [`Event::Backend`]: the server at `address` can't be reached. This is logged as a warning, so call it once for each outage.
+    pub fn unreachable(&self, address: &str, failure: &BackendError) {
+        (self.emit)(&Event::Backend {
+            address,
+            failure: Some(failure),
+            outage: None,
+            is_node: false,
+        });
+    }
+
+    /// Emits [`Event::Found`]: the backend has noticed a problem of the server at `address`, for example when it connected.
+    pub fn found(&self, address: &str, finding: &Finding) {
+        (self.emit)(&Event::Found { address, finding });
     }
 }
 

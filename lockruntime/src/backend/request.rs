@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{BackendError, Holder};
-use crate::options::{Mode, Sharing};
+use crate::clock;
+use crate::options::{Defaults, Mode, Sharing};
 use crate::stored::{AttemptEnd, StoredResult};
 use crate::token::{FencingToken, OwnerToken, ProcessId};
 
@@ -17,7 +18,7 @@ pub struct AcquireRequest {
     pub record: Arc<str>,
     /// The ticket: the name of this acquisition. When the ticket gets the lock, this value is the lock's owner token.
     pub ticket: OwnerToken,
-    /// Queue or reject.
+    /// [`Mode::Queue`] or [`Mode::Reject`]. Calls in skip mode, and calls that don't wait, send `Reject`.
     pub mode: Mode,
     /// Who may hold the lock at the same time.
     pub sharing: Sharing,
@@ -44,6 +45,32 @@ pub struct AcquireRequest {
 }
 
 impl AcquireRequest {
+    /// For the tests of a backend: a request in queue mode for a lock that nobody shares, with the default times of a manager.
+    ///
+    /// The other requests of a ticket are made from this request, such as [`ReleaseRequest::of`]. Their timeout is its `valid`.
+    #[must_use]
+    pub fn new(record: &str, ticket: OwnerToken, channel: &str) -> Self {
+        let Defaults { lease, timing, .. } = Defaults::default();
+        Self {
+            record: record.into(),
+            ticket,
+            mode: Mode::Queue,
+            sharing: Sharing::Alone,
+            max_waiters: None,
+            once: false,
+            waited_as: None,
+            mark: None,
+            lease,
+            presence_timeout: timing.presence(),
+            valid: timing.waiting_request_timeout(lease),
+            channel: channel.into(),
+            holder: Holder {
+                created: clock::wall_time(),
+                ..Holder::default()
+            },
+        }
+    }
+
     /// The ticket's name in the queue, `host:thread:process:ticket`.
     #[must_use]
     pub fn ticket_name(&self) -> String {
@@ -67,6 +94,20 @@ pub struct HeartbeatRequest {
     pub timeout: Duration,
 }
 
+impl HeartbeatRequest {
+    /// For the tests of a backend: a heartbeat of the process that sent `acquire`.
+    #[must_use]
+    pub fn of(acquire: &AcquireRequest) -> Self {
+        Self {
+            record: Arc::clone(&acquire.record),
+            process: acquire.ticket.process(),
+            shares: !acquire.sharing.is_alone(),
+            presence_timeout: acquire.presence_timeout,
+            timeout: acquire.valid,
+        }
+    }
+}
+
 /// Renews the lease of one holder.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -83,6 +124,21 @@ pub struct RenewRequest {
     pub lease: Duration,
     /// How long the reply may take.
     pub timeout: Duration,
+}
+
+impl RenewRequest {
+    /// For the tests of a backend: renews the lease that `acquire` got with this fencing token.
+    #[must_use]
+    pub fn of(acquire: &AcquireRequest, token: FencingToken) -> Self {
+        Self {
+            record: Arc::clone(&acquire.record),
+            ticket: acquire.ticket,
+            sharing: acquire.sharing,
+            token,
+            lease: acquire.lease,
+            timeout: acquire.valid,
+        }
+    }
 }
 
 /// Releases the lock.
@@ -111,6 +167,22 @@ pub struct ReleaseRequest {
     pub timeout: Duration,
 }
 
+impl ReleaseRequest {
+    /// For the tests of a backend: releases the lock that `acquire` got, without a result.
+    #[must_use]
+    pub fn of(acquire: &AcquireRequest) -> Self {
+        Self {
+            record: Arc::clone(&acquire.record),
+            ticket: acquire.ticket,
+            sharing: acquire.sharing,
+            keep: None,
+            result: None,
+            attempt: None,
+            timeout: acquire.valid,
+        }
+    }
+}
+
 /// Removes a ticket from the queue, and releases the lock if the ticket got it meanwhile.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -130,6 +202,19 @@ pub struct WithdrawRequest {
 }
 
 impl WithdrawRequest {
+    /// For the tests of a backend: undoes `acquire`, with its mark.
+    #[must_use]
+    pub fn of(acquire: &AcquireRequest) -> Self {
+        Self {
+            record: Arc::clone(&acquire.record),
+            ticket: acquire.ticket,
+            sharing: acquire.sharing,
+            unmark: acquire.mark.is_some(),
+            timeout: acquire.valid,
+            holder: acquire.holder.clone(),
+        }
+    }
+
     /// The ticket's name in the queue.
     #[must_use]
     pub fn ticket_name(&self) -> String {
@@ -141,9 +226,8 @@ impl WithdrawRequest {
 pub struct Replies<T>(Box<dyn Fn(usize, Result<T, BackendError>) + Send + Sync>);
 
 impl<T> Replies<T> {
-    pub(crate) fn new(
-        report: impl Fn(usize, Result<T, BackendError>) + Send + Sync + 'static,
-    ) -> Self {
+    /// For the tests of a backend, and for a backend that wraps another: `report` gets each reply with its index.
+    pub fn new(report: impl Fn(usize, Result<T, BackendError>) + Send + Sync + 'static) -> Self {
         Self(Box::new(report))
     }
 

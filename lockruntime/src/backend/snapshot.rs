@@ -4,11 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use super::RECORD_VERSION;
 use crate::options::Sharing;
 use crate::token::{Digits, FencingToken, OwnerToken};
-
-/// The version of the record that this library writes. Records of newer versions are shown and never deleted.
-pub(crate) const RECORD_VERSION: u32 = 1;
 
 /// Information about a caller, for people who read the record. The protocol doesn't use this information.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +44,9 @@ impl Default for Holder {
 }
 
 impl Holder {
-    /// The name of its ticket in the queue.
-    pub(crate) fn ticket_name(&self, ticket: OwnerToken) -> String {
+    /// The name of this caller's ticket in the queue, `host:thread:process:ticket`.
+    #[must_use]
+    pub fn ticket_name(&self, ticket: OwnerToken) -> String {
         let mut name = String::new();
         self.write_caller(&mut name);
         name.push_str(ticket.digits(&mut Digits::new()));
@@ -77,6 +76,24 @@ pub struct Snapshot {
     pub waiting: Vec<WaitingTicket>,
 }
 
+impl Snapshot {
+    /// For backends. The holders may be in any order, and the tickets are in the order of the queue.
+    #[must_use]
+    pub fn new(
+        holders: impl IntoIterator<Item = Held>,
+        waiting: impl IntoIterator<Item = WaitingTicket>,
+    ) -> Self {
+        let mut holders: Vec<_> = holders.into_iter().collect();
+        holders.sort_by_key(|held| held.left);
+        let mut holders = holders.into_iter();
+        Self {
+            held: holders.next(),
+            other_holders: holders.collect(),
+            waiting: waiting.into_iter().collect(),
+        }
+    }
+}
+
 /// The holder part of a [`Snapshot`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -104,6 +121,21 @@ pub struct Held {
 const SETTLED: Duration = Duration::from_secs(10);
 
 impl Held {
+    /// For backends: a ticket that holds a lock alone. Set the other fields if the storage knows them.
+    #[must_use]
+    pub fn new(owner: OwnerToken, token: FencingToken, left: Duration) -> Self {
+        Self {
+            owner,
+            token,
+            sharing: Sharing::Alone,
+            left,
+            holder: None,
+            lease: None,
+            age: Duration::ZERO,
+            version: RECORD_VERSION,
+        }
+    }
+
     /// When the lock was granted, by the storage's clock: RFC 3339 in UTC. The time is computed from the fencing token, which is roughly
     /// the storage's time in microseconds.
     #[must_use]
@@ -170,4 +202,19 @@ pub struct WaitingTicket {
     pub waited: Duration,
     /// Information about the caller, if the storage has it.
     pub holder: Option<Holder>,
+}
+
+impl WaitingTicket {
+    /// For backends. `name` is [`AcquireRequest::ticket_name`](super::AcquireRequest::ticket_name). Set the other fields if the storage
+    /// knows them.
+    #[must_use]
+    pub fn new(name: String, number: u64, alive_for: Option<Duration>) -> Self {
+        Self {
+            name,
+            number,
+            alive_for,
+            waited: Duration::ZERO,
+            holder: None,
+        }
+    }
 }

@@ -28,6 +28,7 @@ pub use lock_request::LockRequest;
 use naming::Naming;
 pub use once_request::{Done, OnceRequest};
 pub(crate) use specs::NamedKey;
+pub use storage::backend_from_url;
 
 use crate::backend::Capabilities;
 use crate::call::run_to_end::{self, RunsToEnd};

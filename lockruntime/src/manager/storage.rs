@@ -31,6 +31,18 @@ const OTHER_FORMS: [(&str, &str); 2] = [
     ),
 ];
 
+/// Returns the backend of a URL, as [`LockManager::from_url`](crate::LockManager::from_url) would use it. Use this to wrap a backend of
+/// this crate in your own. Give the backend to one manager only.
+///
+/// A backend doesn't know the URL's `app` and `env`, so set them on the manager's builder.
+///
+/// # Errors
+///
+/// [`ConfigError`] if the URL can't be used.
+pub fn backend_from_url(url: &str) -> Result<Arc<dyn Backend>, ConfigError> {
+    Storage::default().backend_of(&read(url)?)
+}
+
 /// What a builder knows about its storage.
 #[derive(Default)]
 pub(super) struct Storage {

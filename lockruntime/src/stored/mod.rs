@@ -79,6 +79,15 @@ pub struct StoredResult {
     pub keep: Duration,
 }
 
+impl StoredResult {
+    /// For the tests of a backend.
+    #[must_use]
+    pub fn new(text: &[u8], keep: Duration) -> Self {
+        let text = text.into();
+        Self { text, keep }
+    }
+}
+
 /// How an attempt with `once` has ended. See [marks](crate::backend#marks) for what the storage does then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -1,10 +1,9 @@
 #![doc = include_str!("../docs/testing.md")]
 
-mod storage;
+mod faulty;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -13,8 +12,7 @@ use crate::backend::memory::MemoryBackend;
 use crate::clock::virtual_time;
 use crate::error::ConfigError;
 use crate::manager::{LockManager, LockManagerBuilder};
-use crate::mutex::lock;
-use storage::{Faults, Storage};
+pub use faulty::FaultyBackend;
 
 /// A simulated process in a test. Its manager keeps locks in memory, and uses the test's runtime and time. You can switch on faults for
 /// this process. See the module's page for an example.
@@ -24,7 +22,7 @@ use storage::{Faults, Storage};
 pub struct TestLocks {
     manager: LockManager,
     storage: MemoryBackend,
-    faults: Arc<Faults>,
+    faults: FaultyBackend,
 }
 
 impl TestLocks {
@@ -39,7 +37,10 @@ impl TestLocks {
         Self::with(|builder| builder).expect("the default settings can be used")
     }
 
-    /// Like [`new`](Self::new), with your own settings. All settings of the builder work, except the backend.
+    /// Like [`new`](Self::new), with your own settings.
+    ///
+    /// If you set a backend, the manager uses that backend in the test's runtime and time. The faults of this type then have no effect, so
+    /// wrap your backend in a [`FaultyBackend`].
     ///
     /// # Errors
     ///
@@ -83,9 +84,8 @@ impl TestLocks {
             "TestLocks needs a tokio runtime of one thread, such as that of #[tokio::test(start_paused = true)]"
         );
         virtual_time::begin();
-        let faults = Arc::new(Faults::default());
-        let backend = Storage::new(storage.clone(), Arc::clone(&faults));
-        let manager = settings(LockManager::builder().backend(backend)).build_here()?;
+        let faults = FaultyBackend::new(storage.clone());
+        let manager = settings(LockManager::builder().backend(faults.clone())).build_here()?;
         Ok(Self {
             manager,
             storage,
@@ -101,23 +101,23 @@ impl TestLocks {
 
     /// From now on, no request of this process reaches the storage. Each request times out and isn't executed.
     pub fn cut(&self) {
-        lock(&self.faults.now).cut = true;
+        self.faults.cut();
     }
 
     /// From now on, requests of this process are executed, but their replies are lost. Each request times out.
     pub fn lose_replies(&self) {
-        lock(&self.faults.now).loses_replies = true;
+        self.faults.lose_replies();
     }
 
     /// From now on, each request of this process takes this long. If `time` is longer than a request's timeout, the request isn't executed.
     pub fn slow_down(&self, time: Duration) {
-        lock(&self.faults.now).slow = time;
+        self.faults.slow_down(time);
     }
 
     /// From now on, messages about handoffs don't reach this process. A waiting call only notices at the next heartbeat that it has got the
     /// lock.
     pub fn lose_handoffs(&self) {
-        lock(&self.faults.now).loses_handoffs = true;
+        self.faults.lose_handoffs();
     }
 
     /// Ends all faults of this process. The process reconnects, and checks its held locks at once.

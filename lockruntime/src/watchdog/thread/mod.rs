@@ -120,6 +120,8 @@ impl Thread {
             let acquisition = shared.upgrade().and_then(|shared| shared.table.get(ticket));
             acquisition.is_some_and(|acquisition| acquisition.waits())
         });
+        let observer = Arc::clone(&self.shared.settings.observer);
+        let notifier = notifier.on_event(move |event| observer.emit(event));
         let channel = &self.shared.settings.channel;
         let mut backend = Some(self.backend.run(channel, notifier));
         let mut messages = Vec::with_capacity(MESSAGES);
