@@ -1,31 +1,27 @@
 //! The conformance suite through real twemproxy and HAProxy. `tests/proxies/run` installs them and runs this.
 
 #![expect(
-    clippy::indexing_slicing,
     clippy::unwrap_used,
     reason = "a test that panics has failed, as it should"
 )]
 
-#[expect(
-    dead_code,
-    reason = "the cases with other processes need no proxy to show what they do"
-)]
-#[path = "../conformance/suite/mod.rs"]
-mod suite;
+#[expect(dead_code, reason = "no user's rights are tested here")]
+#[path = "../conformance/storages/servers.rs"]
+mod servers;
 
 use std::marker::PhantomData;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
-use lockruntime::LockManager;
+use lockconformance::{Connection, Storage};
+use lockruntime::backend::Backend;
 use tests::fault::Proxy;
-use tests::server::{Folder, Port, lock_url, manager_builder};
-use tests::{Child, RedisServer, tidy, timing};
-
-use suite::{Connection, Storage};
+use tests::server::{Folder, Port, lock_url};
+use tests::{Child, RedisServer, timing};
 
 /// A real proxy.
-trait Program {
+trait Program: Send + Sync + 'static {
     /// What the guide adds to the URL.
     const PARAMETERS: &str;
 
@@ -81,13 +77,10 @@ struct Behind<P> {
 }
 
 impl<P: Program> Behind<P> {
-    fn manager_at(address: &str) -> LockManager {
-        let url = format!("{}{}", lock_url("", address), P::PARAMETERS);
-        manager_builder(&url).build().unwrap()
+    fn backend_at(address: &str) -> Arc<dyn Backend> {
+        servers::backend(&format!("{}{}", lock_url("", address), P::PARAMETERS))
     }
-}
 
-impl<P: Program> Storage for Behind<P> {
     fn start() -> Self {
         let (server, folder) = (RedisServer::start(), Folder::new("proxy"));
         let ports = [Port::claim(), Port::claim()];
@@ -108,27 +101,34 @@ impl<P: Program> Storage for Behind<P> {
             program: PhantomData,
         }
     }
+}
 
-    fn manager(&self) -> LockManager {
-        Self::manager_at(&self.address)
+impl<P: Program> Storage for Behind<P> {
+    fn backend(&self) -> Arc<dyn Backend> {
+        Self::backend_at(&self.address)
     }
 
-    fn fragile(&self) -> (LockManager, Box<dyn Connection>) {
+    fn fragile(&self) -> (Arc<dyn Backend>, Box<dyn Connection>) {
         let network = Proxy::before(&self.address);
-        let locks = Self::manager_at(&network.address());
-        (locks, Box::new(std::sync::Arc::new(vec![network])))
+        let backend = Self::backend_at(&network.address());
+        (backend, Box::new(servers::Proxies(Arc::new(vec![network]))))
     }
 
-    async fn end(&self, id: &str, warnings: usize) {
-        let key = format!("boleto:{id}");
-        tidy::end(&self.server, &key, timing::lease(), warnings).await;
+    fn leftovers(&self, environment: &str) -> Vec<String> {
+        servers::leftovers(&self.server.raw(), environment)
     }
 }
 
 mod twemproxy {
-    crate::suite::conformance!(super::Behind<super::Twemproxy>);
+    lockconformance::suite! {
+        storage: super::Behind::<super::Twemproxy>::start(),
+        capabilities: [fifo, handoff_messages, shares, once, marks],
+    }
 }
 
 mod haproxy {
-    crate::suite::conformance!(super::Behind<super::Haproxy>);
+    lockconformance::suite! {
+        storage: super::Behind::<super::Haproxy>::start(),
+        capabilities: [fifo, handoff_messages, shares, once, marks],
+    }
 }

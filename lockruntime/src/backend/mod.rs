@@ -1,5 +1,17 @@
 //! Storage for locks: the requests of the queue protocol, and the contract of every backend.
 //!
+//! # Writing a backend
+//!
+//! 1. Read the contract below, and the example `custom_backend` of the repository. For permits, readers and `once`, the reference is
+//!    `backend/memory/store.rs`.
+//! 2. Implement [`Backend`], and give it to [`LockManagerBuilder::backend`](crate::LockManagerBuilder::backend). Begin with
+//!    [`Capabilities::new`]: the manager refuses calls that need a capability which you haven't set.
+//! 3. Report handoffs, outages and problems of the server through the [`Notifier`].
+//! 4. Run the conformance suite, the crate `lockconformance` in `tests/conformance` of the repository. It needs one hook and one macro.
+//!    For tests of your own, build requests with [`AcquireRequest::new`].
+//!
+//! To wrap a backend of this crate, get it from [`backend_from_url`](crate::backend_from_url).
+//!
 //! # The contract
 //!
 //! A *ticket* is one attempt to get a lock. The ticket waits in the queue, and later owns the lock. A ticket is *alive* if its process has
@@ -69,7 +81,7 @@
 //! concludes that the ticket had no lock when the heartbeat was executed, and counts the lease of a later handoff from then.
 //!
 //! A storage without [`Capabilities::fifo`] may order its queue by other numbers, and needn't hand off. It can leave the lock free, and
-//! send the first ticket a message with the fencing token 0.
+//! send the first ticket a message with the fencing token 0. It may also give a greater token to a holder that repeats its acquire request.
 //!
 //! ## Failures
 //!

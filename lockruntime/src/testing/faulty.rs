@@ -174,10 +174,7 @@ impl Backend for FaultyBackend {
         let faults = Arc::clone(&self.faults);
         let received = notifier.filter_map(move |notification| {
             let now = *lock(&faults.now);
-            let is_handoff = matches!(
-                notification,
-                Notification::Handoff(_) | Notification::TryNow(_)
-            );
+            let is_handoff = matches!(notification, Notification::Handoff(_));
             let is_lost = is_handoff && (now.cut || now.loses_handoffs);
             (!is_lost).then_some(notification)
         });

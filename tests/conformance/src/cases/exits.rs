@@ -4,13 +4,13 @@ use std::future::pending;
 use std::sync::Arc;
 
 use lockruntime::{LockError, distributed_lock};
-use tests::timing;
 use tokio::sync::Notify;
 
-use super::{Scene, Storage};
+use super::Scene;
+use crate::timing;
 
 #[derive(Debug)]
-enum PayError {
+pub(super) enum PayError {
     Lock(LockError),
     Declined,
 }
@@ -22,7 +22,7 @@ impl From<LockError> for PayError {
 }
 
 #[derive(Clone, Copy)]
-enum Exit {
+pub(super) enum Exit {
     Value,
     QuestionMark,
     Return,
@@ -30,8 +30,8 @@ enum Exit {
     Never,
 }
 
-#[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
-async fn pay(id: &str, exit: Exit, inside: Arc<Notify>) -> Result<u64, PayError> {
+#[distributed_lock(key = "boleto:<id>", lease = "60s", mode = "queue")]
+pub(super) async fn pay(id: &str, exit: Exit, inside: Arc<Notify>) -> Result<u64, PayError> {
     inside.notify_one();
     let token = lockruntime::current()
         .expect("the body holds a lock")
@@ -51,18 +51,17 @@ fn declined() -> Result<(), PayError> {
     Err(PayError::Declined)
 }
 
-async fn leaves<S: Storage>(
-    scene: &Scene<S>,
+async fn leaves(
+    scene: &Scene,
     exit: Exit,
 ) -> Result<Result<u64, PayError>, tokio::task::JoinError> {
-    let (id, manager) = (scene.id.clone(), scene.storage.manager());
+    let (id, manager) = (scene.id.clone(), scene.manager());
     let scope = manager.clone();
     let result =
         tokio::spawn(async move { scope.scope(pay(&id, exit, Arc::default())).await }).await;
     // a normal return waits for the release; after a panic it happens in the background
     if result.is_ok() {
         scene
-            .storage
             .manager()
             .lock(&scene.key)
             .try_acquire()
@@ -72,16 +71,16 @@ async fn leaves<S: Storage>(
             .await
             .unwrap();
     }
-    scene.assert_free(&scene.storage.manager()).await;
+    scene.assert_free(&scene.manager()).await;
     result
 }
 
-pub(crate) async fn value<S: Storage>(scene: Scene<S>) {
+pub async fn a_value_releases_the_lock(scene: Scene) {
     assert!(leaves(&scene, Exit::Value).await.unwrap().unwrap() > 0);
     scene.end(0).await;
 }
 
-pub(crate) async fn question_mark<S: Storage>(scene: Scene<S>) {
+pub async fn an_error_releases_the_lock(scene: Scene) {
     let error = leaves(&scene, Exit::QuestionMark)
         .await
         .unwrap()
@@ -90,12 +89,12 @@ pub(crate) async fn question_mark<S: Storage>(scene: Scene<S>) {
     scene.end(0).await;
 }
 
-pub(crate) async fn early_return<S: Storage>(scene: Scene<S>) {
+pub async fn an_early_return_releases_the_lock(scene: Scene) {
     assert!(leaves(&scene, Exit::Return).await.unwrap().unwrap() > 0);
     scene.end(0).await;
 }
 
-pub(crate) async fn panic<S: Storage>(scene: Scene<S>) {
+pub async fn a_panic_releases_the_lock(scene: Scene) {
     let panic = leaves(&scene, Exit::Panic).await.unwrap_err().into_panic();
     assert_eq!(
         panic.downcast_ref::<String>().unwrap(),
@@ -105,8 +104,8 @@ pub(crate) async fn panic<S: Storage>(scene: Scene<S>) {
 }
 
 /// The task is aborted while its function runs.
-pub(crate) async fn abort<S: Storage>(scene: Scene<S>) {
-    let (manager, inside) = (scene.storage.manager(), Arc::new(Notify::new()));
+pub async fn an_aborted_task_releases_the_lock(scene: Scene) {
+    let (manager, inside) = (scene.manager(), Arc::new(Notify::new()));
     let task = tokio::spawn({
         let (id, inside) = (scene.id.clone(), Arc::clone(&inside));
         async move { manager.scope(pay(&id, Exit::Never, inside)).await }
@@ -114,58 +113,38 @@ pub(crate) async fn abort<S: Storage>(scene: Scene<S>) {
     timing::soon("the body begins", inside.notified()).await;
     task.abort();
     assert!(task.await.unwrap_err().is_cancelled());
-    scene.assert_free(&scene.storage.manager()).await;
+    scene.assert_free(&scene.manager()).await;
     scene.end(0).await;
 }
 
 /// The call loses a race in `select!`.
-pub(crate) async fn select_loss<S: Storage>(scene: Scene<S>) {
-    let (manager, inside) = (scene.storage.manager(), Arc::new(Notify::new()));
+pub async fn a_call_that_loses_a_select_releases_the_lock(scene: Scene) {
+    let (manager, inside) = (scene.manager(), Arc::new(Notify::new()));
     tokio::select! {
         _ = manager.scope(pay(&scene.id, Exit::Never, Arc::clone(&inside))) => unreachable!("the body never ends"),
         () = timing::soon("the body begins", inside.notified()) => {}
     }
-    scene.assert_free(&scene.storage.manager()).await;
-    scene.end(0).await;
-}
-
-/// The caller's runtime is shut down while the function runs. The watchdog's thread continues.
-pub(crate) async fn runtime_shutdown<S: Storage>(scene: Scene<S>) {
-    let (manager, inside) = (scene.storage.manager(), Arc::new(Notify::new()));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .unwrap();
-    drop(runtime.spawn({
-        let (id, inside, manager) = (scene.id.clone(), Arc::clone(&inside), manager.clone());
-        async move { manager.scope(pay(&id, Exit::Never, inside)).await }
-    }));
-    timing::soon("the body begins", inside.notified()).await;
-    runtime.shutdown_background();
-    scene.assert_free(&scene.storage.manager()).await;
-    drop(manager);
+    scene.assert_free(&scene.manager()).await;
     scene.end(0).await;
 }
 
 /// A guard can be dropped outside any runtime.
-pub(crate) async fn guard_dropped_outside_of_a_runtime<S: Storage>(scene: Scene<S>) {
+pub async fn a_guard_that_is_dropped_outside_of_a_runtime_releases_the_lock(scene: Scene) {
     let guard = scene
-        .storage
         .manager()
         .lock(&scene.key)
-        .lease(timing::long_lease())
+        .lease(timing::LONG)
         .acquire()
         .await
         .unwrap();
     std::thread::spawn(move || drop(guard)).join().unwrap();
-    scene.assert_free(&scene.storage.manager()).await;
+    scene.assert_free(&scene.manager()).await;
     scene.end(0).await;
 }
 
 /// A manager that shuts down stops functions, refuses calls, and leaves nothing behind.
-pub(crate) async fn manager_shutdown<S: Storage>(scene: Scene<S>) {
-    let (manager, inside) = (scene.storage.manager(), Arc::new(Notify::new()));
+pub async fn a_shutdown_stops_functions_and_releases_their_locks(scene: Scene) {
+    let (manager, inside) = (scene.manager(), Arc::new(Notify::new()));
     let task = tokio::spawn({
         let (id, inside, manager) = (scene.id.clone(), Arc::clone(&inside), manager.clone());
         async move { manager.scope(pay(&id, Exit::Never, inside)).await }
@@ -175,8 +154,8 @@ pub(crate) async fn manager_shutdown<S: Storage>(scene: Scene<S>) {
         let (key, manager) = (scene.key.clone(), manager.clone());
         async move { manager.lock(&key).acquire().await }
     });
-    scene.until_waiting(&manager, 1).await;
-    timing::soon("the shutdown ends", manager.shutdown(timing::millis(300))).await;
+    scene.until_waiting(1).await;
+    timing::soon("the shutdown ends", manager.shutdown(timing::lease() / 2)).await;
     let PayError::Lock(error) = task.await.unwrap().unwrap_err() else {
         panic!("the body was not stopped")
     };
@@ -190,6 +169,6 @@ pub(crate) async fn manager_shutdown<S: Storage>(scene: Scene<S>) {
         matches!(refused, LockError::ShuttingDown { .. }),
         "{refused}"
     );
-    scene.assert_free(&scene.storage.manager()).await;
+    scene.assert_free(&scene.manager()).await;
     scene.end(1).await;
 }

@@ -1,22 +1,21 @@
 //! Limits of held locks, and operations on them.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lockruntime::{LockError, LossReason, OnLost};
-use tests::timing;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Log, Scene, Storage};
+use super::{Log, Scene};
+use crate::timing;
 
 /// The function is dropped after `max_hold`, although its lease is renewed. The call returns an error, and the next waiter gets the lock.
-pub(crate) async fn max_hold<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
-    scene.connect(&manager).await;
-    let (lease, cap) = (timing::millis(200), timing::millis(500));
+pub async fn max_hold_stops_a_function(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
+    let (lease, cap) = (timing::lease(), timing::lease() * 5 / 4);
     let begun = Arc::new(tokio::sync::Notify::new());
     let call = tokio::spawn({
         let (key, begun) = (scene.key.clone(), Arc::clone(&begun));
@@ -40,21 +39,20 @@ pub(crate) async fn max_hold<S: Storage>(scene: Scene<S>) {
         "{error:?}"
     );
     assert!(!error.is_lost() && !error.is_busy());
-    assert!(took >= cap && took < cap + timing::moment(), "{took:?}");
+    scene.assert_at(took, cap);
     next.release().await.unwrap();
     scene.end(0).await;
 }
 
 /// After `max_hold`, a guard's `lost` completes, its lease is no longer renewed, and the release returns an error.
-pub(crate) async fn max_hold_of_a_guard<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
-    scene.connect(&manager).await;
+pub async fn max_hold_ends_a_guard(scene: Scene) {
+    let manager = scene.manager();
     let cap = timing::millis(300);
     let start = Instant::now();
     // `max_hold` is over before the first renewal, so it must have its own timer
     let guard = manager
         .lock(&scene.key)
-        .lease(timing::long_lease())
+        .lease(timing::LONG)
         .max_hold(cap)
         .acquire()
         .await
@@ -63,7 +61,7 @@ pub(crate) async fn max_hold_of_a_guard<S: Storage>(scene: Scene<S>) {
     let reason = timing::soon("the guard is notified", guard.lost()).await;
     assert_eq!(reason, LossReason::CapReached);
     let took = start.elapsed();
-    assert!(took >= cap && took < cap + timing::moment(), "{took:?}");
+    scene.assert_at(took, cap);
     assert!(!guard.is_held());
     let error = guard.release().await.unwrap_err();
     assert!(
@@ -75,50 +73,34 @@ pub(crate) async fn max_hold_of_a_guard<S: Storage>(scene: Scene<S>) {
 }
 
 /// The call of a short function returns at once, and the key stays locked until `min_hold` is over. Only then a waiter gets the lock.
-pub(crate) async fn min_hold<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
-    let (lease, least) = (timing::millis(300), timing::millis(900));
+pub async fn min_hold_keeps_the_key_after_the_call_has_returned(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
+    let (lease, least) = (timing::lease(), timing::lease() * 5 / 4);
+    let start = Instant::now();
     let request = manager.lock(&scene.key).lease(lease).min_hold(least);
-    let start = request.run(async { Instant::now() }).await.unwrap();
-    assert!(
-        start.elapsed() < timing::moment(),
-        "the caller waited {:?}",
-        start.elapsed()
-    );
-    let waiter = tokio::spawn({
-        let key = scene.key.clone();
-        async move {
-            other
-                .lock(&key)
-                .run(async { Instant::now() })
-                .await
-                .unwrap()
+    request.run(async {}).await.unwrap();
+    scene.assert_by(start.elapsed(), Duration::ZERO);
+    let waits = other.lock(&scene.key).run(async { start.elapsed() });
+    let tries = async {
+        while start.elapsed() < least {
+            let tried = manager
+                .lock(&scene.key)
+                .run_or_skip(async { start.elapsed() });
+            let entered = tried.await.unwrap();
+            assert!(entered.is_none_or(|after| after >= least), "{entered:?}");
+            timing::pass(least / 20).await;
         }
-    });
-    scene.until_waiting(&manager, 1).await;
-    let third = scene.storage.manager();
-    while start.elapsed() + timing::moment() < least {
-        let busy = third.lock(&scene.key).try_acquire().await.unwrap_err();
-        assert!(
-            busy.is_busy() && !waiter.is_finished(),
-            "{busy} after {:?}",
-            start.elapsed()
-        );
-        timing::pass(timing::tick()).await;
-    }
-    let entered = timing::soon("the waiter enters", waiter).await.unwrap();
-    let after = entered - start;
-    assert!(
-        after >= least && after < least + timing::moment(),
-        "{after:?}"
-    );
+    };
+    let both = async { tokio::join!(waits, tries) };
+    let (entered, ()) = timing::soon("the waiter enters", both).await;
+    scene.assert_at(entered.unwrap(), least);
     scene.end(0).await;
 }
 
 /// `min_hold` applies however the function ends. If the function took longer, the lock is released at once.
-pub(crate) async fn min_hold_on_every_exit_path<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
-    let least = timing::millis(300);
+pub async fn min_hold_applies_on_every_exit_path(scene: Scene) {
+    let manager = scene.manager();
+    let least = timing::millis(200);
     let request = || manager.lock(&scene.key).min_hold(least);
     for exit in ["cancelled", "guard dropped", "guard released", "early"] {
         let start = Instant::now();
@@ -143,11 +125,7 @@ pub(crate) async fn min_hold_on_every_exit_path<S: Storage>(scene: Scene<S>) {
         }
         let next = manager.lock(&scene.key).acquire().await.unwrap();
         // the first call began after `start`, so this is at least its `min_hold`
-        let after = start.elapsed();
-        assert!(
-            after >= least && after < least + timing::moment() * 2,
-            "{exit}: {after:?}"
-        );
+        scene.assert_at(start.elapsed(), least);
         next.release().await.unwrap();
     }
     request().run(timing::pass(least)).await.unwrap();
@@ -163,10 +141,9 @@ pub(crate) async fn min_hold_on_every_exit_path<S: Storage>(scene: Scene<S>) {
 }
 
 /// With `watchdog = false` the lease is the time limit: the function is dropped at its end, with `HoldCapReached` instead of `Lost`.
-pub(crate) async fn no_watchdog<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
-    scene.connect(&manager).await;
-    let lease = timing::millis(400);
+pub async fn without_a_watchdog_the_lease_is_the_limit(scene: Scene) {
+    let manager = scene.manager();
+    let lease = timing::lease();
     let call = manager.lock(&scene.key).lease(lease).watchdog(false);
     let start = Instant::now();
     let error = call.clone().run(pending::<()>()).await.unwrap_err();
@@ -175,17 +152,17 @@ pub(crate) async fn no_watchdog<S: Storage>(scene: Scene<S>) {
         matches!(error, LockError::HoldCapReached { cap, .. } if cap == lease),
         "{error:?}"
     );
-    assert!(
-        took >= lease * 9 / 10 && took < lease + timing::moment(),
-        "{took:?}"
-    );
+    scene.assert_at_end_of(took, lease);
     scene.end(0).await;
 }
 
 /// After a handoff, the lease is short until the first renewal. With `watchdog = false` there is this renewal, and no other.
-pub(crate) async fn no_watchdog_after_a_handoff<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
-    let lease = timing::presence() * 3;
+pub async fn without_a_watchdog_a_handoff_still_gives_the_full_lease(scene: Scene) {
+    let manager = scene.manager();
+    let other = scene.manager_with(scene.storage.backend(), |builder| {
+        builder.presence_timeout(timing::lease())
+    });
+    let lease = timing::lease() * 3 / 2;
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let waiter = tokio::spawn({
         let key = scene.key.clone();
@@ -194,88 +171,70 @@ pub(crate) async fn no_watchdog_after_a_handoff<S: Storage>(scene: Scene<S>) {
             call.acquire().await.unwrap()
         }
     });
-    scene.until_waiting(&manager, 1).await;
+    scene.until_waiting(1).await;
+    let start = Instant::now();
     guard.release().await.unwrap();
     let second = timing::soon("the waiter enters", waiter).await.unwrap();
-    let start = Instant::now();
     let reason = timing::soon("its lease ends", second.lost()).await;
     assert_eq!(reason, LossReason::CapReached);
     let took = start.elapsed();
-    assert!(
-        took >= lease * 9 / 10 && took < lease + timing::presence() + timing::moment(),
-        "{took:?}"
-    );
+    assert!(took >= lease * 9 / 10, "{took:?}");
+    scene.assert_by(took, lease + timing::lease());
     drop(second);
     scene.end(0).await;
 }
 
 /// An extended lock survives an outage that is longer than its lease. Later renewals request the same length.
-pub(crate) async fn extend<S: Storage>(scene: Scene<S>) {
-    let (fragile, connection) = scene.storage.fragile();
-    let other = scene.storage.manager();
-    let (lease, length) = (timing::millis(250), timing::millis(1_200));
-    let guard = fragile
-        .lock(&scene.key)
-        .lease(lease)
-        .acquire()
-        .await
-        .unwrap();
+pub async fn an_extension_outlasts_an_outage_and_is_renewed(scene: Scene) {
+    let (fragile, connection) = scene.fragile();
+    let other = scene.manager();
+    let (lease, length) = (timing::lease(), timing::lease() * 4);
+    let guard = fragile.lock(&scene.key).acquire().await.unwrap();
     guard.extend(length).await.unwrap();
+    let extended = Instant::now();
     assert!(guard.remaining() > lease && guard.remaining() <= length);
     connection.cut();
-    timing::pass(lease * 3).await;
+    timing::pass(lease * 9 / 8).await;
     assert!(guard.is_held(), "lost within the extension");
     let busy = other.lock(&scene.key).try_acquire().await.unwrap_err();
     assert!(busy.is_busy(), "{busy}");
     connection.heal();
-    // after the end of the extension, so it must have been renewed
-    timing::pass(length).await;
-    assert!(guard.is_held());
-    scene
-        .until(&other, "a renewal requests it", |snapshot| {
-            snapshot
-                .held
-                .as_ref()
-                .is_some_and(|held| held.left > length / 2)
-        })
-        .await;
+    timing::until("a renewal requests the same length", async || {
+        let (passed, left) = (extended.elapsed(), scene.held().await.left);
+        left > length / 2 && passed + left > length + lease / 2
+    })
+    .await;
     guard.release().await.unwrap();
     scene.assert_free(&other).await;
     scene.end(0).await;
 }
 
 /// With `watchdog = false` the lock is extended once. Then it reaches its limit.
-pub(crate) async fn extend_without_a_watchdog<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
-    scene.connect(&manager).await;
-    let (lease, length) = (timing::millis(200), timing::millis(600));
-    let begun = Mutex::new(Instant::now());
+pub async fn without_a_watchdog_an_extension_is_the_new_limit(scene: Scene) {
+    let manager = scene.manager();
+    let (lease, length) = (timing::lease(), timing::lease() * 5 / 4);
+    let mut extended = None;
     let body = async {
-        *begun.lock().unwrap() = Instant::now();
         let held_lock = lockruntime::current().unwrap();
-        timing::pass(lease / 2).await;
+        timing::pass(timing::millis(50)).await;
+        extended = Some(Instant::now());
         held_lock.extend(length).await.unwrap();
-        let start = Instant::now();
-        assert_eq!(held_lock.lost().await, LossReason::CapReached);
-        unreachable!("dropped {:?} after the extension", start.elapsed());
+        held_lock.lost().await;
+        unreachable!("the function is dropped first");
     };
     let call = manager.lock(&scene.key).lease(lease).watchdog(false);
     let error = call.run(body).await.unwrap_err();
-    let (took, due) = (begun.lock().unwrap().elapsed(), lease / 2 + length);
     assert!(
         matches!(error, LockError::HoldCapReached { .. }),
         "{error:?}"
     );
-    assert!(
-        took >= due * 9 / 10 && took < due + timing::moment(),
-        "{took:?}"
-    );
+    scene.assert_at_end_of(extended.unwrap().elapsed(), length);
     scene.end(0).await;
 }
 
 /// Extending fails with an invalid length, and after the lock was lost or released.
-pub(crate) async fn failed_extension<S: Storage>(scene: Scene<S>) {
-    let (fragile, connection) = scene.storage.fragile();
+pub async fn only_a_held_lock_is_extended_and_only_by_a_valid_length(scene: Scene) {
+    let (fragile, connection) = scene.fragile();
     let guard = fragile.lock(&scene.key).acquire().await.unwrap();
     for wrong in [Duration::ZERO, Duration::from_secs(90_000)] {
         let error = guard.extend(wrong).await.unwrap_err();
@@ -291,10 +250,8 @@ pub(crate) async fn failed_extension<S: Storage>(scene: Scene<S>) {
     let error = timing::soon("it ends with the lease", held_lock.extend(timing::lease()))
         .await
         .unwrap_err();
-    assert!(
-        error.is_lost() && start.elapsed() < timing::lease() + timing::moment(),
-        "{error:?}"
-    );
+    assert!(error.is_lost(), "{error:?}");
+    scene.assert_by(start.elapsed(), timing::lease());
     connection.heal();
     drop(guard);
     let error = held_lock.extend(timing::lease()).await.unwrap_err();
@@ -312,8 +269,8 @@ pub(crate) async fn failed_extension<S: Storage>(scene: Scene<S>) {
 }
 
 /// A function releases its lock early and runs on. Others can get the lock, and the end of the function doesn't release theirs.
-pub(crate) async fn early_release<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn a_function_can_release_its_lock_and_run_on(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let body = async {
         let held_lock = lockruntime::current().unwrap();
         assert!(held_lock.is_held());
@@ -324,22 +281,22 @@ pub(crate) async fn early_release<S: Storage>(scene: Scene<S>) {
         let second = other.lock(&scene.key).try_acquire().await.unwrap();
         assert!(second.fencing_token() > held_lock.fencing_token());
         // this call no longer runs under the function's lock, so it has to wait like any other
-        let nested = manager.lock(&scene.key).wait(timing::tick() * 4);
+        let nested = manager.lock(&scene.key).wait(timing::TICK * 4);
         let refused = nested.run(async {}).await.unwrap_err();
         assert!(refused.is_busy(), "{refused}");
         second
     };
     let second = manager.lock(&scene.key).run(body).await.unwrap();
     assert!(second.is_held());
-    let held = other.snapshot(&scene.key).await.unwrap().held.unwrap();
+    let held = scene.held().await;
     assert_eq!(held.token, second.fencing_token());
     second.release().await.unwrap();
     scene.end(0).await;
 }
 
 /// If a nested function releases early, the outer function keeps the lock.
-pub(crate) async fn nested_release<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn a_nested_release_leaves_the_outer_lock(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let body = async {
         let nested = async {
             let held_lock = lockruntime::current().unwrap();
@@ -356,33 +313,27 @@ pub(crate) async fn nested_release<S: Storage>(scene: Scene<S>) {
 }
 
 /// A call doesn't join a queue with `max_waiters` tickets. Dead waiters don't count.
-pub(crate) async fn max_waiters<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
-    let (fragile, connection) = scene.storage.fragile();
+pub async fn max_waiters_counts_living_waiters(scene: Scene) {
+    let manager = scene.manager();
+    let (fragile, connection) = scene.fragile();
     let guard = manager
         .lock(&scene.key)
-        .lease(timing::long_lease())
+        .lease(timing::LONG)
         .acquire()
         .await
         .unwrap();
     let request = || manager.lock(&scene.key).max_waiters(2);
-    // the first waiter lives; the two behind it die
+    // the first waiter lives, and the one behind it dies
     let first = tokio::spawn({
         let (manager, key) = (manager.clone(), scene.key.clone());
         async move { manager.lock(&key).acquire().await.unwrap() }
     });
-    scene.until_waiting(&manager, 1).await;
+    scene.until_waiting(1).await;
     let second = tokio::spawn({
         let (fragile, key) = (fragile.clone(), scene.key.clone());
-        async move {
-            fragile
-                .lock(&key)
-                .lease(timing::long_lease())
-                .acquire()
-                .await
-        }
+        async move { fragile.lock(&key).lease(timing::LONG).acquire().await }
     });
-    scene.until_waiting(&manager, 2).await;
+    scene.until_waiting(2).await;
     let start = Instant::now();
     let error = request().acquire().await.unwrap_err();
     assert!(
@@ -395,19 +346,20 @@ pub(crate) async fn max_waiters<S: Storage>(scene: Scene<S>) {
         ),
         "{error:?}"
     );
-    assert!(error.is_busy() && start.elapsed() < timing::moment());
+    assert!(error.is_busy());
+    scene.assert_by(start.elapsed(), Duration::ZERO);
     assert!(error.to_string().contains("2 callers wait"), "{error}");
-    scene.until_waiting(&manager, 2).await;
+    scene.until_waiting(2).await;
     // this call has no limit
-    let unlimited = manager.lock(&scene.key).wait(timing::tick() * 4);
+    let unlimited = manager.lock(&scene.key).wait(timing::TICK * 4);
     let error = unlimited.acquire().await.unwrap_err();
     assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error:?}");
 
     connection.cut();
     let third = async {
         loop {
-            match request().wait(timing::lease()).acquire().await {
-                Err(LockError::Busy { .. }) => timing::pass(timing::tick()).await,
+            match request().wait(timing::millis(20)).acquire().await {
+                Err(LockError::Busy { .. }) => timing::pass(timing::TICK).await,
                 outcome => return outcome,
             }
         }
@@ -429,8 +381,8 @@ pub(crate) async fn max_waiters<S: Storage>(scene: Scene<S>) {
 }
 
 /// With `max_waiters` 0, a call gets the lock at once or is refused at once.
-pub(crate) async fn no_waiters<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn max_waiters_of_zero_never_waits(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let guard = manager.lock(&scene.key).max_waiters(0).acquire();
     let guard = guard.await.unwrap();
     let error = other
@@ -454,9 +406,9 @@ pub(crate) async fn no_waiters<S: Storage>(scene: Scene<S>) {
 }
 
 /// With `OnLost::Continue` the function runs on after a loss, can notice it, and the call returns its value.
-pub(crate) async fn on_lost_continue<S: Storage>(scene: Scene<S>) {
-    let (fragile, connection) = scene.storage.fragile();
-    let other = scene.storage.manager();
+pub async fn on_lost_continue_runs_on_after_a_loss(scene: Scene) {
+    let (fragile, connection) = scene.fragile();
+    let other = scene.manager();
     let log = Arc::new(Log::default());
     let call = tokio::spawn({
         let (key, log) = (scene.key.clone(), Arc::clone(&log));
@@ -466,7 +418,7 @@ pub(crate) async fn on_lost_continue<S: Storage>(scene: Scene<S>) {
                 let held_lock = lockruntime::current().unwrap();
                 let reason = held_lock.lost().await;
                 log.note("notified");
-                timing::pass(timing::moment()).await;
+                timing::pass(timing::millis(50)).await;
                 (reason, held_lock.is_held())
             };
             let call = fragile.lock(&key).on_lost(OnLost::Continue);
@@ -474,10 +426,7 @@ pub(crate) async fn on_lost_continue<S: Storage>(scene: Scene<S>) {
             (call.run(body).await, start.elapsed())
         }
     });
-    timing::until("the body begins", timing::timeout(), || {
-        !log.all().is_empty()
-    })
-    .await;
+    timing::until("the body begins", async || !log.all().is_empty()).await;
     connection.cut();
     let second = timing::soon("the lease ends", other.lock(&scene.key).acquire())
         .await
@@ -485,7 +434,7 @@ pub(crate) async fn on_lost_continue<S: Storage>(scene: Scene<S>) {
     let (outcome, took) = timing::soon("the first call returns", call).await.unwrap();
     assert_eq!(outcome.unwrap(), (LossReason::LeaseOver, false));
     // the call doesn't wait for the unreachable storage
-    assert!(took < timing::lease() + timing::moment() * 3, "{took:?}");
+    scene.assert_by(took, timing::lease() + timing::millis(50));
     assert!(second.is_held());
     connection.heal();
     second.release().await.unwrap();
@@ -493,11 +442,10 @@ pub(crate) async fn on_lost_continue<S: Storage>(scene: Scene<S>) {
 }
 
 /// A function that runs on after a loss is still stopped by `max_hold` and by a shutdown.
-pub(crate) async fn runs_on_to_its_end<S: Storage>(scene: Scene<S>) {
-    let (lease, cap) = (timing::millis(300), timing::millis(800));
+pub async fn max_hold_and_a_shutdown_stop_a_function_that_runs_on(scene: Scene) {
+    let (lease, cap) = (timing::lease(), timing::lease() * 2);
     for capped in [true, false] {
-        let (fragile, connection) = scene.storage.fragile();
-        scene.connect(&fragile).await;
+        let (fragile, connection) = scene.fragile();
         let (begun, lost) = (Notify::new(), Notify::new());
         let body = async {
             begun.notify_one();
@@ -511,30 +459,24 @@ pub(crate) async fn runs_on_to_its_end<S: Storage>(scene: Scene<S>) {
         }
         let loses = async {
             begun.notified().await;
-            let since = Instant::now();
             connection.cut();
             lost.notified().await;
             connection.heal();
             if !capped {
-                fragile.shutdown(timing::moment()).await;
+                fragile.shutdown(timing::millis(100)).await;
             }
-            since
         };
         let start = Instant::now();
         let call = call.on_lost(OnLost::Continue).run(body);
         let both = async { tokio::join!(call, loses) };
-        let (outcome, since) = timing::soon("it is ended", both).await;
+        let (outcome, ()) = timing::soon("it is ended", both).await;
         let error = outcome.unwrap_err();
         if capped {
             assert!(
                 matches!(error, LockError::HoldCapReached { cap: actual, .. } if actual == cap),
                 "{error:?}"
             );
-            let (least, most) = (start.elapsed(), since.elapsed());
-            assert!(
-                least >= cap && most < cap + timing::moment(),
-                "{least:?} {most:?}"
-            );
+            scene.assert_at(start.elapsed(), cap);
         } else {
             let reason = LossReason::ShutDown;
             assert!(
@@ -547,9 +489,9 @@ pub(crate) async fn runs_on_to_its_end<S: Storage>(scene: Scene<S>) {
 }
 
 /// If a dropped future has begun a release, and the storage is unreachable, a second release doesn't wait for longer than usual.
-pub(crate) async fn release_after_a_drop<S: Storage>(scene: Scene<S>) {
-    let (fragile, connection) = scene.storage.fragile();
-    let request = fragile.lock(&scene.key).lease(timing::long_lease());
+pub async fn a_release_after_a_drop_ends_at_the_release_timeout(scene: Scene) {
+    let (fragile, connection) = scene.fragile();
+    let request = fragile.lock(&scene.key).lease(timing::LONG);
     let guard = request.acquire().await.unwrap();
     let held_lock = guard.held_lock();
     connection.cut();
@@ -561,22 +503,18 @@ pub(crate) async fn release_after_a_drop<S: Storage>(scene: Scene<S>) {
         matches!(result, Err(LockError::Backend { .. })),
         "{result:?} after {took:?}"
     );
-    let limit = Duration::from_secs(1);
-    assert!(
-        took >= limit && took < limit + timing::moment(),
-        "{took:?} with a release timeout of {limit:?}"
-    );
+    scene.assert_at(took, timing::lease());
     connection.heal();
-    let other = scene.storage.manager();
+    let other = scene.manager();
     let next = timing::soon("it is released", other.lock(&scene.key).acquire());
     next.await.unwrap().release().await.unwrap();
     scene.end(0).await;
 }
 
 /// With `release_in_background` the call returns at once although the storage is unreachable. The lock is released later.
-pub(crate) async fn release_in_background<S: Storage>(scene: Scene<S>) {
-    let (fragile, connection) = scene.storage.fragile();
-    let other = scene.storage.manager();
+pub async fn a_release_in_the_background_is_not_waited_for(scene: Scene) {
+    let (fragile, connection) = scene.fragile();
+    let other = scene.manager();
     let ran = AtomicBool::new(false);
     let body = async {
         connection.cut();
@@ -585,10 +523,10 @@ pub(crate) async fn release_in_background<S: Storage>(scene: Scene<S>) {
     };
     let call = fragile
         .lock(&scene.key)
-        .lease(timing::long_lease())
+        .lease(timing::LONG)
         .release_in_background();
     let ended = call.run(body).await.unwrap();
-    assert!(ended.elapsed() < timing::moment(), "{:?}", ended.elapsed());
+    scene.assert_by(ended.elapsed(), Duration::ZERO);
     assert!(ran.load(Ordering::SeqCst));
     let busy = other.lock(&scene.key).try_acquire().await.unwrap_err();
     assert!(busy.is_busy(), "{busy}");

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lockruntime::{Done, LockError, LockManager, OnInterrupted};
-use tests::timing;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::{Scene, Storage};
+use super::Scene;
+use crate::timing;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -16,7 +16,7 @@ fn told() -> bool {
     lockruntime::current().unwrap().was_interrupted()
 }
 
-impl<S: Storage> Scene<S> {
+impl Scene {
     /// Whether a function is told of an interrupted attempt. The function returns an error, which must change nothing.
     async fn is_told(&self, manager: &LockManager) -> bool {
         let asks = manager
@@ -61,7 +61,7 @@ impl<S: Storage> Scene<S> {
             self.is_told(manager).await,
             "{cause}: an error keeps the mark"
         );
-        let left = manager.interrupted(&self.key).await.unwrap();
+        let left = self.mark().await;
         assert!(
             left > Some(DAY / 2) && left <= Some(DAY),
             "{cause}: {left:?}"
@@ -71,17 +71,13 @@ impl<S: Storage> Scene<S> {
     }
 }
 
-pub(crate) async fn every_interruption_leaves_a_mark<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn every_interruption_leaves_a_mark(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     assert!(!scene.is_told(&other).await);
     assert!(!scene.is_told(&other).await, "an error sets no mark");
 
     let (call, _panics) = scene.attempt(&manager, DAY).await;
-    assert_eq!(
-        other.interrupted(&scene.key).await.unwrap(),
-        None,
-        "it still runs"
-    );
+    assert_eq!(scene.mark().await, None, "it still runs");
     assert!(!other.forget_result(&scene.key).await.unwrap());
     call.abort();
     scene.assert_marked(&other, "a drop").await;
@@ -93,7 +89,7 @@ pub(crate) async fn every_interruption_leaves_a_mark<S: Storage>(scene: Scene<S>
 
     let capped = manager
         .lock(&scene.key)
-        .max_hold(timing::millis(300))
+        .max_hold(timing::lease() / 2)
         .once(DAY);
     let capped = capped.run(std::future::pending::<Result<(), ()>>()).await;
     assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));
@@ -102,7 +98,7 @@ pub(crate) async fn every_interruption_leaves_a_mark<S: Storage>(scene: Scene<S>
     let inner = format!("{}-inner", scene.key);
     let inner = manager
         .lock(&inner)
-        .max_hold(timing::millis(20))
+        .max_hold(timing::lease() / 2)
         .run(std::future::pending::<()>());
     let outer = manager.lock(&scene.key).once(DAY).run(inner).await;
     assert!(matches!(outer, Ok(Err(LockError::HoldCapReached { .. }))));
@@ -111,7 +107,7 @@ pub(crate) async fn every_interruption_leaves_a_mark<S: Storage>(scene: Scene<S>
         .await;
 
     let (call, _panics) = scene.attempt(&manager, DAY).await;
-    manager.shutdown(timing::millis(200)).await;
+    manager.shutdown(timing::lease() / 2).await;
     assert!(call.await.unwrap().unwrap_err().is_lost());
     scene.assert_marked(&other, "a shutdown").await;
     // the drop, and the lock that the shutdown has ended
@@ -119,21 +115,21 @@ pub(crate) async fn every_interruption_leaves_a_mark<S: Storage>(scene: Scene<S>
 }
 
 /// The storage hears nothing more of the holder, as after a crash. The next call is waiting already.
-pub(crate) async fn a_lost_lock_leaves_a_mark<S: Storage>(scene: Scene<S>) {
-    let (manager, (fragile, connection)) = (scene.storage.manager(), scene.storage.fragile());
+pub async fn a_lost_lock_leaves_a_mark(scene: Scene) {
+    let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
     let (call, _panics) = scene.attempt(&fragile, DAY).await;
     connection.cut();
     assert!(timing::soon("the lease ends", scene.is_told(&manager)).await);
     assert!(call.await.unwrap().unwrap_err().is_lost());
     connection.heal();
-    fragile.shutdown(timing::timeout()).await;
+    fragile.shutdown(timing::TIMEOUT).await;
     scene.assert_marked(&manager, "a lost lock").await;
     drop((fragile, connection));
     scene.end(1).await;
 }
 
-pub(crate) async fn refuse_runs_nothing_until_the_mark_is_gone<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn refuse_runs_nothing_until_the_mark_is_gone(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let (call, panics) = scene.attempt(&manager, DAY).await;
     let refusing = async |manager: &LockManager| {
         // a refusal does no work, so it doesn't keep the key
@@ -145,7 +141,7 @@ pub(crate) async fn refuse_runs_nothing_until_the_mark_is_gone<S: Storage>(scene
             .await
     };
     let interrupts = async {
-        scene.until_waiting(&other, 2).await;
+        scene.until_waiting(2).await;
         panics.notify_one();
     };
     let both = async { tokio::join!(refusing(&manager), refusing(&other), interrupts) };
@@ -165,7 +161,7 @@ pub(crate) async fn refuse_runs_nothing_until_the_mark_is_gone<S: Storage>(scene
         .run(async { Ok::<_, ()>(told()) })
         .await;
     assert!(checked.unwrap().unwrap().value);
-    assert_eq!(other.interrupted(&scene.key).await.unwrap(), None);
+    assert_eq!(scene.mark().await, None);
     let (value, replayed) = (true, true);
     assert_eq!(
         refusing(&manager).await.unwrap(),
@@ -175,9 +171,8 @@ pub(crate) async fn refuse_runs_nothing_until_the_mark_is_gone<S: Storage>(scene
     scene.end(3).await;
 }
 
-pub(crate) async fn a_call_that_never_began_leaves_no_mark<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
-    scene.connect(&manager).await;
+pub async fn a_call_that_never_began_leaves_no_mark(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     for waits in [false, true] {
         let guard = match waits {
             true => Some(other.lock(&scene.key).acquire().await.unwrap()),
@@ -196,14 +191,12 @@ pub(crate) async fn a_call_that_never_began_leaves_no_mark<S: Storage>(scene: Sc
             continue;
         }
         if let Some(guard) = guard {
-            scene.until_waiting(&other, 1).await;
+            scene.until_waiting(1).await;
             guard.release().await.unwrap();
         }
         // the call has its lock, and isn't polled again
         scene
-            .until(&other, "it has the lock", |snapshot| {
-                snapshot.held.is_some()
-            })
+            .until("it has the lock", |snapshot| snapshot.held.is_some())
             .await;
         drop(call);
         assert!(!scene.is_told(&other).await, "waits: {waits}");
@@ -211,8 +204,8 @@ pub(crate) async fn a_call_that_never_began_leaves_no_mark<S: Storage>(scene: Sc
     scene.end(0).await;
 }
 
-pub(crate) async fn an_error_that_arrives_late_still_removes_its_mark<S: Storage>(scene: Scene<S>) {
-    let (manager, (fragile, connection)) = (scene.storage.manager(), scene.storage.fragile());
+pub async fn an_error_that_arrives_late_still_removes_its_mark(scene: Scene) {
+    let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
     let function = async {
         connection.cut();
         Err::<(), _>("no")
@@ -224,48 +217,36 @@ pub(crate) async fn an_error_that_arrives_late_still_removes_its_mark<S: Storage
         "nobody can know yet"
     );
     connection.heal();
-    timing::until_async("the mark is removed", || async {
-        manager.interrupted(&scene.key).await.unwrap().is_none()
-    })
-    .await;
+    timing::until("the mark is removed", async || scene.mark().await.is_none()).await;
     assert!(!scene.is_told(&manager).await);
     drop((fragile, connection));
     scene.end(0).await;
 }
 
-pub(crate) async fn a_mark_ends_with_the_time_of_once<S: Storage>(scene: Scene<S>) {
-    let (manager, keep) = (scene.storage.manager(), timing::millis(100));
+pub async fn a_mark_ends_with_the_time_of_once(scene: Scene) {
+    let (manager, keep) = (scene.manager(), timing::millis(100));
     let (call, panics) = scene.attempt(&manager, keep).await;
     panics.notify_one();
     assert!(call.await.unwrap_err().is_panic());
-    timing::pass(keep + timing::tick()).await;
+    timing::pass(keep + timing::TICK).await;
     assert!(!scene.is_told(&manager).await);
     scene.end(0).await;
 }
 
-pub(crate) async fn a_mark_can_be_forgotten_during_min_hold<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
+pub async fn a_mark_can_be_forgotten_during_min_hold(scene: Scene) {
+    let manager = scene.manager();
     let request = manager
         .lock(&scene.key)
         .min_hold(DAY / 2)
-        .max_hold(timing::millis(300));
+        .max_hold(timing::lease() / 2);
     let capped = request
         .once(DAY)
         .run(std::future::pending::<Result<(), ()>>())
         .await;
     assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));
-    timing::until_async("the mark shows", || async {
-        manager.interrupted(&scene.key).await.unwrap().is_some()
-    })
-    .await;
+    timing::until("the mark shows", async || scene.mark().await.is_some()).await;
     assert!(manager.forget_result(&scene.key).await.unwrap());
-    let owner = manager
-        .snapshot(&scene.key)
-        .await
-        .unwrap()
-        .held
-        .unwrap()
-        .owner;
+    let owner = scene.held().await.owner;
     manager.evict(&scene.key, owner).await.unwrap();
     assert!(!scene.is_told(&manager).await);
     scene.end(0).await;

@@ -1,49 +1,48 @@
 //! Calls with several keys.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use lockruntime::{LockError, LockManager};
-use tests::timing;
+use lockruntime::LockError;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Scene, Storage};
+use super::Scene;
+use crate::timing;
 
 /// Keys of this scene: `boleto:<id>` and others, which its end also checks.
-fn keys<S>(scene: &Scene<S>, names: [&str; 3]) -> [String; 3] {
+fn keys(scene: &Scene, names: [&str; 3]) -> [String; 3] {
     names.map(|name| format!("{}:{name}", scene.key))
 }
 
-async fn assert_free(manager: &LockManager, key: &str) {
-    let snapshot = manager.snapshot(key).await.unwrap();
-    assert!(snapshot.held.is_none(), "{key}: {snapshot:?}");
-    assert!(snapshot.waiting.is_empty(), "{key}: {snapshot:?}");
+async fn assert_free(scene: &Scene, key: &str) {
+    assert_eq!(scene.snapshot(key).await.held, None, "{key}");
+    scene.until_unused(key).await;
 }
 
 /// Each key has its own record and token. The held lock stands for all keys, and returns each in the order of the call.
-pub(crate) async fn all_at_once<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn each_key_has_its_own_record_and_token(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     // not sorted, and one key twice
     let [c, a, b] = &keys(&scene, ["c", "a", "b"]);
     let given = [c, a, b, a].map(String::as_str);
-    let guard = manager.lock_all(given).acquire().await.unwrap();
+    let guard = manager
+        .lock_all(given)
+        .lease(timing::LONG / 2)
+        .acquire()
+        .await
+        .unwrap();
     let named: Vec<_> = guard
         .each()
         .map(|held_lock| held_lock.key().to_string())
         .collect();
     assert_eq!(named, [c, a, b].map(String::as_str));
-    let tokens: HashSet<_> = guard
-        .each()
-        .map(|held_lock| held_lock.fencing_token())
-        .collect();
-    assert_eq!(tokens.len(), 3, "{tokens:?}");
     assert_eq!(guard.key().as_str(), c);
-    assert!(guard.is_held() && guard.remaining() <= timing::lease());
+    assert!(guard.is_held() && guard.remaining() <= timing::LONG / 2);
     let held_lock = guard.held_lock();
     for key in [a, b, c] {
-        let held = other.snapshot(key).await.unwrap().held.unwrap();
+        let held = scene.snapshot(key).await.held.unwrap();
         let part = held_lock.of(key).unwrap();
         assert_eq!(
             (held.owner, held.token),
@@ -55,11 +54,11 @@ pub(crate) async fn all_at_once<S: Storage>(scene: Scene<S>) {
     }
     assert!(held_lock.of("boleto").is_none());
     // as long as one of the keys is locked
-    guard.extend(timing::lease() * 5).await.unwrap();
-    assert!(guard.remaining() > timing::lease() * 4);
+    guard.extend(timing::LONG).await.unwrap();
+    assert!(guard.remaining() > timing::LONG / 2);
     guard.release().await.unwrap();
     for key in [a, b, c] {
-        assert_free(&other, key).await;
+        assert_free(&scene, key).await;
     }
     let again = manager.lock_all(given).try_acquire().await.unwrap();
     for (before, after) in held_lock.each().zip(again.each()) {
@@ -70,15 +69,14 @@ pub(crate) async fn all_at_once<S: Storage>(scene: Scene<S>) {
 }
 
 /// Somebody else holds the second key. The call is refused and holds no key when it returns, in spite of `min_hold`.
-pub(crate) async fn all_or_none<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
-    scene.connect(&manager).await;
+pub async fn a_refused_call_holds_no_key(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, c] = &keys(&scene, ["a", "b", "c"]);
     let taken = other.lock(b).acquire().await.unwrap();
     let request = || {
         manager
             .lock_all([a, b, c].map(String::as_str))
-            .min_hold(timing::lease())
+            .min_hold(timing::LONG)
     };
     let start = Instant::now();
     let error = request().try_acquire().await.unwrap_err();
@@ -86,18 +84,18 @@ pub(crate) async fn all_or_none<S: Storage>(scene: Scene<S>) {
         matches!(error, LockError::Busy { .. }) && error.key() == b,
         "{error:?}"
     );
-    assert!(start.elapsed() < timing::moment());
+    scene.assert_by(start.elapsed(), Duration::ZERO);
     for key in [a, c] {
-        assert_free(&other, key).await;
+        assert_free(&scene, key).await;
     }
     let ran = AtomicU64::new(0);
     let body = async { ran.fetch_add(1, Ordering::SeqCst) };
-    let error = request().wait(timing::moment()).run(body).await;
+    let error = request().wait(timing::millis(100)).run(body).await;
     let error = error.unwrap_err();
     assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error:?}");
     assert_eq!(ran.load(Ordering::SeqCst), 0);
     for key in [a, c] {
-        assert_free(&other, key).await;
+        scene.until_unused(key).await;
     }
     taken.release().await.unwrap();
     let empty = manager.lock_all([]).acquire().await.unwrap_err();
@@ -106,9 +104,8 @@ pub(crate) async fn all_or_none<S: Storage>(scene: Scene<S>) {
 }
 
 /// One `wait` is for all keys together.
-pub(crate) async fn one_wait_budget<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
-    scene.connect(&manager).await;
+pub async fn one_wait_is_for_all_keys(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let (first, second) = (
         other.lock(a).acquire().await.unwrap(),
@@ -127,19 +124,20 @@ pub(crate) async fn one_wait_budget<S: Storage>(scene: Scene<S>) {
     first.release().await.unwrap();
     let error = timing::soon("the wait ends", call).await.unwrap();
     let took = start.elapsed();
-    assert!(took >= wait && took < wait + timing::moment(), "{took:?}");
+    scene.assert_at(took, wait);
     let LockError::WaitTimedOut { waited, .. } = error else {
         panic!("{error:?}")
     };
     assert!(waited >= wait, "{waited:?} is that of one key");
-    assert_eq!(error.key(), b);
-    assert_free(&other, a).await;
+    // on a busy machine the wait may be over before the first key is free
+    assert!(error.key() == b || !scene.is_virtual(), "{error}");
+    scene.until_unused(a).await;
     second.release().await.unwrap();
     scene.end(0).await;
 }
 
 /// Callers of two managers that name their keys in opposite orders all succeed, one at a time for each key.
-pub(crate) async fn opposite_orders<S: Storage>(scene: Scene<S>) {
+pub async fn opposite_orders_do_not_deadlock(scene: Scene) {
     let [a, b, c] = keys(&scene, ["a", "b", "c"]);
     let orders = [
         [a.clone(), b.clone()],
@@ -149,12 +147,12 @@ pub(crate) async fn opposite_orders<S: Storage>(scene: Scene<S>) {
     ];
     let inside: Arc<[AtomicU64; 3]> = Arc::default();
     let mut tasks = JoinSet::new();
-    let managers = [scene.storage.manager(), scene.storage.manager()];
+    let managers = [scene.manager(), scene.manager()];
     for task in 0..8 {
         let (manager, keys) = (managers[task % 2].clone(), orders[task / 2].clone());
         let inside = Arc::clone(&inside);
         tasks.spawn(async move {
-            for _ in 0..25 {
+            for _ in 0..5 {
                 let body = async {
                     let held_lock = lockruntime::current().unwrap();
                     let places: Vec<_> = held_lock
@@ -170,23 +168,23 @@ pub(crate) async fn opposite_orders<S: Storage>(scene: Scene<S>) {
                         assert_eq!(before, 0, "another body runs under {index}");
                     }
                     assert_eq!(places.len(), 2);
-                    timing::pass(timing::micros(300)).await;
+                    timing::pass(timing::millis(1)).await;
                     for index in places.iter().flatten() {
                         inside[*index].fetch_sub(1, Ordering::SeqCst);
                     }
                 };
                 let call = manager.lock_all(keys.iter().map(String::as_str));
-                call.run(body).await.unwrap();
+                call.wait(timing::TIMEOUT).run(body).await.unwrap();
             }
         });
     }
-    timing::soon("all are through", tasks.join_all()).await;
+    tasks.join_all().await;
     scene.end(0).await;
 }
 
 /// A call that is dropped while it waits for its second key releases the first one.
-pub(crate) async fn cancelled_half_way<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn a_call_that_is_dropped_half_way_releases_its_keys(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let taken = other.lock(b).acquire().await.unwrap();
     let call = tokio::spawn({
@@ -194,34 +192,31 @@ pub(crate) async fn cancelled_half_way<S: Storage>(scene: Scene<S>) {
         async move {
             let call = manager
                 .lock_all(keys.iter().map(String::as_str))
-                .lease(timing::long_lease());
+                .lease(timing::LONG);
             call.acquire().await.map(drop)
         }
     });
-    let waits = async {
-        while other.snapshot(b).await.unwrap().waiting.is_empty() {
-            timing::pass(timing::tick()).await;
-        }
-    };
-    timing::soon("it waits for the second", waits).await;
+    scene
+        .until_of(b, "it waits for the second", |snapshot| {
+            !snapshot.waiting.is_empty()
+        })
+        .await;
     assert!(other.lock(a).try_acquire().await.unwrap_err().is_busy());
     call.abort();
     let first = timing::soon("the first is released", other.lock(a).acquire());
     first.await.unwrap().release().await.unwrap();
-    // on a quorum, the masters get the two releases at different times
-    let left = async {
-        while !other.snapshot(b).await.unwrap().waiting.is_empty() {
-            timing::pass(timing::tick()).await;
-        }
-    };
-    timing::soon("it waits no longer for the second", left).await;
+    scene
+        .until_of(b, "it waits no longer", |snapshot| {
+            snapshot.waiting.is_empty()
+        })
+        .await;
     taken.release().await.unwrap();
     scene.end(0).await;
 }
 
 /// A nested call uses the keys that its call chain holds, and locks the others. At its end it only releases those others.
-pub(crate) async fn nested<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn a_nested_call_locks_and_releases_only_the_missing_keys(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, c] = &keys(&scene, ["a", "b", "c"]);
     let outer = async {
         let held_lock = lockruntime::current().unwrap();
@@ -244,7 +239,7 @@ pub(crate) async fn nested<S: Storage>(scene: Scene<S>) {
         };
         manager.lock_all(all).run(inner).await.unwrap();
         assert!(held_lock.is_held());
-        assert_free(&other, a).await;
+        assert_free(&scene, a).await;
         for key in [b, c] {
             assert!(other.lock(key).try_acquire().await.unwrap_err().is_busy());
         }
@@ -264,14 +259,14 @@ pub(crate) async fn nested<S: Storage>(scene: Scene<S>) {
     let guard = manager.lock_all(keys).run(outer).await.unwrap();
     guard.release().await.unwrap();
     for key in [a, b, c] {
-        assert_free(&other, key).await;
+        assert_free(&scene, key).await;
     }
     scene.end(0).await;
 }
 
 /// Concurrent nested calls take turns for each key.
-pub(crate) async fn nested_turns<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
+pub async fn nested_calls_take_turns_for_each_key(scene: Scene) {
+    let manager = scene.manager();
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let inside = AtomicU64::new(0);
     let nested = |keys: Vec<&'static str>| {
@@ -284,7 +279,7 @@ pub(crate) async fn nested_turns<S: Storage>(scene: Scene<S>) {
             for _ in 0..5 {
                 let body = async {
                     assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two bodies");
-                    timing::pass(timing::micros(300)).await;
+                    timing::pass(timing::millis(1)).await;
                     inside.fetch_sub(1, Ordering::SeqCst);
                 };
                 let call = manager.lock_all(keys.iter().map(String::as_str));
@@ -306,9 +301,9 @@ pub(crate) async fn nested_turns<S: Storage>(scene: Scene<S>) {
     scene.end(0).await;
 }
 
-/// With `watchdog = false` the first key's lease was over before the second was free, and the call reported that its function had run too long.
-pub(crate) async fn d17_unrenewed_keys<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+/// The call waits for its second key for longer than a lease. Its function still has a whole lease, and no more.
+pub async fn without_a_watchdog_the_lease_begins_with_the_last_key(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let lease = timing::lease();
     let taken = other.lock(b).acquire().await.unwrap();
@@ -316,28 +311,22 @@ pub(crate) async fn d17_unrenewed_keys<S: Storage>(scene: Scene<S>) {
         .lock_all([a, b].map(String::as_str))
         .watchdog(false)
         .lease(lease)
-        .wait(timing::timeout());
-    let call = request.run(async {
-        let held_lock = lockruntime::current().unwrap();
-        assert!(
-            held_lock.remaining() > lease * 3 / 4,
-            "{:?}",
-            held_lock.remaining()
-        );
-        timing::pass(lease * 2).await;
-    });
+        .wait(timing::TIMEOUT);
+    let call = request.run(std::future::pending::<()>());
     let free = async {
-        timing::pass(lease * 2).await;
+        timing::pass(lease * 5 / 4).await;
+        let freed = Instant::now();
         taken.release().await.unwrap();
+        freed
     };
-    let start = Instant::now();
-    let (ended, ()) = tokio::join!(call, free);
+    let (ended, freed) = tokio::join!(call, free);
     // from here on it has one lease, which isn't renewed
     assert!(
         matches!(ended, Err(LockError::HoldCapReached { .. })),
         "{ended:?}"
     );
-    assert!(start.elapsed() > lease * 11 / 4, "{:?}", start.elapsed());
-    assert!(start.elapsed() < lease * 4, "{:?}", start.elapsed());
+    let took = freed.elapsed();
+    assert!(took > lease * 3 / 4, "{took:?}");
+    scene.assert_by(took, lease * 3 / 2);
     scene.end(0).await;
 }

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lockruntime::{Done, LockError, LockManager, distributed_lock};
-use tests::timing;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::{Log, Scene, Storage};
+use super::{Log, Scene};
+use crate::timing;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -25,26 +25,22 @@ fn done(value: usize, replayed: bool) -> Done<usize> {
     Done { value, replayed }
 }
 
-impl<S: Storage> Scene<S> {
+impl Scene {
     async fn once(&self, manager: &LockManager, runs: &AtomicUsize) -> Paid {
         manager.lock(&self.key).once(DAY).run(pay(runs)).await
     }
 
     /// Deletes the result, so that nothing is left.
     async fn forget(&self, manager: &LockManager) {
-        assert!(manager.stored_result(&self.key).await.unwrap() > Some(DAY / 2));
+        assert!(self.result().await > Some(DAY / 2));
         assert!(manager.forget_result(&self.key).await.unwrap());
         assert!(!manager.forget_result(&self.key).await.unwrap());
     }
 }
 
 /// Later calls return the first value, in every manager. An error, a cancelled call and a panic store nothing.
-pub(crate) async fn later_calls_get_the_value<S: Storage>(scene: Scene<S>) {
-    let (manager, other, runs) = (
-        scene.storage.manager(),
-        scene.storage.manager(),
-        AtomicUsize::new(0),
-    );
+pub async fn later_calls_get_the_value(scene: Scene) {
+    let (manager, other, runs) = (scene.manager(), scene.manager(), AtomicUsize::new(0));
     let lock = || manager.lock(&scene.key).once(DAY);
     let failed = lock().run(async { Err::<usize, _>("no") }).await;
     assert_eq!(failed.unwrap(), Err("no"));
@@ -57,7 +53,7 @@ pub(crate) async fn later_calls_get_the_value<S: Storage>(scene: Scene<S>) {
         ended = endless => panic!("{ended:?}"),
         () = begun.notified() => {}
     }
-    assert_eq!(other.stored_result(&scene.key).await.unwrap(), None);
+    assert_eq!(scene.result().await, None);
     assert_eq!(scene.once(&other, &runs).await.unwrap(), Ok(done(1, false)));
     for manager in [&manager, &other, &manager] {
         assert_eq!(scene.once(manager, &runs).await.unwrap(), Ok(done(1, true)));
@@ -76,8 +72,8 @@ pub(crate) async fn later_calls_get_the_value<S: Storage>(scene: Scene<S>) {
 }
 
 /// Waiting calls with `once` get the value together, and the lock goes to the first call without it.
-pub(crate) async fn waiting_calls_get_the_value<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn waiting_calls_get_the_value(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let (runs, finish, log) = (
         Arc::new(AtomicUsize::new(0)),
         Arc::new(Notify::new()),
@@ -95,7 +91,7 @@ pub(crate) async fn waiting_calls_get_the_value<S: Storage>(scene: Scene<S>) {
         })
     };
     scene
-        .until(&other, "the first runs", |snapshot| snapshot.held.is_some())
+        .until("the first runs", |snapshot| snapshot.held.is_some())
         .await;
     for waiting in 0..12 {
         let manager = [&manager, &other][waiting % 2].clone();
@@ -109,7 +105,7 @@ pub(crate) async fn waiting_calls_get_the_value<S: Storage>(scene: Scene<S>) {
             let paid = manager.lock(&key).once(DAY).run(pay(&runs)).await;
             assert_eq!(paid.unwrap(), Ok(done(0, true)), "{waiting}");
         });
-        scene.until_waiting(&other, waiting + 1).await;
+        scene.until_waiting(waiting + 1).await;
     }
     finish.notify_one();
     assert_eq!(first.await.unwrap(), Ok(done(0, false)));
@@ -122,8 +118,8 @@ pub(crate) async fn waiting_calls_get_the_value<S: Storage>(scene: Scene<S>) {
 
 /// The storage is out of reach when the function ends. The caller gets its value, and the result is stored as soon as possible, even after the
 /// lease.
-pub(crate) async fn stored_after_an_outage<S: Storage>(scene: Scene<S>) {
-    let (manager, (fragile, connection)) = (scene.storage.manager(), scene.storage.fragile());
+pub async fn a_result_is_stored_after_an_outage(scene: Scene) {
+    let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
     let runs = AtomicUsize::new(0);
     let function = async {
         connection.cut();
@@ -132,14 +128,12 @@ pub(crate) async fn stored_after_an_outage<S: Storage>(scene: Scene<S>) {
     let paid = fragile.lock(&scene.key).once(DAY).run(function).await;
     assert_eq!(paid.unwrap(), Ok(done(7, false)));
     scene
-        .until(&manager, "the lease is over", |snapshot| {
-            snapshot.held.is_none()
-        })
+        .until("the lease is over", |snapshot| snapshot.held.is_none())
         .await;
     connection.heal();
     let stored = async {
-        while manager.stored_result(&scene.key).await.unwrap().is_none() {
-            timing::pass(timing::tick()).await;
+        while scene.result().await.is_none() {
+            timing::pass(timing::TICK).await;
         }
     };
     timing::soon("the result is stored", stored).await;
@@ -153,9 +147,9 @@ pub(crate) async fn stored_after_an_outage<S: Storage>(scene: Scene<S>) {
 }
 
 /// After its time a result is gone, and the function runs again.
-pub(crate) async fn results_expire<S: Storage>(scene: Scene<S>) {
-    let (manager, runs) = (scene.storage.manager(), AtomicUsize::new(0));
-    let keep = timing::millis(300);
+pub async fn results_expire(scene: Scene) {
+    let (manager, runs) = (scene.manager(), AtomicUsize::new(0));
+    let keep = timing::millis(100);
     let pay = || manager.lock(&scene.key).once(keep).run(pay(&runs));
     assert_eq!(pay().await.unwrap(), Ok(done(1, false)));
     let again = async {
@@ -164,17 +158,17 @@ pub(crate) async fn results_expire<S: Storage>(scene: Scene<S>) {
             if !paid.replayed {
                 return paid.value;
             }
-            timing::pass(timing::tick()).await;
+            timing::pass(timing::TICK).await;
         }
     };
     assert_eq!(timing::soon("it runs again", again).await, 2);
-    timing::pass(keep * 2).await;
+    timing::until("it expires", async || scene.result().await.is_none()).await;
     scene.end(0).await;
 }
 
 /// Another fingerprint is another request. A value that can't be returned is an error, and never a second run.
-pub(crate) async fn values_that_do_not_fit<S: Storage>(scene: Scene<S>) {
-    let (manager, runs) = (scene.storage.manager(), AtomicUsize::new(0));
+pub async fn a_result_that_does_not_fit_is_an_error_and_no_second_run(scene: Scene) {
+    let (manager, runs) = (scene.manager(), AtomicUsize::new(0));
     let lock = || manager.lock(&scene.key).once(DAY);
     let paid = lock().fingerprint("100:ACME").run(pay(&runs)).await;
     assert_eq!(paid.unwrap(), Ok(done(1, false)));
@@ -208,14 +202,17 @@ pub(crate) async fn values_that_do_not_fit<S: Storage>(scene: Scene<S>) {
 }
 
 /// What can't have a result of its own is refused before anything runs.
-pub(crate) async fn no_lock_of_its_own<S: Storage>(scene: Scene<S>) {
-    let (manager, runs) = (scene.storage.manager(), AtomicUsize::new(0));
+pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
+    let (manager, runs) = (scene.manager(), AtomicUsize::new(0));
     let other = format!("{}-other", scene.key);
-    for request in [
-        manager.lock(&scene.key).permits(2),
-        manager.lock(&scene.key).read(),
-        manager.lock_all([&*scene.key, &*other]),
-    ] {
+    let mut requests = vec![manager.lock_all([&*scene.key, &*other])];
+    if scene.capabilities().shares {
+        requests.extend([
+            manager.lock(&scene.key).permits(2),
+            manager.lock(&scene.key).read(),
+        ]);
+    }
+    for request in requests {
         let refused = request.once(DAY).run(pay(&runs)).await;
         assert!(
             matches!(refused, Err(LockError::InvalidKey { .. })),
@@ -267,8 +264,8 @@ async fn cancel(locks: &LockManager, id: &str, runs: &AtomicUsize) -> Result<(),
 }
 
 /// The same with the attribute. Another function doesn't get the result, and a job that panics runs again.
-pub(crate) async fn with_the_attribute<S: Storage>(scene: Scene<S>) {
-    let (manager, runs) = (scene.storage.manager(), Arc::new(AtomicUsize::new(0)));
+pub async fn the_attribute_stores_a_result_for_its_own_function(scene: Scene) {
+    let (manager, runs) = (scene.manager(), Arc::new(AtomicUsize::new(0)));
     for _ in 0..3 {
         let paid = attributed(&manager, &scene.id, 100, &runs).await;
         assert_eq!(paid.unwrap(), (100, 1));
@@ -301,12 +298,12 @@ pub(crate) async fn with_the_attribute<S: Storage>(scene: Scene<S>) {
 }
 
 /// The function takes longer than its result is kept. The calls that have waited for it get its value, and a later call runs again.
-pub(crate) async fn waiting_calls_get_a_value_that_has_expired<S: Storage>(scene: Scene<S>) {
-    let managers = [(); 3].map(|()| scene.storage.manager());
+pub async fn waiting_calls_get_a_value_that_has_expired(scene: Scene) {
+    let managers = [(); 3].map(|()| scene.manager());
     let (keep, runs) = (timing::millis(20), AtomicUsize::new(0));
     let call = async |manager: &LockManager| {
         let function = async {
-            scene.until_waiting(manager, 3).await;
+            scene.until_waiting(3).await;
             timing::pass(keep * 2).await;
             pay(&runs).await
         };

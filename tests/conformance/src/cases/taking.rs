@@ -4,49 +4,57 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use lockruntime::LockError;
-use tests::timing;
 use tokio::task::JoinSet;
 
-use super::{Scene, Storage};
+use super::Scene;
+use crate::timing;
 
-/// Two managers with ten tasks each, and ten calls for each task: one function runs at a time, and no update is lost.
-pub(crate) async fn exclusion<S: Storage>(scene: Scene<S>) {
-    let (inside, balance) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+/// Callers of two managers lock in tight loops, in queue mode and in reject mode. No update is lost.
+pub async fn one_function_runs_at_a_time(scene: Scene) {
+    let counts = Arc::new([const { AtomicU64::new(0) }; 2]);
+    let managers = [scene.manager(), scene.manager()];
     let mut tasks = JoinSet::new();
-    for manager in [scene.storage.manager(), scene.storage.manager()] {
-        for _ in 0..10 {
-            let (manager, key, inside, balance) = (
-                manager.clone(),
-                scene.key.clone(),
-                Arc::clone(&inside),
-                Arc::clone(&balance),
-            );
-            tasks.spawn(async move {
-                for _ in 0..10 {
-                    let body = async {
-                        assert_eq!(
-                            inside.fetch_add(1, Ordering::SeqCst),
-                            0,
-                            "another body runs"
-                        );
-                        let before = balance.load(Ordering::SeqCst);
-                        timing::pass(timing::micros(300)).await;
-                        balance.store(before + 1, Ordering::SeqCst);
-                        inside.fetch_sub(1, Ordering::SeqCst);
-                    };
-                    manager.lock(&key).run(body).await.unwrap();
+    for caller in 0..12 {
+        let (manager, key, counts) = (
+            managers[caller % 2].clone(),
+            scene.key.clone(),
+            Arc::clone(&counts),
+        );
+        tasks.spawn(async move {
+            let [inside, balance] = &*counts;
+            let mut paid = 0;
+            for _ in 0..6 {
+                let body = async {
+                    assert_eq!(
+                        inside.fetch_add(1, Ordering::SeqCst),
+                        0,
+                        "another body runs"
+                    );
+                    let before = balance.load(Ordering::SeqCst);
+                    timing::pass(timing::millis(1)).await;
+                    balance.store(before + 1, Ordering::SeqCst);
+                    inside.fetch_sub(1, Ordering::SeqCst);
+                    paid += 1;
+                };
+                let request = manager.lock(&key).wait(timing::TIMEOUT);
+                if caller < 8 {
+                    request.run(body).await.unwrap();
+                } else {
+                    request.run_or_skip(body).await.unwrap();
                 }
-            });
-        }
+            }
+            paid
+        });
     }
-    timing::soon("all are through", tasks.join_all()).await;
-    assert_eq!(balance.load(Ordering::SeqCst), 200);
+    let paid: u64 = tasks.join_all().await.into_iter().sum();
+    assert!(paid >= 48);
+    assert_eq!(counts[1].load(Ordering::SeqCst), paid);
     scene.end(0).await;
 }
 
 /// Tokens grow with each holder, across managers, and also if the lock was free in between.
-pub(crate) async fn fencing_order<S: Storage>(scene: Scene<S>) {
-    let managers = [scene.storage.manager(), scene.storage.manager()];
+pub async fn tokens_grow_with_each_holder(scene: Scene) {
+    let managers = [scene.manager(), scene.manager()];
     let mut last = 0;
     for round in 0..20 {
         let guard = managers[round % 2]
@@ -63,8 +71,8 @@ pub(crate) async fn fencing_order<S: Storage>(scene: Scene<S>) {
 }
 
 /// A call in reject mode is refused at once without running, and succeeds when the lock is free.
-pub(crate) async fn reject<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn reject_refuses_while_the_lock_is_held(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     for manager in [&manager, &other] {
         let error = manager.lock(&scene.key).try_acquire().await.unwrap_err();
@@ -72,7 +80,7 @@ pub(crate) async fn reject<S: Storage>(scene: Scene<S>) {
             panic!("{error}")
         };
         assert!(
-            remaining.is_some_and(|left| left <= timing::lease()),
+            remaining.is_some_and(|left| left <= timing::LONG),
             "{remaining:?}"
         );
         assert!(error.is_busy() && error.is_retryable() && !error.is_lost());
@@ -91,14 +99,14 @@ pub(crate) async fn reject<S: Storage>(scene: Scene<S>) {
 }
 
 /// While somebody waits, a call in reject mode is refused, even if the lock is just being handed off.
-pub(crate) async fn reject_behind_a_live_queue<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn reject_refuses_while_somebody_waits(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let waiter = tokio::spawn({
         let (other, key) = (other.clone(), scene.key.clone());
         async move { other.lock(&key).acquire().await }
     });
-    scene.until_waiting(&manager, 1).await;
+    scene.until_waiting(1).await;
     guard.release().await.unwrap();
     // the lock has been handed off, even if the waiter hasn't noticed yet
     assert!(
@@ -121,8 +129,8 @@ pub(crate) async fn reject_behind_a_live_queue<S: Storage>(scene: Scene<S>) {
 }
 
 /// A call in skip mode doesn't run while somebody holds the lock or waits for it, and runs when it is free.
-pub(crate) async fn skip<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn skip_runs_only_if_the_lock_is_free(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let skips = async || {
         let skipped = manager
             .lock(&scene.key)
@@ -138,7 +146,7 @@ pub(crate) async fn skip<S: Storage>(scene: Scene<S>) {
         let (other, key) = (other.clone(), scene.key.clone());
         async move { other.lock(&key).acquire().await }
     });
-    scene.until_waiting(&manager, 1).await;
+    scene.until_waiting(1).await;
     skips().await;
     guard.release().await.unwrap();
     let waited = timing::soon("the waiter enters", waiter).await;
@@ -149,8 +157,8 @@ pub(crate) async fn skip<S: Storage>(scene: Scene<S>) {
 }
 
 /// Different keys are different locks.
-pub(crate) async fn different_keys<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
+pub async fn different_keys_are_different_locks(scene: Scene) {
+    let manager = scene.manager();
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let another = manager
         .lock(&format!("{}:2", scene.key))

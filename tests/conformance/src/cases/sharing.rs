@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lockruntime::{LockError, LockGuard, LockManager, LockRequest, Sharing};
-use tests::timing;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::{Log, Scene, Storage};
+use super::{Log, Scene};
+use crate::timing;
 
 type Outcome = Result<LockGuard, LockError>;
 
@@ -30,7 +30,7 @@ fn by_permit(request: LockRequest<'_>) -> LockRequest<'_> {
 
 type Configure = fn(LockRequest<'_>) -> LockRequest<'_>;
 
-impl<S: Storage> Scene<S> {
+impl Scene {
     /// Starts a call that waits for the lock at position `rank`.
     async fn waits(
         &self,
@@ -42,7 +42,7 @@ impl<S: Storage> Scene<S> {
             let (manager, key) = (manager.clone(), self.key.clone());
             async move { configure(manager.lock(&key)).acquire().await }
         });
-        self.until_waiting(manager, rank).await;
+        self.until_waiting(rank).await;
         waiter
     }
 
@@ -65,12 +65,12 @@ async fn entered(what: &str, waiter: JoinHandle<Outcome>) -> LockGuard {
 }
 
 /// Forty calls of two managers with two permits: often two functions run at the same time, but never more. Each has its own token.
-pub(crate) async fn permits<S: Storage>(scene: Scene<S>) {
+pub async fn as_many_functions_run_as_there_are_permits(scene: Scene) {
     let inside = Arc::new(AtomicUsize::new(0));
     let most = Arc::new(AtomicUsize::new(0));
     let tokens = Arc::new(Log::default());
     let mut tasks = JoinSet::new();
-    for manager in [scene.storage.manager(), scene.storage.manager()] {
+    for manager in [scene.manager(), scene.manager()] {
         for _ in 0..4 {
             let (manager, key) = (manager.clone(), scene.key.clone());
             let (inside, most, tokens) = (inside.clone(), most.clone(), tokens.clone());
@@ -81,6 +81,10 @@ pub(crate) async fn permits<S: Storage>(scene: Scene<S>) {
                         most.fetch_max(now, Ordering::SeqCst);
                         let held_lock = lockruntime::current().unwrap();
                         tokens.note(held_lock.fencing_token().to_string());
+                        // the first function waits for a second one
+                        while most.load(Ordering::SeqCst) < 2 {
+                            timing::pass(timing::TICK).await;
+                        }
                         timing::pass(timing::millis(2)).await;
                         inside.fetch_sub(1, Ordering::SeqCst);
                     };
@@ -99,8 +103,8 @@ pub(crate) async fn permits<S: Storage>(scene: Scene<S>) {
 }
 
 /// Waiters get permits in the order of their arrival, and nobody overtakes them.
-pub(crate) async fn permits_in_order<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn waiters_get_permits_in_order(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let first = scene.taken(&manager, by_permit).await;
     let second = scene.taken(&other, by_permit).await;
     scene.refused(&manager, by_permit).await;
@@ -126,21 +130,21 @@ pub(crate) async fn permits_in_order<S: Storage>(scene: Scene<S>) {
 }
 
 /// Readers share the lock, and everybody else is refused. A writer excludes all others, and so does a call without `access`.
-pub(crate) async fn readers_and_writers<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn readers_share_and_a_writer_excludes(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     for writer in [as_writer as Configure, alone] {
         let mut readers = Vec::new();
         for manager in [&manager, &other, &manager] {
             readers.push(scene.taken(manager, as_reader).await);
         }
         scene.refused(&other, writer).await;
-        let picture = manager.snapshot(&scene.key).await.unwrap();
+        let picture = scene.snapshot(&scene.key).await;
         assert_eq!(
             (picture.held.is_some(), picture.other_holders.len()),
             (true, 2)
         );
         assert_eq!(picture.other_holders[0].sharing, Sharing::Read);
-        assert!(picture.other_holders[1].left <= timing::lease());
+        assert!(picture.other_holders[1].left <= timing::LONG);
         for reader in readers {
             assert!(reader.is_held());
             reader.release().await.unwrap();
@@ -155,8 +159,8 @@ pub(crate) async fn readers_and_writers<S: Storage>(scene: Scene<S>) {
 }
 
 /// Later readers don't overtake a waiting writer. Waiting readers all get the lock together, before the next writer.
-pub(crate) async fn groups_in_order<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn readers_and_writers_do_not_overtake_each_other(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let reader = scene.taken(&manager, as_reader).await;
     let writer = scene.waits(&other, as_writer, 1).await;
     // it could share the lock with the reader, but the writer came first
@@ -169,13 +173,13 @@ pub(crate) async fn groups_in_order<S: Storage>(scene: Scene<S>) {
     let last = scene.waits(&manager, alone, 5).await;
     reader.release().await.unwrap();
     let writer = entered("the writer enters", writer).await;
-    scene.until_waiting(&manager, 4).await;
+    scene.until_waiting(4).await;
     writer.release().await.unwrap();
     let mut holders = Vec::new();
     for reader in readers {
         holders.push(entered("all readers enter", reader).await);
     }
-    scene.until_waiting(&manager, 1).await;
+    scene.until_waiting(1).await;
     for holder in holders {
         assert!(holder.is_held());
         holder.release().await.unwrap();
@@ -186,8 +190,8 @@ pub(crate) async fn groups_in_order<S: Storage>(scene: Scene<S>) {
 }
 
 /// If a waiting writer is cancelled, the readers behind it get the lock at once.
-pub(crate) async fn a_writer_that_leaves<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn a_writer_that_leaves_lets_the_readers_behind_it_in(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     for writer in [as_writer as Configure, alone] {
         let reader = scene.taken(&manager, as_reader).await;
         let writer = scene.waits(&other, writer, 1).await;
@@ -195,7 +199,7 @@ pub(crate) async fn a_writer_that_leaves<S: Storage>(scene: Scene<S>) {
         writer.abort();
         let start = tokio::time::Instant::now();
         let next = entered("the reader behind it enters", next).await;
-        assert!(start.elapsed() < timing::moment(), "{:?}", start.elapsed());
+        scene.assert_by(start.elapsed(), Duration::ZERO);
         reader.release().await.unwrap();
         next.release().await.unwrap();
     }
@@ -203,8 +207,8 @@ pub(crate) async fn a_writer_that_leaves<S: Storage>(scene: Scene<S>) {
 }
 
 /// All callers of a key must use the same number of permits, or all must be readers and writers. Otherwise they get an error.
-pub(crate) async fn permits_differ<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn callers_must_agree_on_how_they_share(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let holder = scene.taken(&manager, by_permit).await;
     let differs = |outcome: Outcome, expected: Sharing| {
         let error = outcome.unwrap_err();
@@ -228,7 +232,7 @@ pub(crate) async fn permits_differ<S: Storage>(scene: Scene<S>) {
         Sharing::Permits(1),
     );
     differs(request().read().acquire().await, Sharing::Read);
-    scene.until_waiting(&manager, 0).await;
+    scene.until_waiting(0).await;
     // a caller that arrives during an exclusive lock gets the error when it would get the lock
     let writer = scene.waits(&manager, alone, 1).await;
     let agrees = scene.waits(&manager, by_permit, 2).await;
@@ -238,7 +242,7 @@ pub(crate) async fn permits_differ<S: Storage>(scene: Scene<S>) {
         let (other, key) = (other.clone(), scene.key.clone());
         async move { other.lock(&key).permits(3).acquire().await }
     });
-    scene.until_waiting(&manager, 2).await;
+    scene.until_waiting(2).await;
     writer.release().await.unwrap();
     let holder = entered("the one that agrees enters", agrees).await;
     let late = timing::soon("the other call returns", late).await;
@@ -250,10 +254,13 @@ pub(crate) async fn permits_differ<S: Storage>(scene: Scene<S>) {
 }
 
 /// Each holder has its own lease, with its own renewals. If one loses it, the others continue.
-pub(crate) async fn leases_of_their_own<S: Storage>(scene: Scene<S>) {
-    let (manager, (fragile, connection)) = (scene.storage.manager(), scene.storage.fragile());
-    let lives = scene.taken(&manager, by_permit).await;
-    let cut_off = scene.taken(&fragile, by_permit).await;
+pub async fn each_holder_has_its_own_lease(scene: Scene) {
+    let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
+    let permit = async |manager: &LockManager| {
+        let request = manager.lock(&scene.key).permits(2).lease(timing::lease());
+        request.acquire().await.unwrap()
+    };
+    let (lives, cut_off) = (permit(&manager).await, permit(&fragile).await);
     scene.refused(&manager, by_permit).await;
     connection.cut();
     timing::soon("the loss is noticed", cut_off.lost()).await;
@@ -265,7 +272,7 @@ pub(crate) async fn leases_of_their_own<S: Storage>(scene: Scene<S>) {
     let next = next.await.unwrap();
     assert!(lives.is_held() && next.is_held() && !cut_off.is_held());
     connection.heal();
-    timing::pass(timing::lease() * 2).await;
+    timing::pass(timing::lease() / 2).await;
     assert!(lives.is_held() && next.is_held());
     drop(cut_off);
     next.release().await.unwrap();
@@ -274,18 +281,18 @@ pub(crate) async fn leases_of_their_own<S: Storage>(scene: Scene<S>) {
 }
 
 /// Each holder has its own `min_hold`, `max_hold` and extension.
-pub(crate) async fn bounds_of_shared_locks<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
+pub async fn each_holder_has_its_own_limits(scene: Scene) {
+    let manager = scene.manager();
     let least = timing::millis(200);
     let start = tokio::time::Instant::now();
     let short = manager.lock(&scene.key).permits(2).min_hold(least);
     short.run(async {}).await.unwrap();
-    let other_holder = scene.taken(&manager, by_permit).await;
-    scene.refused(&manager, by_permit).await;
-    other_holder.extend(timing::lease() * 2).await.unwrap();
-    assert!(other_holder.remaining() > timing::lease());
+    let other_holder = manager.lock(&scene.key).permits(2).lease(timing::LONG / 2);
+    let other_holder = other_holder.try_acquire().await.unwrap();
+    other_holder.extend(timing::LONG).await.unwrap();
+    assert!(other_holder.remaining() > timing::LONG / 2);
     let next = manager.lock(&scene.key).permits(2).acquire().await.unwrap();
-    assert!(start.elapsed() >= least, "{:?}", start.elapsed());
+    scene.assert_at(start.elapsed(), least);
     next.release().await.unwrap();
     other_holder.release().await.unwrap();
     let most = manager.lock(&scene.key).read().max_hold(timing::millis(50));
@@ -295,8 +302,8 @@ pub(crate) async fn bounds_of_shared_locks<S: Storage>(scene: Scene<S>) {
 }
 
 /// A nested reader runs under a writer. A nested writer under a reader would wait for itself, so it gets an error.
-pub(crate) async fn nested_access<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
+pub async fn a_nested_call_gets_no_more_access_than_its_outer_call(scene: Scene) {
+    let manager = scene.manager();
     let request = || manager.lock(&scene.key);
     let token = || lockruntime::current().unwrap().fencing_token();
     let nested = async {
@@ -342,8 +349,8 @@ pub(crate) async fn nested_access<S: Storage>(scene: Scene<S>) {
 }
 
 /// Several keys at once, as readers; limits of waits and queues.
-pub(crate) async fn shared_limits<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn shared_locks_have_several_keys_waits_and_max_waiters(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let second = format!("{}:2", scene.key);
     let both = || [scene.key.as_str(), second.as_str()];
     let one = manager.lock_all(both()).read().acquire().await.unwrap();
@@ -378,6 +385,5 @@ pub(crate) async fn shared_limits<S: Storage>(scene: Scene<S>) {
         .release()
         .await
         .unwrap();
-    timing::pass(Duration::from_millis(1)).await;
     scene.end(0).await;
 }

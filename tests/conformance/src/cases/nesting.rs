@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt;
 use lockruntime::{LockError, LockManager, LossReason, OnLost};
-use tests::timing;
 use tokio::sync::Notify;
 
-use super::{Scene, Storage};
+use super::Scene;
+use crate::timing;
 
 #[track_caller]
 fn assert_lost(error: &LockError, reason: LossReason, key: &str) {
@@ -52,8 +52,8 @@ async fn begun<T>(
 
 /// A nested call is moved out of its outer function. It is stopped before it could run at the same time as the next holder, even if it also
 /// has its own lock.
-pub(crate) async fn outlives_its_outer<S: Storage>(scene: Scene<S>) {
-    let (manager, other) = (scene.storage.manager(), scene.storage.manager());
+pub async fn a_nested_call_is_stopped_when_its_outer_call_ends(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
     let own = format!("{}:own", scene.key);
     for keys in [
         vec![scene.key.clone()],
@@ -81,22 +81,17 @@ pub(crate) async fn outlives_its_outer<S: Storage>(scene: Scene<S>) {
 }
 
 /// The same if the function that it outlives is nested too. The lock is still held, but the next nested call may run now.
-pub(crate) async fn outlives_a_nested_outer<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
+pub async fn a_nested_call_is_stopped_when_a_nested_outer_call_ends(scene: Scene) {
+    let manager = scene.manager();
     // no renewals, because each of them would wake the task too
-    let lock = || {
-        manager
-            .lock(&scene.key)
-            .lease(timing::long_lease())
-            .watchdog(false)
-    };
+    let lock = || manager.lock(&scene.key).lease(timing::LONG).watchdog(false);
     let middle = async {
         let (manager, key) = (manager.clone(), scene.key.clone());
         let mut inner = Box::pin(async move { manager.lock(&key).run(pending::<()>()).await });
         assert!(inner.as_mut().now_or_never().is_none());
         let task = tokio::spawn(inner);
         // so that the end of this function has to wake the task
-        timing::pass(timing::short_body()).await;
+        timing::pass(timing::TICK).await;
         Some(task)
     };
     let outer = async {
@@ -109,8 +104,8 @@ pub(crate) async fn outlives_a_nested_outer<S: Storage>(scene: Scene<S>) {
 }
 
 /// The outer function releases its lock while nested calls run, or wait for their turn.
-pub(crate) async fn released_meanwhile<S: Storage>(scene: Scene<S>) {
-    let manager = scene.storage.manager();
+pub async fn an_early_release_stops_nested_calls(scene: Scene) {
+    let manager = scene.manager();
     let nested = || manager.lock(&scene.key).run(pending::<()>());
     let body = async {
         let held_lock = lockruntime::current().unwrap();
@@ -128,8 +123,8 @@ pub(crate) async fn released_meanwhile<S: Storage>(scene: Scene<S>) {
 }
 
 /// With `OnLost::Continue` the outer function runs on after a loss, but nested calls under its lock are stopped.
-pub(crate) async fn lost_under_a_body_that_runs_on<S: Storage>(scene: Scene<S>) {
-    let (fragile, connection) = scene.storage.fragile();
+pub async fn a_loss_stops_nested_calls_under_a_function_that_runs_on(scene: Scene) {
+    let (fragile, connection) = scene.fragile();
     let body = async {
         let keys = vec![scene.key.clone()];
         let nested = begun(&fragile, keys, pending::<()>()).await;
@@ -142,4 +137,29 @@ pub(crate) async fn lost_under_a_body_that_runs_on<S: Storage>(scene: Scene<S>) 
     let error = timing::soon("the nested one is stopped", call).await;
     assert_lost(&error.unwrap(), LossReason::LeaseOver, &scene.key);
     scene.end(1).await;
+}
+
+pub async fn nested_calls_share_the_lock_and_a_spawned_task_does_not(scene: Scene) {
+    let manager = scene.manager();
+    let token = || lockruntime::current().unwrap().fencing_token();
+    let nested = || {
+        manager
+            .lock(&scene.key)
+            .wait(timing::TIMEOUT)
+            .run(async { token() })
+    };
+    let body = async {
+        let outer = token();
+        assert_eq!(nested().await.unwrap(), outer);
+        let (one, two) = tokio::join!(nested(), nested());
+        assert_eq!((one.unwrap(), two.unwrap()), (outer, outer));
+        let (manager, key) = (manager.clone(), scene.key.clone());
+        let rival =
+            tokio::spawn(async move { manager.lock(&key).wait(timing::TICK).run(async {}).await });
+        assert!(rival.await.unwrap().unwrap_err().is_busy());
+        outer
+    };
+    let outer = manager.lock(&scene.key).run(body).await.unwrap();
+    assert!(nested().await.unwrap() > outer, "it was released");
+    scene.end(0).await;
 }

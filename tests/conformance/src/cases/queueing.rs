@@ -1,0 +1,106 @@
+//! Time limits of waiters, and cancelled waiters.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lockruntime::LockError;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::Scene;
+use crate::timing;
+
+/// A call waits exactly for `wait`. Then its function doesn't run, and no ticket is left.
+pub async fn a_wait_ends_at_its_limit(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
+    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let (limit, ran, start) = (timing::millis(150), AtomicBool::new(false), Instant::now());
+    let call = other
+        .lock(&scene.key)
+        .wait(limit)
+        .run(async { ran.store(true, Ordering::SeqCst) });
+    let error = timing::soon("the wait ends", call).await.unwrap_err();
+    let took = start.elapsed();
+    scene.assert_at(took, limit);
+    let LockError::WaitTimedOut { waited, .. } = &error else {
+        panic!("{error}")
+    };
+    assert!(
+        *waited >= limit && *waited <= took,
+        "{waited:?} of {took:?}"
+    );
+    assert!(error.is_busy() && !ran.load(Ordering::SeqCst));
+    scene.until_waiting(0).await;
+    guard.release().await.unwrap();
+    scene.end(0).await;
+}
+
+/// `wait` 0 means one attempt: the call gets a free lock, or returns an error at once.
+pub async fn a_wait_of_zero_is_one_attempt(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
+    let guard = manager
+        .lock(&scene.key)
+        .wait(Duration::ZERO)
+        .acquire()
+        .await
+        .unwrap();
+    let start = Instant::now();
+    let error = other
+        .lock(&scene.key)
+        .wait(Duration::ZERO)
+        .acquire()
+        .await
+        .unwrap_err();
+    assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error:?}");
+    scene.assert_by(start.elapsed(), Duration::ZERO);
+    scene.until_waiting(0).await;
+    guard.release().await.unwrap();
+    scene.end(0).await;
+}
+
+/// A waiter that is dropped leaves the queue, and doesn't delay the next one.
+pub async fn a_dropped_waiter_leaves_the_queue(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
+    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let mut waiters = Vec::new();
+    for count in 1..=2 {
+        let (other, key) = (other.clone(), scene.key.clone());
+        waiters.push(tokio::spawn(
+            async move { other.lock(&key).acquire().await },
+        ));
+        scene.until_waiting(count).await;
+    }
+    waiters[0].abort();
+    scene.until_waiting(1).await;
+    guard.release().await.unwrap();
+    let second = waiters.pop().unwrap();
+    timing::soon("the second enters", second)
+        .await
+        .unwrap()
+        .unwrap()
+        .release()
+        .await
+        .unwrap();
+    scene.end(0).await;
+}
+
+/// A process dies with ten waiters. The first of them is still handed the lock.
+pub async fn dead_waiters_cost_one_presence_together(scene: Scene) {
+    let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
+    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let mut dead = JoinSet::new();
+    for _ in 0..10 {
+        let (fragile, key) = (fragile.clone(), scene.key.clone());
+        dead.spawn(async move { fragile.lock(&key).lease(timing::LONG).acquire().await });
+    }
+    scene.until_waiting(10).await;
+    connection.cut();
+    let start = Instant::now();
+    guard.release().await.unwrap();
+    let next = timing::soon("the next one enters", manager.lock(&scene.key).acquire()).await;
+    scene.assert_by(start.elapsed(), timing::lease() + timing::HEARTBEAT);
+    dead.shutdown().await;
+    connection.heal();
+    next.unwrap().release().await.unwrap();
+    scene.end(0).await;
+}

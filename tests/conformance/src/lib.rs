@@ -1,0 +1,17 @@
+#![doc = include_str!("../README.md")]
+#![expect(
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    reason = "a case that panics has failed, as it should"
+)]
+
+#[doc(hidden)]
+pub mod cases;
+mod process;
+mod scene;
+mod storage;
+mod suite;
+mod timing;
+
+pub use scene::{APP, Case, Scene, Time, run};
+pub use storage::{Connection, Storage};

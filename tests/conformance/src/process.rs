@@ -1,0 +1,193 @@
+//! Sends requests to a backend without a manager, so that a case chooses their order.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lockruntime::backend::{
+    AcquireRequest, Acquired, Backend, BoxFuture, Handoff, HeartbeatReply, HeartbeatRequest,
+    Notification, Notifier, ProcessId, ReleaseRequest, Released, RenewRequest, Renewed, Replies,
+    WithdrawRequest,
+};
+use lockruntime::{FencingToken, OwnerToken};
+use tokio::task::JoinHandle;
+
+use crate::scene::{APP, Scene};
+use crate::timing::{self, LONG, TIMEOUT};
+
+/// A lease that a case only waits to end.
+pub(crate) const BRIEF: Duration = Duration::from_millis(100);
+
+/// One process with its backend. Each method panics if the backend returns an error.
+pub(crate) struct Process {
+    pub(crate) backend: Arc<dyn Backend>,
+    id: ProcessId,
+    record: String,
+    channel: String,
+    handoffs: Arc<Mutex<Vec<Handoff>>>,
+    work: JoinHandle<()>,
+}
+
+impl Scene {
+    pub(crate) fn process(&self) -> Process {
+        self.process_on(self.storage.backend())
+    }
+
+    pub(crate) fn process_on(&self, backend: Arc<dyn Backend>) -> Process {
+        let (id, environment) = (ProcessId::random(), &self.environment);
+        let channel = format!("lib_lock_wake:{APP}:{environment}:{id}");
+        let handoffs = Arc::<Mutex<Vec<_>>>::default();
+        let received = Arc::clone(&handoffs);
+        let notifier = Notifier::new(move |notification| {
+            if let Notification::Handoff(handoff) = notification {
+                received.lock().unwrap().push(handoff);
+            }
+        });
+        Process {
+            // on the thread of the requests, as in a watchdog
+            work: tokio::task::spawn_local(backend.run(&channel, notifier)),
+            record: format!("lib_lock:{APP}:{environment}:{}", self.key),
+            backend,
+            id,
+            channel,
+            handoffs,
+        }
+    }
+
+    /// Checks who holds the key.
+    pub(crate) async fn assert_holder(&self, ticket: &AcquireRequest, token: FencingToken) {
+        let held = self.held().await;
+        assert_eq!((held.owner, held.token), (ticket.ticket, token));
+    }
+
+    pub(crate) async fn until_expired(&self) {
+        self.until("the lease ends", |snapshot| snapshot.held.is_none())
+            .await;
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.work.abort();
+    }
+}
+
+impl Process {
+    /// The request of a new ticket in queue mode. None of its times runs out during a case.
+    pub(crate) fn ticket(&self) -> AcquireRequest {
+        self.ticket_with(|_| {})
+    }
+
+    pub(crate) fn ticket_with(&self, change: impl FnOnce(&mut AcquireRequest)) -> AcquireRequest {
+        let mut request =
+            AcquireRequest::new(&self.record, OwnerToken::new(self.id), &self.channel);
+        (request.lease, request.presence_timeout) = (LONG, LONG);
+        request.valid = TIMEOUT / 2;
+        request.holder.host_name = "conformance".into();
+        change(&mut request);
+        request
+    }
+
+    pub(crate) async fn acquire(&self, ticket: &AcquireRequest) -> Acquired {
+        self.backend.acquire(ticket.clone()).await.outcome.unwrap()
+    }
+
+    /// Acquires, and checks that the ticket holds the lock.
+    pub(crate) async fn holds(&self, ticket: &AcquireRequest) -> FencingToken {
+        let acquired = self.acquire(ticket).await;
+        let Acquired::Held { token, lease } = acquired else {
+            panic!("the ticket should hold the lock: {acquired:?}")
+        };
+        assert!(lease <= ticket.lease && token.get() > 0, "{acquired:?}");
+        token
+    }
+
+    /// Acquires, and checks that the ticket waits. Returns its arrival number and its rank.
+    pub(crate) async fn waits(&self, ticket: &AcquireRequest) -> (u64, u64) {
+        let acquired = self.acquire(ticket).await;
+        let Acquired::Queued { number, rank, .. } = acquired else {
+            panic!("the ticket should wait: {acquired:?}")
+        };
+        (number, rank)
+    }
+
+    pub(crate) async fn release(&self, ticket: &AcquireRequest) -> Released {
+        self.release_with(ticket, |_| {}).await
+    }
+
+    pub(crate) async fn release_with(
+        &self,
+        ticket: &AcquireRequest,
+        change: impl FnOnce(&mut ReleaseRequest),
+    ) -> Released {
+        let mut request = ReleaseRequest::of(ticket);
+        change(&mut request);
+        self.backend.release(request).await.unwrap()
+    }
+
+    pub(crate) async fn withdraw(&self, ticket: &AcquireRequest) -> Released {
+        let withdrawn = self.backend.withdraw(WithdrawRequest::of(ticket)).await;
+        withdrawn.unwrap().released
+    }
+
+    /// Withdraws as a manager does after an acquire request without a reply: until that request can't be executed any more.
+    pub(crate) async fn withdraw_after(&self, ticket: &AcquireRequest, last: u64) {
+        timing::until("the storage's clock is past the request", async || {
+            let withdrawn = self.backend.withdraw(WithdrawRequest::of(ticket)).await;
+            withdrawn.is_ok_and(|withdrawn| withdrawn.now > last)
+        })
+        .await;
+    }
+
+    pub(crate) async fn renew(&self, ticket: &AcquireRequest, token: FencingToken) -> Renewed {
+        self.renew_all(vec![RenewRequest::of(ticket, token)]).await[0]
+    }
+
+    pub(crate) async fn renew_all(&self, batch: Vec<RenewRequest>) -> Vec<Renewed> {
+        replies(batch.len(), |replies| self.backend.renew(batch, replies)).await
+    }
+
+    pub(crate) async fn heartbeat(&self, ticket: &AcquireRequest) -> HeartbeatReply {
+        self.heartbeat_all(vec![HeartbeatRequest::of(ticket)]).await[0]
+    }
+
+    pub(crate) async fn heartbeat_all(&self, batch: Vec<HeartbeatRequest>) -> Vec<HeartbeatReply> {
+        replies(batch.len(), |replies| {
+            self.backend.heartbeat(batch, replies)
+        })
+        .await
+    }
+
+    /// The handoff message for this ticket, if one has arrived.
+    pub(crate) fn handoff(&self, ticket: &AcquireRequest) -> Option<Handoff> {
+        let handoffs = self.handoffs.lock().unwrap();
+        (handoffs.iter().copied()).find(|handoff| handoff.ticket == ticket.ticket)
+    }
+}
+
+/// The last reply to each request of a batch.
+async fn replies<T: Send + 'static>(
+    count: usize,
+    send: impl FnOnce(Replies<T>) -> BoxFuture<()>,
+) -> Vec<T> {
+    let all = Arc::new(Mutex::new((0..count).map(|_| None).collect::<Vec<_>>()));
+    let reported = Arc::clone(&all);
+    send(Replies::new(move |index, reply| {
+        reported.lock().unwrap()[index] = Some(reply);
+    }))
+    .await;
+    let mut all = all.lock().unwrap();
+    let replies = all.iter_mut().map(Option::take);
+    replies
+        .map(|reply| reply.expect("each request has a reply").unwrap())
+        .collect()
+}
+
+/// The same request with a change.
+pub(crate) fn changed(
+    ticket: &AcquireRequest,
+    change: impl FnOnce(&mut AcquireRequest),
+) -> AcquireRequest {
+    let mut request = ticket.clone();
+    change(&mut request);
+    request
+}

@@ -1,0 +1,34 @@
+//! The conformance suite on each storage of this repository.
+
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test that panics has failed, as it should"
+)]
+
+mod cluster;
+mod custom;
+mod memory;
+mod processes;
+mod quorum;
+mod redis;
+mod sentinel;
+mod servers;
+
+#[test]
+fn the_suite_lists_every_case() {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/conformance/src");
+    let suite = std::fs::read_to_string(format!("{source}/suite.rs")).unwrap();
+    let mut count = 0;
+    for file in std::fs::read_dir(format!("{source}/cases")).unwrap() {
+        let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
+        for rest in text.split("\npub async fn ").skip(1) {
+            let case = rest.split('(').next().unwrap();
+            assert!(
+                suite.contains(&format!(" {case}\n")),
+                "add {case} to suite.rs"
+            );
+            count += 1;
+        }
+    }
+    assert!(count > 0);
+}

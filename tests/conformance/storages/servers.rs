@@ -1,0 +1,54 @@
+//! What the storages on Redis servers have in common.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lockconformance::{APP, Connection};
+use lockruntime::backend::Backend;
+use tests::fault::{Flow, Proxy};
+use tests::server::{Raw, Settings, documented_rights};
+use tests::{logs, tidy};
+
+/// The part of a URL that names the user of [`least_rights`].
+pub(crate) const USER: &str = "locks:password@";
+
+/// A server with a user who has exactly the documented rights, and `more`.
+pub(crate) fn least_rights(more: &str) -> Settings {
+    let rights = documented_rights(APP, "*").join(" ");
+    Settings::default().line(&format!("user locks on >password {rights} {more}"))
+}
+
+pub(crate) fn backend(url: &str) -> Arc<dyn Backend> {
+    logs::listen();
+    lockruntime::backend_from_url(url).unwrap()
+}
+
+/// The proxies between one backend and all its servers.
+pub(crate) struct Proxies(pub(crate) Arc<Vec<Proxy>>);
+
+impl Connection for Proxies {
+    fn cut(&self) {
+        self.0.iter().for_each(Proxy::black_hole);
+    }
+
+    fn stall(&self) {
+        for proxy in &*self.0 {
+            proxy.flow(Flow::Hold, Flow::Pass);
+        }
+    }
+
+    fn heal(&self) {
+        self.0.iter().for_each(Proxy::heal);
+    }
+}
+
+/// The keys of an environment on one server. Counters and presences may stay until they expire, and a quorum's marker stays.
+pub(crate) fn leftovers(server: &Raw, environment: &str) -> Vec<String> {
+    assert_eq!(logs::panics(), Vec::<String>::new());
+    let expires =
+        |key: &str| (server.left(key)).is_none_or(|left| left <= Duration::from_secs(3_601));
+    let may_stay = |key: &str| key.ends_with(":n") || key.ends_with(":p");
+    let mut keys = server.keys(&format!("lib_*:{environment}:*"));
+    keys.retain(|key| !(key.ends_with(tidy::MARKER) || may_stay(key) && expires(key)));
+    keys
+}
