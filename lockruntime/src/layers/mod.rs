@@ -91,6 +91,7 @@ fn the_core_does_not_name_redis() {
     // public items, and what users read
     let allowed = [
         "backend",
+        "guide",
         "health",
         "manager/storage",
         "manager/storage_settings",
