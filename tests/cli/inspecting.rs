@@ -1,14 +1,16 @@
 //! `ls`, `show` and `watch`.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use lockruntime::LockManager;
 use lockruntime::backend::LockState;
 use lockruntime::cli::{NO_REPLY, NOT_HELD, SUCCESS, Screen, run};
 use tests::lockctl::lockctl;
 use tests::masters::Masters;
-use tests::server::Port;
-use tests::{RedisServer, timing, wire};
+use tests::server::{Port, Raw};
+use tests::{RedisServer, tidy, timing, wire};
 
 use super::waiter;
 
@@ -314,4 +316,138 @@ async fn a_quorum_and_memory_list_their_locks_too() {
     guard.release().await.unwrap();
     let next = timing::soon("the next enters", next).await.unwrap();
     next.release().await.unwrap();
+}
+
+/// Calls of each command so far.
+fn calls(raw: &Raw) -> Vec<(String, u64)> {
+    let stats: String = raw.run(&["INFO", "commandstats"]);
+    let of = |line: &str| {
+        let (name, numbers) = line
+            .trim()
+            .strip_prefix("cmdstat_")?
+            .split_once(":calls=")?;
+        Some((name.to_owned(), numbers.split(',').next()?.parse().ok()?))
+    };
+    stats.lines().filter_map(of).collect()
+}
+
+/// With 200,000 other keys on the server: inspection only reads, in small steps, and reports broken records as such.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn inspection_only_reads_and_in_small_steps() {
+    let server = RedisServer::start();
+    let raw = server.raw();
+    raw.run::<()>(&[
+        "EVAL",
+        "for i = 1, 200000 do redis.call('SET', 'other:' .. i, i) end",
+        "0",
+    ]);
+    let (plain, newer) = (993, 2);
+    let write = "for i = 1, tonumber(ARGV[1]) do \
+                 redis.call('SET', ARGV[2] .. i, '{\"owner\":\"' .. string.format('%032x', i) .. '\",\"fencingToken\":' .. string.format('%.0f', 1796000000000000 + i) \
+                 .. ',\"hostName\":\"pod\",\"version\":' .. ARGV[3] .. '}', 'PX', 60000) end";
+    let record = wire::record("among-many:plain:");
+    raw.run::<()>(&["EVAL", write, "0", &plain.to_string(), &record, "1"]);
+    raw.run::<()>(&[
+        "EVAL",
+        write,
+        "0",
+        &newer.to_string(),
+        &wire::record("among-many:newer:"),
+        "7",
+    ]);
+    for broken in 0..5 {
+        raw.run::<()>(&[
+            "SET",
+            &wire::record(&format!("among-many:broken:{broken}")),
+            "{\"owner\":",
+            "PX",
+            "60000",
+        ]);
+    }
+    let expired = wire::record("among-many:expired");
+    let text: String = raw.run(&["GET", &format!("{record}1")]);
+    raw.run::<()>(&["SET", &expired, &text, "PX", "1"]);
+    timing::pass(timing::millis(5)).await;
+
+    let before = calls(&raw);
+    let list = lockctl(&server.url(), &["ls", "among-many:*", "--json"]).json();
+    let shown = lockctl(&server.url(), &["show", "among-many:plain:7"]);
+    let watched = lockctl(&server.url(), &["watch", "among-many:*", "--times", "1"]);
+    assert_eq!((shown.code, watched.code), (SUCCESS, SUCCESS));
+    let after = calls(&raw);
+    let grown = |name: &str| {
+        let count = |list: &[(String, u64)]| {
+            list.iter()
+                .find(|(found, _)| found == name)
+                .map_or(0, |(_, count)| *count)
+        };
+        count(&after) - count(&before)
+    };
+    for (name, _) in &after {
+        let writes = [
+            "set", "del", "zadd", "zrem", "hset", "hdel", "pexpire", "keys",
+        ]
+        .contains(&name.as_str());
+        // each connection checks its rights by trying other commands, on keys that no lock has
+        let tried = if name == "keys" { 0 } else { 3 * 2 };
+        assert!(!writes || grown(name) <= tried, "{name}: {}", grown(name));
+    }
+    assert!(grown("scan") > 400, "in small steps");
+
+    let locks = list["locks"].as_array().unwrap();
+    let count = |state: &str| locks.iter().filter(|lock| lock["state"] == state).count();
+    assert_eq!(
+        (count("held"), count("broken"), count("free")),
+        (plain + newer, 5, 0)
+    );
+    let later = locks
+        .iter()
+        .filter(|lock| lock["held"]["recordVersion"] == 7)
+        .count();
+    assert_eq!(later, newer);
+
+    // no step blocks the server for 5 ms; this checks the mean, because a single step may wait for the processor
+    let stats: String = raw.run(&["INFO", "commandstats"]);
+    let scan = stats
+        .lines()
+        .find(|line| line.starts_with("cmdstat_scan:"))
+        .unwrap();
+    let mean: f64 = scan
+        .split("usec_per_call=")
+        .nth(1)
+        .unwrap()
+        .split(',')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert!(mean < 5_000.0, "{scan}");
+
+    // during the inspection, other callers still get their locks
+    let (busy, over) = (server.manager(), Arc::new(AtomicBool::new(false)));
+    let load = tokio::spawn({
+        let over = Arc::clone(&over);
+        async move {
+            let mut taken = 0;
+            while !over.load(Ordering::SeqCst) {
+                busy.lock("among-many:load")
+                    .acquire()
+                    .await
+                    .unwrap()
+                    .release()
+                    .await
+                    .unwrap();
+                taken += 1;
+            }
+            taken
+        }
+    });
+    let others = lockctl(&server.url(), &["ls", "among-many:*", "--json"]);
+    assert_eq!(others.code, SUCCESS, "{others:?}");
+    over.store(true, Ordering::SeqCst);
+    assert!(timing::soon("the load ends", load).await.unwrap() > 0);
+    for key in raw.keys(&wire::record("among-many:*")) {
+        raw.run::<()>(&["DEL", &key]);
+    }
+    tidy::end(&server, "among-many", timing::lease(), 0).await;
 }

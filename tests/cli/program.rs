@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use tests::{Child, RedisServer};
+use tests::{Child, RedisServer, tidy, timing, wire};
 
 fn program() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lockctl_program"));
@@ -36,7 +36,7 @@ fn watch_ends_cleanly_on_a_signal() {
 
 /// An empty variable counts as unset. The error for an invalid variable names it.
 #[test]
-fn d19_empty_variables() {
+fn an_empty_variable_counts_as_unset() {
     let server = RedisServer::start();
     let run = |variables: &[(&str, &str)], words: &[&str]| {
         let mut command = program();
@@ -73,4 +73,46 @@ fn d19_empty_variables() {
         assert_eq!(code, Some(2), "{variables:?}: {errors}");
         assert!(errors.contains(name), "{variables:?}: {errors}");
     }
+}
+
+/// Three programs in three time zones show the same time and age, because the record is in UTC.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn times_are_the_same_in_every_time_zone() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    let guard = locks.lock("boleto:time-zones").acquire().await.unwrap();
+    let record: String = server
+        .raw()
+        .run(&["GET", &wire::record("boleto:time-zones")]);
+    let record: serde_json::Value = serde_json::from_str(&record).unwrap();
+    assert!(
+        record["dataCriacao"].as_str().unwrap().ends_with('Z'),
+        "{record}"
+    );
+    let mut seen = Vec::new();
+    for zone in ["America/Sao_Paulo", "Pacific/Kiritimati", "UTC"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lockctl_program"));
+        command
+            .args(["--url", &server.url(), "ls", "--json"])
+            .env("TZ", zone);
+        command.stdout(Stdio::piped());
+        let mut child = Child::start(command).unwrap();
+        let out = std::io::read_to_string(child.pipes().stdout.take().unwrap()).unwrap();
+        assert!(child.wait().success());
+        let list: serde_json::Value = serde_json::from_str(&out).unwrap();
+        let held = list["locks"][0]["held"].clone();
+        seen.push((
+            held["since"].as_str().unwrap().to_owned(),
+            held["ageMs"].as_u64().unwrap(),
+        ));
+    }
+    assert!(
+        seen.iter()
+            .all(|(since, _)| *since == seen[0].0 && since.ends_with('Z')),
+        "{seen:?}"
+    );
+    let timeout = u64::try_from(timing::timeout().as_millis()).unwrap();
+    assert!(seen.iter().all(|(_, age)| *age < timeout), "{seen:?}");
+    guard.release().await.unwrap();
+    tidy::end(&server, "time-zones", timing::lease(), 0).await;
 }

@@ -4,7 +4,7 @@ use lockruntime::LockError;
 use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
 use tests::lockctl::lockctl;
 use tests::masters::Masters;
-use tests::{RedisServer, timing, wire};
+use tests::{RedisServer, tidy, timing, wire};
 
 use super::waiter;
 
@@ -91,7 +91,7 @@ async fn one_of_several_holders_is_taken_out() {
 
 /// A record of a newer version is marked as newer, and can still be released.
 #[tokio::test]
-async fn d24_a_lock_with_words_of_a_newer_version() {
+async fn a_lock_of_a_newer_version_is_shown_and_released() {
     let server = RedisServer::start();
     let (raw, url) = (server.raw(), server.url());
     let owner = "5f0c3f9a2c7e4f0fa0d1b1c6f3a2d4e5";
@@ -201,4 +201,56 @@ async fn a_result_is_forgotten_by_its_escaped_key() {
             .unwrap()
             .is_some()
     );
+}
+
+/// An eviction with the tokens of an earlier holder does nothing. With the right tokens the next waiter gets the lock, and the holder's
+/// function is stopped.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_releases_the_holder_that_was_shown_and_no_later_one() {
+    let server = RedisServer::start();
+    let (first, second) = (server.manager(), server.manager());
+    let key = "boleto:as-shown";
+    let seen = first.lock(key).acquire().await.unwrap();
+    let owner = seen.owner_token().to_string();
+    seen.release().await.unwrap();
+
+    let body = timing::timeout();
+    let holder = {
+        let locks = second.clone();
+        tokio::spawn(async move { locks.lock(key).run(timing::pass(body)).await })
+    };
+    let held = timing::soon("the second holds it", async {
+        loop {
+            if let Some(held) = first.snapshot(key).await.unwrap().held {
+                break held;
+            }
+        }
+    })
+    .await;
+    let output = lockctl(&server.url(), &["release", key, "--owner", &owner]);
+    assert_eq!(output.code, NOT_HELD, "{output:?}");
+    assert_eq!(
+        first.snapshot(key).await.unwrap().held.unwrap().owner,
+        held.owner
+    );
+
+    let head = {
+        let locks = first.clone();
+        tokio::spawn(async move { locks.lock(key).acquire().await })
+    };
+    while first.snapshot(key).await.unwrap().waiting.is_empty() {
+        timing::pass(timing::millis(2)).await;
+    }
+    let owner = held.owner.to_string();
+    let output = lockctl(&server.url(), &["release", key, "--owner", &owner]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
+    let guard = timing::soon("the head enters", head)
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(guard.fencing_token() > held.token);
+    let lost = timing::soon("the holder is stopped", holder).await.unwrap();
+    assert!(matches!(lost, Err(LockError::Lost { .. })), "{lost:?}");
+    guard.release().await.unwrap();
+    tidy::end(&server, "as-shown", timing::lease(), 1).await;
 }

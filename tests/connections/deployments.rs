@@ -1,5 +1,4 @@
-//! What networks, managed services and proxies do to a connection on a normal day. Each test has the id of a fault that was found in a
-//! real deployment.
+//! What networks, managed services and proxies do to a connection on a normal day.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +20,7 @@ async fn idle(protocol: u32, close: Option<Close>) {
     let proxy = Proxy::before(&server.address());
     let url = server.url_at(&proxy.address());
     let locks = as_users_have_it(&format!("{url}&protocol={protocol}"));
-    let key = &*format!("boleto:d01-{protocol}-{}", close.is_some());
+    let key = &*format!("boleto:dropped-connection-{protocol}-{}", close.is_some());
     let first = locks.lock(key).acquire().await.unwrap();
     first.release().await.unwrap();
     // so long that the runtime stops using its own connection
@@ -50,7 +49,7 @@ async fn idle(protocol: u32, close: Option<Close>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn d01_idle_connections_are_forgotten() {
+async fn a_call_replaces_an_idle_connection_that_was_dropped() {
     let ends = [None, Some(Close::Reset), Some(Close::Fin)];
     let each = ends.map(|close| [idle(3, close), idle(2, close)]);
     let each = each.into_iter().flatten();
@@ -59,11 +58,11 @@ async fn d01_idle_connections_are_forgotten() {
 
 /// A load balancer restarts, and silently drops a connection that was just used. A call that can't wait still reconnects in time.
 #[tokio::test(flavor = "multi_thread")]
-async fn d01_a_connection_is_forgotten_right_after_a_reply() {
+async fn a_call_replaces_a_connection_that_was_dropped_right_after_a_reply() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let locks = as_users_have_it(&server.url_at(&proxy.address()));
-    let key = "boleto:d01-used";
+    let key = "boleto:dropped-connection-used";
     let first = locks.lock(key).acquire().await.unwrap();
     first.release().await.unwrap();
     proxy.forget(None);
@@ -74,11 +73,11 @@ async fn d01_a_connection_is_forgotten_right_after_a_reply() {
 
 /// A snapshot isn't repeated, so it may fail on an idle connection that was dropped. But the next one finds a new connection.
 #[tokio::test(flavor = "multi_thread")]
-async fn d01_one_snapshot_replaces_an_idle_connection() {
+async fn one_snapshot_replaces_an_idle_connection() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let locks = as_users_have_it(&server.url_at(&proxy.address()));
-    let key = "boleto:d01-snapshot";
+    let key = "boleto:dropped-connection-snapshot";
     locks.snapshot(key).await.unwrap();
     // a connection is idle after a second; after a slow connect, the manager sends one more request in that second
     timing::pass(Duration::from_millis(2_200)).await;
@@ -104,7 +103,7 @@ async fn a_slow_reply_to_info_causes_no_reconnect() {
 
 /// A managed service points the host name to the new master. The old master becomes a replica and keeps its connections.
 #[tokio::test(flavor = "multi_thread")]
-async fn d02_a_name_moves_to_another_master() {
+async fn calls_follow_a_name_that_moves_to_another_master() {
     let mut servers = [RedisServer::start(), RedisServer::start()];
     let follow = |server: &RedisServer, master: Option<&RedisServer>| {
         let port = master.map(|master| master.port().to_string());
@@ -115,10 +114,14 @@ async fn d02_a_name_moves_to_another_master() {
     };
     let proxy = Proxy::before(&servers[0].address());
     let locks = as_users_have_it(&servers[0].url_at(&proxy.address()));
-    let key = "boleto:d02";
+    let key = "boleto:name-moves";
     for _ in 0..3 {
         follow(&servers[1], Some(&servers[0]));
-        let held = locks.lock("boleto:d02-held").acquire().await.unwrap();
+        let held = locks
+            .lock("boleto:name-moves-held")
+            .acquire()
+            .await
+            .unwrap();
         for _ in 0..5 {
             let guard = locks.lock(key).acquire().await.unwrap();
             guard.release().await.unwrap();
@@ -126,7 +129,7 @@ async fn d02_a_name_moves_to_another_master() {
         timing::until("the replica has it", timing::timeout(), || {
             servers[1]
                 .raw()
-                .has(&tests::wire::record("boleto:d02-held"))
+                .has(&tests::wire::record("boleto:name-moves-held"))
         })
         .await;
         follow(&servers[1], None);
@@ -150,7 +153,7 @@ async fn passes(
     end: impl FnOnce(&Raw),
 ) {
     let raw = server.raw();
-    let key = &*format!("boleto:d03-{what}");
+    let key = &*format!("boleto:refusal-passes-{what}");
     begin(&raw);
     let locks = server.manager_builder().build().unwrap();
     let rejected = locks.lock(key).try_acquire().await.unwrap_err();
@@ -175,7 +178,7 @@ async fn passes(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn d03_refusals_that_pass() {
+async fn a_call_waits_while_the_server_refuses_writes() {
     let full = RedisServer::start();
     passes(
         "full",
@@ -197,7 +200,7 @@ async fn d03_refusals_that_pass() {
 /// With a password, the client library reports this refusal as a wrong password. Over TLS, Redis closes the connection without a
 /// message.
 #[tokio::test(flavor = "multi_thread")]
-async fn d03_a_server_without_a_free_client() {
+async fn a_call_waits_while_the_server_has_no_free_client() {
     for (protocol, over_tls) in [(3, false), (2, false), (2, true)] {
         let settings = Settings::default().password("secret");
         let settings = settings.tls(ClientCertificate::Unasked);
@@ -219,7 +222,11 @@ async fn d03_a_server_without_a_free_client() {
         };
         let url = format!("{url}&protocol={protocol}");
         let locks = manager_builder(&url).build().unwrap();
-        let refused = locks.lock("boleto:d03").try_acquire().await.unwrap_err();
+        let refused = locks
+            .lock("boleto:refusal-passes")
+            .try_acquire()
+            .await
+            .unwrap_err();
         let message = refused.to_string();
         assert!(
             refused.is_retryable() && (over_tls || message.contains("maxclients")),
@@ -228,7 +235,13 @@ async fn d03_a_server_without_a_free_client() {
         let waiting = {
             let locks = locks.clone();
             let limit = timing::timeout();
-            tokio::spawn(async move { locks.lock("boleto:d03").wait(limit).acquire().await })
+            tokio::spawn(async move {
+                locks
+                    .lock("boleto:refusal-passes")
+                    .wait(limit)
+                    .acquire()
+                    .await
+            })
         };
         timing::pass(timing::lease() / 2).await;
         assert!(!waiting.is_finished(), "{:?}", waiting.await);
@@ -241,7 +254,7 @@ async fn d03_a_server_without_a_free_client() {
 
 /// The default lease works with intercontinental and longer round trips. A lease of five round trips works too.
 #[tokio::test(flavor = "multi_thread")]
-async fn d04_long_round_trips() {
+async fn locks_work_with_long_round_trips() {
     let server = RedisServer::start();
     let trips = [(60, 300), (300, 30_000), (700, 30_000), (1_500, 30_000)].map(|(trip, lease)| {
         let server = &server;
@@ -249,7 +262,7 @@ async fn d04_long_round_trips() {
             let proxy = Proxy::before(&server.address());
             proxy.delay(Duration::from_millis(trip / 2));
             let locks = as_users_have_it(&server.url_at(&proxy.address()));
-            let key = &*format!("boleto:d04-{trip}");
+            let key = &*format!("boleto:round-trip-{trip}");
             let wait = Duration::from_millis(trip * 4);
             let lock = || locks.lock(key).lease(Duration::from_millis(lease));
             for _ in 0..2 {
@@ -269,13 +282,13 @@ async fn d04_long_round_trips() {
         }
     });
     futures_util::future::join_all(trips).await;
-    tidy::end(&server, "boleto:d04", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:round-trip", timing::lease(), 0).await;
 }
 
 /// Each reply comes in time, but leaves too little of the lease to start the function.
 #[tokio::test(flavor = "multi_thread")]
-async fn d04_a_lease_too_short_for_the_round_trip_is_an_error() {
-    let (server, key) = (RedisServer::start(), "boleto:d04-short");
+async fn a_lease_too_short_for_the_round_trip_is_an_error() {
+    let (server, key) = (RedisServer::start(), "boleto:round-trip-short");
     let proxy = Proxy::before(&server.address());
     proxy.delay(Duration::from_millis(160));
     let locks = as_users_have_it(&server.url_at(&proxy.address()));
@@ -288,8 +301,8 @@ async fn d04_a_lease_too_short_for_the_round_trip_is_an_error() {
 
 /// A round trip takes longer than the time between two heartbeats. The waiter still sends nothing else.
 #[tokio::test(flavor = "multi_thread")]
-async fn d04_heartbeats_wait_for_long_round_trips() {
-    let (server, key) = (RedisServer::start(), "boleto:d04-waiting");
+async fn heartbeats_wait_for_long_round_trips() {
+    let (server, key) = (RedisServer::start(), "boleto:round-trip-waiting");
     let proxy = Proxy::before(&server.address());
     proxy.delay(Duration::from_millis(350));
     let near = as_users_have_it(&server.url());
@@ -321,14 +334,14 @@ fn is_known_to_envoy(request: &Request) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn d05_a_proxy_that_knows_few_commands() {
+async fn locks_work_through_a_proxy_that_knows_few_commands() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let refused = proxy.refuse_requests(|request| !is_known_to_envoy(request));
     let url = format!("{}&protocol=2", server.url_at(&proxy.address()));
     let build = || manager_builder(&url).build().unwrap();
     let managers = [build(), build()];
-    let taken = super::handoff([&managers[0], &managers[1]], "boleto:d05").await;
+    let taken = super::handoff([&managers[0], &managers[1]], "boleto:strict-proxy").await;
     assert!(refused.is_sprung());
     let heartbeat = timing::heartbeat() + timing::moment();
     assert!(taken < heartbeat, "{taken:?}");
@@ -336,12 +349,12 @@ async fn d05_a_proxy_that_knows_few_commands() {
     let no_messages = |finding: &Finding| matches!(finding, Finding::NoHandoffMessages { .. });
     assert!(health.findings.iter().any(no_messages), "{health:?}");
     assert_eq!(logs::warnings_about(&[&proxy.address()]).len(), 2);
-    tidy::end(&server, "boleto:d05", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:strict-proxy", timing::lease(), 0).await;
 }
 
 /// Some proxies end the connection instead of replying.
 #[tokio::test(flavor = "multi_thread")]
-async fn d05_a_proxy_that_hangs_up() {
+async fn locks_work_through_a_proxy_that_hangs_up_at_subscribe() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let url = server.url_at(&proxy.address());
@@ -351,7 +364,7 @@ async fn d05_a_proxy_that_hangs_up() {
         let url = format!("{url}&{parameter}");
         let build = || manager_builder(&url).build().unwrap();
         let managers = [build(), build()];
-        let taken = super::handoff([&managers[0], &managers[1]], "boleto:d05").await;
+        let taken = super::handoff([&managers[0], &managers[1]], "boleto:strict-proxy").await;
         assert!(taken < timing::heartbeat() + timing::moment(), "{taken:?}");
         assert_eq!(hung_up.is_sprung(), subscribes, "{parameter}");
         proxy.heal();
@@ -360,12 +373,16 @@ async fn d05_a_proxy_that_hangs_up() {
 
 /// A manager doesn't acquire a lock if a command that it needs is disabled.
 #[tokio::test(flavor = "multi_thread")]
-async fn d06_a_disabled_command_is_named_before_a_lock_is_taken() {
+async fn a_disabled_command_is_named_before_a_lock_is_taken() {
     for command in ["DEL", "EVALSHA", "ZADD", "PEXPIRE", "HGET", "TIME"] {
         let server =
             RedisServer::with(Settings::default().line(&format!("rename-command {command} \"\"")));
         let locks = server.manager();
-        let error = locks.lock("boleto:d06").acquire().await.unwrap_err();
+        let error = locks
+            .lock("boleto:command-disabled")
+            .acquire()
+            .await
+            .unwrap_err();
         let LockError::Backend { source, .. } = &error else {
             panic!("{command}: {error:?}")
         };
@@ -383,11 +400,11 @@ async fn d06_a_disabled_command_is_named_before_a_lock_is_taken() {
 
 /// An outage logs one warning, with the address and the reason. Its end logs one more line.
 #[tokio::test(flavor = "multi_thread")]
-async fn d22_an_outage_is_logged_once() {
+async fn an_outage_is_logged_once() {
     let mut server = RedisServer::start();
     let address = server.address();
     let locks = server.manager();
-    let guard = locks.lock("boleto:d22").acquire().await.unwrap();
+    let guard = locks.lock("boleto:outage-logged").acquire().await.unwrap();
     guard.release().await.unwrap();
     let started = logs::notices_about(&address);
     assert!(
@@ -401,13 +418,17 @@ async fn d22_an_outage_is_logged_once() {
         })
         .await;
         for _ in 0..3 {
-            locks.lock("boleto:d22").try_acquire().await.unwrap_err();
+            locks
+                .lock("boleto:outage-logged")
+                .try_acquire()
+                .await
+                .unwrap_err();
         }
         let warned = logs::outages_of(&address);
         assert_eq!(warned.len(), outages, "{warned:?}");
         assert!(warned[0].contains("can't be reached"), "{warned:?}");
         server.restart();
-        let queued = locks.lock("boleto:d22").wait(timing::timeout());
+        let queued = locks.lock("boleto:outage-logged").wait(timing::timeout());
         queued.acquire().await.unwrap().release().await.unwrap();
         assert_eq!(logs::notices_about(&address).len(), 1 + outages);
     }

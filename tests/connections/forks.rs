@@ -20,7 +20,7 @@ fn run(what: &str, url: &str) -> String {
 
 /// A process builds a manager, then forks workers that build their own: each has its own identity.
 #[tokio::test(flavor = "multi_thread")]
-async fn d07_forked_workers_enter_one_at_a_time() {
+async fn forked_workers_enter_one_at_a_time() {
     let server = RedisServer::start();
     let printed = run("workers", &server.url());
     let lines: Vec<_> = printed.lines().collect();
@@ -45,20 +45,20 @@ async fn d07_forked_workers_enter_one_at_a_time() {
 
 /// In a forked child, an inherited manager fails at once and doesn't affect the parent's locks. The child can replace the manager.
 #[tokio::test(flavor = "multi_thread")]
-async fn d07_an_inherited_manager_says_so_and_leaves_the_parent_alone() {
+async fn an_inherited_manager_says_so_and_leaves_the_parent_alone() {
     let server = RedisServer::start();
     run("inherited", &server.url());
     tidy::end(&server, "boleto:parent", timing::lease(), 0).await;
 }
 
 #[test]
-fn d07_an_inherited_manager_in_memory_says_so() {
+fn an_inherited_manager_in_memory_says_so() {
     run("inherited", "memory://");
 }
 
 /// The lock stays with the process that acquired it, regardless of `on_lost`.
 #[test]
-fn d07_a_function_that_forks_goes_on_in_one_process() {
+fn a_function_that_forks_goes_on_in_one_process() {
     let server = RedisServer::start();
     run("inside", &server.url());
 }

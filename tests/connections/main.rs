@@ -12,11 +12,14 @@ mod deployments;
 mod forks;
 mod health;
 mod hosted;
+mod names;
 mod proxies;
 mod quorum;
 mod replies;
+mod resources;
 mod rights;
 mod tls;
+mod unusable;
 mod urls;
 mod versions;
 

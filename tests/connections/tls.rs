@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lockruntime::{BackendErrorKind, LockError, LockManager, TlsSettings};
+use tests::process::{Api, Body, Holder, Setup};
+use tests::register::Register;
 use tests::server::{Certificates, ClientCertificate, Folder, Settings, manager_builder};
 use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, logs, tidy, timing};
@@ -177,7 +179,7 @@ fn self_signed(folder: &Folder, days: [i64; 2]) -> (String, String) {
 
 /// A self-signed certificate is trusted if it is configured as the CA. A different or expired certificate is rejected.
 #[tokio::test(flavor = "multi_thread")]
-async fn d20_a_self_signed_certificate_is_trusted_as_its_own_ca() {
+async fn a_self_signed_certificate_is_trusted_as_its_own_ca() {
     let (folder, other) = (Folder::new("self-signed"), Folder::new("another"));
     for (days, words) in [([-1, 30], None), ([-30, -1], Some("xpired"))] {
         let (certificate, key) = self_signed(&folder, days);
@@ -310,4 +312,29 @@ async fn servers_that_announce_addresses_are_checked_against_the_name_in_the_url
     let call = unnamed.lock("boleto:by-name").wait(timing::timeout());
     let error = call.acquire().await.unwrap_err();
     assert!(error.to_string().contains("not valid for name"), "{error}");
+}
+
+/// A hundred new processes make one call in reject mode each, half of them with a client certificate. All get their lock.
+#[tokio::test]
+async fn the_first_call_of_a_process_waits_for_the_handshake() {
+    let register = Register::start();
+    for certificate in [ClientCertificate::Unasked, ClientCertificate::Required] {
+        let server = RedisServer::with(Settings::default().tls(certificate));
+        let (address, certificates) = server.tls();
+        let mut setup = Setup::new(&server, &register);
+        setup.url = format!(
+            "rediss://{address}?app={APP}&env={ENVIRONMENT}&tls_ca={}&tls_cert={}&tls_key={}",
+            certificates.file("ca.pem"),
+            certificates.file("client.pem"),
+            certificates.file("client.key"),
+        );
+        for call in 0..timing::times(15, 50) {
+            let mut holder = Holder::start(env!("CARGO_BIN_EXE_holder"), &setup);
+            let id = format!("first-call-{call}");
+            holder.call("cold", &id, Api::Reject, Body::For(timing::micros(1)));
+            assert_eq!(holder.returned("cold"), "", "call {call}, {certificate:?}");
+            holder.quit();
+        }
+        tidy::end(&server, "boleto:first-call", timing::lease(), 0).await;
+    }
 }

@@ -207,7 +207,7 @@ async fn passwords_stay_secret() {
 /// An unescaped `#`, `/` or `?` in a password ends the URL's host part. If the URL were accepted, "Corp" could be resolved as the host and
 /// appear in errors and logs.
 #[test]
-fn d18_a_password_that_ends_the_host_is_refused() {
+fn a_password_that_ends_the_host_is_refused() {
     for url in [
         "redis://:Summer@Corp#2024@127.0.0.1:6379",
         "redis://:Summer@Corp/2024@127.0.0.1:6379",

@@ -12,13 +12,15 @@ use super::load::Load;
 /// The URL names one sentinel, but another one leads the failover, and only that one announces it. Locks that were released on the old
 /// master don't stay locked on the new one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d27_a_failover_is_led_by_a_sentinel_that_the_url_does_not_name() {
+async fn a_failover_is_followed_if_a_sentinel_outside_of_the_url_leads_it() {
     let topology = Sentinel::start();
     let named = topology.sentinels[0].address();
     let (app, environment) = (wire::APP, wire::ENVIRONMENT);
     let url = format!("redis+sentinel://{named}/{MASTER}?app={app}&env={environment}");
     let locks = manager_builder(&url).lease(lease()).build().unwrap();
-    let keys: Vec<_> = (0..20).map(|key| format!("boleto:d27-{key}")).collect();
+    let keys: Vec<_> = (0..20)
+        .map(|key| format!("boleto:other-leader-{key}"))
+        .collect();
     let load = Load::start(&locks, &keys);
     timing::until("it works", timing::timeout(), || load.successes() > 500).await;
     let old = topology.master();
@@ -43,11 +45,11 @@ async fn d27_a_failover_is_led_by_a_sentinel_that_the_url_does_not_name() {
 /// A message reaches subscribers on the same server first, and those on other servers through the cluster. So each process subscribes on
 /// the server that has its keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d28_handoffs_are_received_on_the_master_of_the_key() {
+async fn handoffs_are_received_on_the_master_of_the_key() {
     let topology = Cluster::start();
     let locks = topology.manager();
     for number in 0..20 {
-        let key = format!("boleto:d28-{number}");
+        let key = format!("boleto:own-master-{number}");
         let guard = locks.lock(&key).acquire().await.unwrap();
         guard.release().await.unwrap();
     }

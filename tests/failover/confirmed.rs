@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::lease;
 use super::load::say;
 
-const KEY: &str = "boleto:b63";
+const KEY: &str = "boleto:unreplicated";
 
 /// Makes the replicas follow an address without a master, until the sentinels repair that after some seconds.
 fn cut_replicas(topology: &Sentinel, master: usize) {
@@ -26,7 +26,7 @@ fn cut_replicas(topology: &Sentinel, master: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b63_lock_lost_in_failover() {
+async fn a_lock_that_a_failover_of_sentinels_loses_is_reported() {
     let mut topology = Sentinel::start();
     let (one, two) = (topology.manager(), topology.manager());
     let master = topology.master();
@@ -57,7 +57,7 @@ async fn b63_lock_lost_in_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b63_a_grant_that_no_replica_has_is_undone() {
+async fn a_grant_that_no_replica_has_is_undone() {
     let topology = Sentinel::start();
     let locks = topology.builder().confirm_replicas(1).build().unwrap();
     let master = topology.master();
@@ -102,7 +102,7 @@ async fn b63_a_grant_that_no_replica_has_is_undone() {
 /// Replicas that are paused don't confirm a lock, even if they have earlier writes. The renewal that confirms a lock is often sent in the
 /// same millisecond as the acquire request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b63_frozen_replicas_confirm_nothing() {
+async fn frozen_replicas_confirm_nothing() {
     let mut topology = Sentinel::start();
     let locks = topology.builder().confirm_replicas(1).build().unwrap();
     let guard = locks.lock(KEY).acquire().await.unwrap();
@@ -123,7 +123,7 @@ async fn b63_frozen_replicas_confirm_nothing() {
 
 /// The replica no longer gets writes from its master, and takes over when the master dies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b63_lock_lost_in_a_failover_of_a_cluster() {
+async fn a_lock_that_a_failover_of_a_cluster_loses_is_reported() {
     let mut cluster = Cluster::start();
     let (one, two) = (cluster.manager(), cluster.manager());
     let master = cluster.master_of(KEY);

@@ -20,7 +20,7 @@ async fn locks_work(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d04_far_sentinels() {
+async fn far_sentinels_are_found() {
     let topology = Sentinel::start();
     let all = topology.servers().iter().chain(&topology.sentinels);
     let proxies: Vec<_> = all.map(slow_proxy).collect();
@@ -28,7 +28,7 @@ async fn d04_far_sentinels() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d04_a_far_cluster() {
+async fn a_far_cluster_is_found() {
     let topology = Cluster::start();
     let proxies: Vec<_> = topology.servers().iter().map(slow_proxy).collect();
     locks_work(&topology.place_through(&proxies)).await;

@@ -8,9 +8,11 @@
 )]
 
 mod announced;
+mod cluster;
 mod confirmed;
 mod connecting;
 mod credentials;
+mod demoted;
 mod examples;
 mod far;
 mod forgotten;

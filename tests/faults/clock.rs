@@ -1,5 +1,4 @@
 //! The server's wall clock is set while locks are held and waited for.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,7 @@ use tests::server::{RedisServer, Settings};
 use tests::{tidy, timing, wire};
 use tokio::task::JoinSet;
 
-const KEY: &str = "boleto:b73";
+const KEY: &str = "boleto:clock-set";
 
 async fn until_waiting(locks: &LockManager, count: usize) {
     let start = Instant::now();
@@ -37,7 +36,7 @@ fn five(locks: &LockManager) -> JoinSet<FencingToken> {
 /// Setting the clock forward ends leases early. The holder is stopped with its next renewal at the latest. The waiters lose their tickets,
 /// and join the queue again. After the clock is set back, everything still works, and tokens still grow.
 #[tokio::test(flavor = "multi_thread")]
-async fn b73_server_clock_jumps() {
+async fn tokens_grow_and_waiters_enter_when_the_servers_clock_is_set() {
     let server = RedisServer::with(Settings::default().own_clock());
     let (one, two) = (server.manager(), server.manager());
     let lease = timing::lease();

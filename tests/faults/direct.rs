@@ -1,11 +1,6 @@
 //! Callers that send requests over a connection of their own runtime. Faults of the caller, the connection or the runtime must not have
 //! worse effects than with requests through the watchdog's thread.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
-
 use std::future::{pending, poll_fn};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
@@ -547,7 +542,7 @@ fn joining(url: &str) -> (LockManager, Arc<Notify>) {
 /// Work that was left to the watchdog runs before the same caller's next request: a call in reject mode isn't refused because of an
 /// earlier one of its own process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d15_a_call_never_overtakes_an_earlier_release() {
+async fn a_call_never_overtakes_an_earlier_release() {
     let server = RedisServer::start();
     let threads = Threads::default();
     let locks = threads.manager(&server.url(), true);
@@ -750,7 +745,7 @@ async fn an_abandoned_ticket_passes_its_lock_on() {
 
 /// The network was slow while the manager connected. Later, runtimes get their connections, and dead waiters cost the usual time.
 #[tokio::test]
-async fn d04_timeouts_recover_with_the_network() {
+async fn timeouts_recover_with_the_network() {
     let (server, threads) = (RedisServer::start(), Threads::default());
     let (proxy, raw) = (Proxy::before(&server.address()), server.raw());
     let (key, round_trip) = ("boleto:direct-recovers", timing::presence() / 2);

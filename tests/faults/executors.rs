@@ -1,10 +1,5 @@
 //! Locks work with every executor. The watchdog has its own thread, and the caller's future needs no timers, no I/O and no runtime.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
-
 use std::future::Future;
 use std::sync::{Arc, Barrier};
 use std::thread;

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use rand::RngExt;
 use tests::fault::Proxy;
 use tests::history::What;
-use tests::process::{Api, Body, Setup};
+use tests::process::{Api, Body, Holder, Instruction, Setup};
 use tests::register::Register;
-use tests::server::manager_builder;
+use tests::server::{Raw, manager_builder};
 use tests::{RedisServer, check, tidy, timing, wire};
 
-use super::{event, expiry, holding, queued, until_queued};
+use super::{HOLDER, event, expiry, holding, queued};
 
 /// The next waiter gets the lock when the dead holder's key expires: not earlier, and at most a moment later.
 #[tokio::test]
@@ -83,44 +84,11 @@ async fn nobody_barges_in_when_a_dead_holders_lease_ends() {
     tidy::end(&server, "killed-barge", timing::lease(), 0).await;
 }
 
-/// A process dies with ten waiters, whose tickets still live. They cost the one behind them one presence timeout, not one each.
-#[tokio::test]
-async fn d09_ten_dead_waiters_cost_one_presence_timeout() {
-    let (server, register) = (RedisServer::start(), Register::start());
-    let (raw, setup) = (
-        server.raw(),
-        Setup::new(&server, &register).lease(timing::long_lease()),
-    );
-    let (mut holder, first) = holding(&setup, "killed-waiters", Body::UntilFinish);
-    let body = Body::For(timing::short_body());
-    let mut dead = queued(&setup, &raw, "killed-waiters", "1", 1, body);
-    for rank in 2..=10 {
-        dead.call(&rank.to_string(), "killed-waiters", Api::Queue, body);
-        until_queued(&raw, "killed-waiters", rank);
-    }
-    let mut next = queued(&setup, &raw, "killed-waiters", "next", 11, body);
-    dead.process().kill();
-    holder.finish("holder");
-    assert_eq!(holder.returned("holder"), "");
-    let (_, token) = next.entered("next");
-    assert_eq!(next.returned("next"), "");
-
-    let events = register.events();
-    check::assert_exclusive(&events);
-    let waited = event(&events, What::Entered, token).at - event(&events, What::Left, first).at;
-    let bound = timing::presence() + timing::heartbeat() + timing::moment();
-    assert!(
-        waited <= bound,
-        "entered {waited:?} after the release, allowed are {bound:?}"
-    );
-    tidy::end(&server, "killed-waiters", timing::lease(), 0).await;
-}
-
 /// The server pauses while the manager reconnects, so connecting looks like one long round trip. If the process asked for a presence of five
 /// such round trips and was then killed, its waiters would block the queue for that long.
 #[tokio::test]
-async fn d09_a_paused_server_does_not_lengthen_the_presence() {
-    let (mut server, key) = (RedisServer::start(), "boleto:d09-paused");
+async fn a_paused_server_does_not_lengthen_the_presence() {
+    let (mut server, key) = (RedisServer::start(), "boleto:long-connect-paused");
     let (proxy, raw) = (Proxy::before(&server.address()), server.raw());
     // not scaled, because the timeout for connecting isn't either
     let heartbeat = Duration::from_millis(240);
@@ -153,4 +121,134 @@ async fn d09_a_paused_server_does_not_lengthen_the_presence() {
     };
     tokio::join!(lock().run(async {}), check).0.unwrap();
     tidy::end(&server, key, heartbeat * 32, 0).await;
+}
+
+/// If the first waiters in the queue are dead, the next living one waits for at most two presence timeouts, however many are dead.
+#[tokio::test]
+async fn dead_waiters_cost_one_presence_timeout_together() {
+    for (dead, more) in [(1, timing::millis(0)), (20, timing::millis(200))] {
+        let (server, register) = (RedisServer::start(), Register::start());
+        let (raw, id) = (server.raw(), format!("dead-first-{dead}"));
+        let setup = Setup::new(&server, &register).lease(timing::long_lease());
+        let queue = wire::queue(&format!("boleto:{id}"));
+        let queued = |count: u64| {
+            timing::block_until("it is queued", timing::timeout(), || {
+                raw.run::<u64>(&["ZCARD", &queue]) == count
+            })
+        };
+        let mut holders: Vec<_> = (0..4).map(|_| Holder::start(HOLDER, &setup)).collect();
+        holders[0].call("holder", &id, Api::Queue, Body::UntilFinish);
+        let (_, token) = holders[0].entered("holder");
+        for number in 1..=dead {
+            holders[1].call(
+                &format!("dead {number}"),
+                &id,
+                Api::Queue,
+                Body::For(timing::short_body()),
+            );
+            queued(number);
+        }
+        for (index, number) in [(2, dead + 1), (3, dead + 2)] {
+            holders[index].call("alive", &id, Api::Queue, Body::For(timing::short_body()));
+            queued(number);
+        }
+        holders[1].process().kill();
+        holders[0].finish("holder");
+        let (second, third) = (holders[2].entered("alive").1, holders[3].entered("alive").1);
+        for index in [2, 3] {
+            assert_eq!(holders[index].returned("alive"), "");
+        }
+
+        let events = register.events();
+        check::assert_exclusive(&events);
+        let at = |what, token| {
+            events
+                .iter()
+                .find(|event| event.what == what && event.token == token)
+                .unwrap()
+                .at
+        };
+        let waited = at(What::Entered, second) - at(What::Left, token);
+        let bound = timing::presence() + timing::presence() + more;
+        assert!(
+            waited <= bound,
+            "behind {dead} dead: {waited:?}, allowed are {bound:?}"
+        );
+        assert!(second < third);
+        drop(holders);
+        tidy::end(&server, &id, timing::lease(), 0).await;
+    }
+}
+
+/// All processes die, with ten waiters on each of a hundred keys. All their keys expire.
+#[tokio::test]
+async fn the_queues_of_dead_processes_expire() {
+    const KEYS: usize = 100;
+    const WAITERS: usize = 10;
+    let (server, register) = (RedisServer::start(), Register::start());
+    let raw = server.raw();
+    // slower heartbeats, because a thousand waiters with the tests' timings would overload the machine
+    let (heartbeat, presence) = (timing::millis(500), timing::millis(1_250));
+    let mut setup = Setup::new(&server, &register).lease(timing::millis(3_000));
+    (setup.heartbeat, setup.presence) = (heartbeat, presence);
+    let expiry = heartbeat * 4;
+    let mut holders = [0, 1].map(|_| Holder::start(HOLDER, &setup));
+    for key in 0..KEYS {
+        for waiter in 0..=WAITERS {
+            let (name, id) = (format!("{key}-{waiter}"), format!("all-dead-{key}"));
+            holders[waiter % 2].call(&name, &id, Api::Queue, Body::For(timing::timeout()));
+        }
+    }
+    timing::block_until("all are there", timing::timeout(), || {
+        (0..KEYS).all(|key| {
+            let key = format!("boleto:all-dead-{key}");
+            let waiting: usize = raw.run(&["ZCARD", &wire::queue(&key)]);
+            waiting == WAITERS && raw.has(&wire::record(&key))
+        })
+    });
+    for holder in &mut holders {
+        holder.process().kill();
+    }
+    let limit = setup.lease.max(expiry * 2) + timing::millis(1_000);
+    tidy::gone_within(&server, limit).await;
+    let keys = raw.keys("*");
+    assert_eq!(keys.len(), KEYS, "a counter for each key, and nothing else");
+    assert!(keys.iter().all(|key| key.ends_with(":n")));
+    tidy::end(&server, "boleto:all-dead", timing::lease(), 0).await;
+}
+
+/// Processes die at random moments while they acquire, renew, wait and release. All keys of the locks always have an expiry.
+#[tokio::test]
+async fn every_key_has_an_expiry_whenever_a_process_dies() {
+    let (server, register) = (RedisServer::start(), Register::start());
+    let raw = server.raw();
+    // a renewal every 40 ms
+    let setup = Setup::new(&server, &register).lease(timing::millis(120));
+    let mut seen = 0;
+    for _ in 0..timing::times(40, 500) {
+        let mut holder = Holder::start(HOLDER, &setup);
+        holder.send(&Instruction::Pay {
+            tasks: 12,
+            payments: 1_000,
+            boletos: 3,
+            api: Api::Queue,
+        });
+        let micros = rand::rng().random_range(0..60_000);
+        timing::pass(timing::micros(micros)).await;
+        holder.process().kill();
+        seen += all_expire(&raw);
+    }
+    assert!(seen > 40, "only {seen} keys were there to check");
+    tidy::end(&server, "boleto:always-expires", timing::lease(), 0).await;
+}
+
+/// Checks that all keys expire, and returns their number. A key may disappear during the check.
+fn all_expire(raw: &Raw) -> usize {
+    let keys = raw.keys("*");
+    for key in &keys {
+        assert!(key.starts_with("lib_"), "{key} isn't a lock's");
+        // it panics when there is none
+        let _left = raw.left(key);
+    }
+    keys.len()
 }

@@ -1,4 +1,9 @@
 //! Tests with a real Redis and failures: processes die or pause, and the network fails.
+#![expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a test that panics has failed, as it should"
+)]
 
 mod blocked;
 mod blocking_calls;
@@ -11,15 +16,22 @@ mod executors;
 mod killed;
 mod killed_sharing;
 mod long_body;
+mod loss;
 mod many_locks;
 mod min_hold;
 mod network;
+mod outcomes;
 mod paused;
+mod queue;
 mod quorum;
+mod quorum_masters;
 mod quorum_queues;
 mod record;
+mod renewing;
 mod results;
 mod schedule;
+mod server_states;
+mod several_keys;
 mod shutdown;
 mod unpolled_waiter;
 

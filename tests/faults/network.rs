@@ -1,12 +1,15 @@
 //! The network fails between one process and the server, but not for the others.
 
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
+use lockruntime::{BackendErrorKind, LockError, LockManager, distributed_lock};
 use tests::fault::Proxy;
 use tests::history::What;
 use tests::process::{Body, Setup};
 use tests::register::Register;
-use tests::{RedisServer, check, tidy, timing, wire};
+use tests::wire::{Verb, executed};
+use tests::{RedisServer, check, logs, tidy, timing, wire};
 
 use super::{event, expiry, holding, last_sign, queued};
 
@@ -86,4 +89,74 @@ async fn a_value_is_returned_although_the_release_gets_lost() {
     proxy.heal();
     // the watchdog releases the lock later, long before the lease would end
     tidy::end(&server, "boleto:black-holed-end", timing::lease(), 0).await;
+}
+
+#[distributed_lock(key = "boleto:few-trips-<lease_ms>", lease = Duration::from_millis(lease_ms))]
+async fn hold_for(lease_ms: u64, length: Duration, inside: &AtomicU64) -> Result<(), LockError> {
+    /// Records the exit, however the function ends.
+    struct Inside<'a>(&'a AtomicU64);
+    impl Drop for Inside<'_> {
+        fn drop(&mut self) {
+            self.0.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+    assert_eq!(
+        inside.fetch_add(1, Ordering::SeqCst),
+        0,
+        "two bodies at once"
+    );
+    let _inside = Inside(inside);
+    timing::pass(length).await;
+    Ok(())
+}
+
+/// Two callers with a round trip of 40 ms, and leases of about that length. Each call may be refused because of its lease, time out,
+/// succeed, or lose its lock. But two functions never run at the same time, nothing panics, and the watchdog doesn't send too many
+/// requests.
+#[tokio::test]
+async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let managers: [LockManager; 2] = [0, 1].map(|_| server.manager_at(&proxy.address()));
+    let monitor = server.monitor();
+    // both are connected
+    for manager in &managers {
+        manager.snapshot("boleto:few-trips").await.unwrap();
+    }
+    proxy.delay(Duration::from_millis(20));
+    let length = timing::millis(3_000);
+    for lease_ms in [10, 50, 120, 400] {
+        let inside = AtomicU64::new(0);
+        let mark = monitor.mark();
+        let start = std::time::Instant::now();
+        let call = |manager: &LockManager| manager.scope(hold_for(lease_ms, length, &inside));
+        let both = timing::soon("both calls end", async {
+            tokio::join!(call(&managers[0]), call(&managers[1]))
+        });
+        let outcomes = <[_; 2]>::from(both.await);
+        let took = start.elapsed();
+        let renewals = executed(&monitor.since(mark), Verb::Renew);
+        let refused = outcomes
+            .iter()
+            .filter(|outcome| matches!(outcome, Err(LockError::InvalidLease { .. })))
+            .count();
+        if lease_ms < 100 {
+            assert_eq!((refused, renewals), (2, 0), "{lease_ms} ms: {outcomes:?}");
+            continue;
+        }
+        let failed = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        for error in failed {
+            let in_time = matches!(error, LockError::Backend { source, .. } if source.kind() == BackendErrorKind::Timeout);
+            assert!(in_time || error.is_lost(), "{lease_ms} ms: {error}");
+        }
+        if lease_ms == 400 {
+            assert!(outcomes.iter().any(Result::is_ok), "{outcomes:?}");
+        }
+        assert!(
+            renewals as f64 <= 100.0 * took.as_secs_f64(),
+            "{lease_ms} ms: {renewals} renewals in {took:?}"
+        );
+    }
+    tidy::gone_within(&server, timing::lease() + timing::millis(1_000)).await;
+    assert_eq!(logs::panics(), Vec::<String>::new());
 }

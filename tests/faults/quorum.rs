@@ -1,9 +1,4 @@
 //! Masters of a quorum that are slow, dead or empty, and callers that don't wait for their turn.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "the functions that the tests share are tests too"
-)]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,8 +13,8 @@ use tokio::task::JoinSet;
 
 /// A minority fails before the very first call, when a new master can't be distinguished from one that lost its data.
 #[tokio::test(flavor = "multi_thread")]
-async fn d21_a_new_quorum_needs_a_majority_only() {
-    const KEY: &str = "boleto:d21";
+async fn a_new_quorum_needs_a_majority_only() {
+    const KEY: &str = "boleto:new-quorum";
     let slow = |proxy: &Proxy| proxy.delay(timing::millis(300));
     for (fault, fail) in [
         ("slow", &slow as &dyn Fn(&Proxy)),
@@ -114,8 +109,8 @@ fn assert_fair(what: &str, turns: &[Turn]) {
 
 /// The first master of the URL becomes slow, and then loses its data. The queue used to depend on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d29_the_first_master_is_one_of_five() {
-    const KEY: &str = "boleto:d29";
+async fn the_queue_does_not_depend_on_the_first_master() {
+    const KEY: &str = "boleto:first-master";
     let mut masters = Masters::start(5);
     let managers = managers(&masters.proxied_url());
     masters.proxies[0].delay(timing::millis(50));
@@ -128,8 +123,8 @@ async fn d29_the_first_master_is_one_of_five() {
 
 /// Callers come just when the lock is released: they notice that, and not with their next heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d30_a_lock_that_is_free_is_taken_soon() {
-    const KEY: &str = "boleto:d30";
+async fn a_lock_that_is_free_is_taken_soon() {
+    const KEY: &str = "boleto:just-freed";
     let masters = Masters::start(5);
     let turns = take_turns(&managers(&masters.url()), KEY, 3, 200).await;
     let idle = percentile(turns.iter().map(|turn| turn.idle), 98);
@@ -139,8 +134,8 @@ async fn d30_a_lock_that_is_free_is_taken_soon() {
 
 /// Callers that are refused and try again at once take no votes from those who wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d31_refused_callers_do_not_slow_the_queue() {
-    const KEY: &str = "boleto:d31";
+async fn refused_callers_do_not_slow_the_queue() {
+    const KEY: &str = "boleto:refused-callers";
     let masters = Masters::start(5);
     let managers = managers(&masters.url());
     let over = Arc::new(AtomicBool::new(false));

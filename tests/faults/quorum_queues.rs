@@ -1,9 +1,4 @@
 //! The queues of a quorum. Late and lost requests make the masters disagree about them; most of these tests edit the masters' keys instead.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "the functions that the tests share are tests too"
-)]
 
 use std::time::{Duration, Instant};
 

@@ -56,7 +56,7 @@ impl Drop for SlowCleanup {
 
 /// A function is stopped by `max_hold` or by a shutdown, and its destructors take longer than its lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn d16_nobody_enters_while_a_stopped_function_cleans_up() {
+async fn nobody_enters_while_a_stopped_function_cleans_up() {
     let server = RedisServer::start();
     for shutdown in [false, true] {
         let (locks, other) = (server.manager(), server.manager());

@@ -76,7 +76,7 @@ async fn it_is_passed_over_in_memory() {
 
 /// Three waiters of a process whose runtime is blocked cost no more than one. Each of them used to cost its whole lease.
 #[tokio::test(flavor = "multi_thread")]
-async fn d10_three_blocked_waiters_cost_one_claim_timeout() {
+async fn three_blocked_waiters_cost_one_claim_timeout() {
     let redis = RedisServer::start();
     are_passed_over(3, &redis.manager(), &redis.manager(), limit()).await;
 }

@@ -1,4 +1,4 @@
-//! The attribute's arguments reach the lock. B92: a duration given at run time is checked before any request is sent.
+//! The attribute's arguments reach the lock.
 
 use std::fmt;
 use std::time::Duration;
@@ -29,30 +29,11 @@ async fn computed(lease_of: Duration) -> Result<u64, LockError> {
 }
 
 #[test]
-fn b92_leases_are_what_they_say() {
+fn leases_are_what_they_say() {
     alone(|_| async {
         assert_eq!(seconds().await.unwrap(), 30);
         assert_eq!(milliseconds().await.unwrap(), 30);
         assert_eq!(computed(Duration::from_secs(7)).await.unwrap(), 7);
-    });
-}
-
-#[test]
-fn b92_a_computed_lease_is_checked_before_any_command() {
-    alone(|locks| async move {
-        for wrong in [
-            Duration::ZERO,
-            Duration::from_millis(1),
-            Duration::from_secs(86_401),
-            Duration::MAX,
-        ] {
-            let error = computed(wrong).await.unwrap_err();
-            assert!(
-                matches!(error, LockError::InvalidLease { lease, .. } if lease == wrong),
-                "{error}"
-            );
-            assert!(locks.snapshot("a").await.unwrap().held.is_none());
-        }
     });
 }
 
@@ -63,7 +44,7 @@ async fn waiting(wait: Duration) -> Result<(), LockError> {
 }
 
 #[test]
-fn b92_a_wait_may_be_as_long_as_a_duration() {
+fn a_wait_may_be_as_long_as_a_duration() {
     alone(|_| async { waiting(Duration::MAX).await.unwrap() });
 }
 

@@ -295,7 +295,7 @@ async fn transact(outer: Transaction, most: Duration, ends: bool) -> Result<(), 
 /// A drop that calls a function with the same key runs it under the lock, or learns that the lock is over. It used to wait for itself unless
 /// the outer function returned.
 #[test]
-fn d13_a_locked_call_inside_of_a_drop() {
+fn a_locked_call_inside_of_a_drop() {
     alone(|locks| async move {
         let undone = Rc::default();
         let call = |most, ends| transact(Transaction(Rc::clone(&undone)), most, ends);

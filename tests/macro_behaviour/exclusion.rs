@@ -1,4 +1,4 @@
-//! While the body runs, a rival is refused or waits; B82: whichever way the function is called.
+//! While the body runs, a rival is refused or waits, whichever way the function is called.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -187,7 +187,7 @@ async fn recursive(depth: u64, gate: Gate) -> Answer {
 }
 
 #[test]
-fn b82_every_way_to_call_takes_the_lock() {
+fn every_way_to_call_takes_the_lock() {
     alone(|locks| async move {
         let gate = Gate::default();
         let service = Service { gate: gate.clone() };

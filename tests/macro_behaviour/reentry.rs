@@ -123,7 +123,7 @@ fn a_dropped_nested_call_passes_its_turn_on() {
 
 /// Concurrent nested calls wait for their turn, up to their `wait`.
 #[test]
-fn d14_a_nested_call_waits_no_longer_than_its_wait() {
+fn a_nested_call_waits_no_longer_than_its_wait() {
     alone(async |locks| {
         let wait = Duration::from_millis(50);
         let nested = || locks.lock("boleto:42").wait(wait);
@@ -145,7 +145,7 @@ fn d14_a_nested_call_waits_no_longer_than_its_wait() {
 /// Under a lock of a and b, one call takes a and then b, and another one b and then a: one of them is refused and the other goes on, whether
 /// they have a `wait` or not.
 #[test]
-fn d14_nested_calls_in_opposite_orders_end() {
+fn nested_calls_in_opposite_orders_end() {
     alone(async |locks| {
         for wait in [None, Some(Duration::from_millis(100))] {
             let lock = |key| {
@@ -176,7 +176,7 @@ fn d14_nested_calls_in_opposite_orders_end() {
 
 /// The same if the second call takes both keys at once: it has a, and waits for b.
 #[test]
-fn d14_a_nested_call_with_several_keys_is_part_of_a_deadlock() {
+fn a_nested_call_with_several_keys_is_part_of_a_deadlock() {
     alone(async |locks| {
         let one_by_one = locks.lock("b").run(async {
             tokio::task::yield_now().await;
@@ -195,7 +195,7 @@ fn d14_a_nested_call_with_several_keys_is_part_of_a_deadlock() {
 
 /// A guard can't be had twice: its holder would wait for itself.
 #[test]
-fn b83_a_guard_inside_of_its_own_body_is_a_self_deadlock() {
+fn a_guard_inside_of_its_own_body_is_a_self_deadlock() {
     alone(async |locks| {
         let start = std::time::Instant::now();
         let body = async { locks.lock("boleto:42").acquire().await };

@@ -1,4 +1,4 @@
-//! B82: whichever way a function is called, it takes its lock.
+//! Whichever way a function is called, it takes its lock.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -39,17 +39,17 @@ impl Dynamic for Service {
 }
 
 #[test]
-fn b82_by_name() {
+fn by_name() {
     case(async { assert_eq!(pay(1).await.unwrap(), 1) });
 }
 
 #[test]
-fn b82_through_self() {
+fn through_self() {
     case(async { assert_eq!(Service.through_self().await.unwrap(), 1) });
 }
 
 #[test]
-fn b82_through_a_trait_object() {
+fn through_a_trait_object() {
     case(async {
         let dynamic: &dyn Dynamic = &Service;
         assert_eq!(dynamic.pay(1).await.unwrap(), 1);
@@ -57,7 +57,7 @@ fn b82_through_a_trait_object() {
 }
 
 #[test]
-fn b82_through_a_function_pointer() {
+fn through_a_function_pointer() {
     case(async {
         let pointer: fn(u64) -> _ = pay;
         assert_eq!(pointer(1).await.unwrap(), 1);
@@ -65,7 +65,7 @@ fn b82_through_a_function_pointer() {
 }
 
 #[test]
-fn b82_handed_to_a_generic() {
+fn handed_to_a_generic() {
     async fn call<F: Future<Output = Answer>>(function: impl Fn(u64) -> F) -> Answer {
         function(1).await
     }
@@ -76,7 +76,7 @@ fn b82_handed_to_a_generic() {
 }
 
 #[test]
-fn b82_through_an_async_closure() {
+fn through_an_async_closure() {
     case(async {
         let closure = async |id| pay(id).await;
         assert_eq!(closure(1).await.unwrap(), 1);
@@ -84,7 +84,7 @@ fn b82_through_an_async_closure() {
 }
 
 #[test]
-fn b82_boxed() {
+fn boxed() {
     case(async {
         let boxed: Pin<Box<dyn Future<Output = Answer> + Send>> = Box::pin(pay(1));
         assert_eq!(boxed.await.unwrap(), 1);
@@ -92,7 +92,7 @@ fn b82_boxed() {
 }
 
 #[test]
-fn b82_spawned() {
+fn spawned() {
     case(async {
         let call = here().scope(pay(1));
         let task = tokio::spawn(locks().scope(call));
@@ -101,7 +101,7 @@ fn b82_spawned() {
 }
 
 #[test]
-fn b82_from_another_module() {
+fn from_another_module() {
     mod inner {
         pub(super) async fn through_a_path() -> super::Answer {
             super::pay(1).await
@@ -111,7 +111,7 @@ fn b82_from_another_module() {
 }
 
 #[test]
-fn b82_recursion() {
+fn recursion() {
     #[distributed_lock(key = "down:<n>")]
     async fn down(n: u64) -> Answer {
         refused(&format!("down:{n}")).await;
@@ -124,7 +124,7 @@ fn b82_recursion() {
 }
 
 #[test]
-fn b82_recursion_of_a_method() {
+fn recursion_of_a_method() {
     struct Tree(Vec<Tree>);
 
     impl Tree {
@@ -145,7 +145,7 @@ fn b82_recursion_of_a_method() {
 }
 
 #[test]
-fn b82_two_that_call_each_other() {
+fn two_that_call_each_other() {
     #[distributed_lock(key = "even:<n>")]
     async fn even(n: u64) -> Result<bool, LockError> {
         refused(&format!("even:{n}")).await;

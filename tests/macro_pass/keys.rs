@@ -161,7 +161,7 @@ impl<const N: usize> Shard<N> {
 
 /// Of the function, of the `impl` around it, and of the module.
 #[test]
-fn d25_constants() {
+fn constants() {
     #[distributed_lock(key = "shard:<S>:<other>:<N>")]
     async fn locked<const S: u8, const N: bool>(other: u8) -> Result<u8, LockError> {
         refused("shard:1:2:true").await;

@@ -241,7 +241,7 @@ enum Single {
 
 /// A path in a pattern looks like a binding.
 #[test]
-fn d25_unit_structs_constants_and_variants() {
+fn unit_structs_constants_and_variants() {
     use Kind::{One, Two};
     use Single::Same;
 

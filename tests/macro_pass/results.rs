@@ -276,7 +276,7 @@ fn own_type_by_trait() {
 
 /// A leader's loop: it ends with the process, and so does its `or_else`.
 #[test]
-fn d25_never() {
+fn never() {
     fn give_up(error: LockError) -> ! {
         std::panic::panic_any(error.is_busy())
     }

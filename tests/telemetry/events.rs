@@ -256,7 +256,7 @@ async fn a_hook_that_panics_harms_no_lock() {
 
 /// A refused release reports its reason at once. The message for a guard that reaches its cap doesn't mention a function.
 #[tokio::test]
-async fn d23_a_refused_release_and_a_guard_at_its_cap() {
+async fn a_refused_release_and_a_guard_at_its_cap() {
     let server = RedisServer::start();
     let (locks, raw) = (server.manager(), server.raw());
     let guard = locks.lock("events:refused").acquire().await.unwrap();

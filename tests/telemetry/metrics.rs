@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use lockruntime::{LockManager, OnLost};
-use tests::{RedisServer, meters, timing, wire};
+use tests::calls::variant;
+use tests::{RedisServer, meters, tidy, timing, wire};
 
 const DOCS: &str = include_str!("../../lockruntime/src/docs/operating.md");
 const DASHBOARD: &str = include_str!("../../examples/ops/grafana-dashboard.json");
@@ -188,4 +189,77 @@ async fn what_is_locked_by_hand_is_counted_by_its_template() {
         meters::value("lockruntime_hold_seconds_count", &[label]),
         1.0
     );
+}
+
+/// A thousand refusals, a thousand timeouts and a thousand successful calls cause no warning, but one lost lock does. The metrics count all
+/// of them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn contention_is_counted_and_causes_no_warning() {
+    const TIMES: u32 = 1_000;
+    meters::count();
+    let server = RedisServer::start();
+    let locks = server.manager();
+    let template = "counted_calls:<n>";
+    let by = format!("template=\"{template}\"");
+    let guard = locks
+        .lock("counted_calls:held")
+        .template(template)
+        .acquire()
+        .await
+        .unwrap();
+    for _ in 0..TIMES {
+        let busy = locks
+            .lock("counted_calls:held")
+            .template(template)
+            .try_acquire()
+            .await
+            .unwrap_err();
+        assert_eq!(variant(&busy), "Busy");
+    }
+    let waits = (0..TIMES).map(|_| {
+        locks
+            .lock("counted_calls:held")
+            .template(template)
+            .wait(timing::millis(1))
+            .acquire()
+    });
+    for wait in futures_util::future::join_all(waits).await {
+        // with so many callers, some may get no reply within such a short wait
+        let error = wait.unwrap_err();
+        assert!(error.is_busy() || variant(&error) == "Backend", "{error}");
+    }
+    for _ in 0..TIMES {
+        locks
+            .lock("counted_calls:good")
+            .template(template)
+            .acquire()
+            .await
+            .unwrap()
+            .release()
+            .await
+            .unwrap();
+    }
+    server
+        .raw()
+        .run::<()>(&["DEL", &wire::record("counted_calls:held")]);
+    timing::soon("the loss is noticed", guard.lost()).await;
+    drop(guard);
+
+    let refused = |reason: &str| meters::value("lockruntime_refused_total", &[&by, reason]);
+    let times = f64::from(TIMES);
+    assert_eq!(refused("reason=\"busy\""), times);
+    assert_eq!(
+        refused("reason=\"wait_timed_out\"") + refused("reason=\"failed\""),
+        times
+    );
+    assert_eq!(
+        meters::value("lockruntime_wait_seconds_count", &[&by]),
+        times + 1.0
+    );
+    assert_eq!(
+        meters::value("lockruntime_hold_seconds_count", &[&by]),
+        times
+    );
+    assert_eq!(meters::value("lockruntime_lost_total", &[&by]), 1.0);
+    tidy::end(&server, "counted_calls", timing::lease(), 1).await;
 }

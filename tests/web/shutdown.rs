@@ -193,17 +193,17 @@ macro_rules! over {
                 const PROGRAM: &str = env!($program);
 
                 #[tokio::test(flavor = "multi_thread")]
-                async fn b98_shutdown_in_order() {
+                async fn a_shutdown_refuses_waiters_and_lets_bodies_finish() {
                     super::stops_in_order(PROGRAM).await;
                 }
 
                 #[tokio::test(flavor = "multi_thread")]
-                async fn b98_shutdown_stops_long_bodies() {
+                async fn a_shutdown_stops_long_bodies() {
                     super::stops_long_bodies(PROGRAM).await;
                 }
 
                 #[tokio::test(flavor = "multi_thread")]
-                async fn b98_shutdown_with_a_hanging_redis() {
+                async fn a_shutdown_ends_although_redis_hangs() {
                     super::stops_with_a_hanging_redis(PROGRAM).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! B92: a lease has a number and a unit, and is neither too short nor too long.
+//! A lease has a number and a unit, and is neither too short nor too long.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B92: a number without a unit is no duration.
+//! A number without a unit is no duration.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B85: a function that only starts asynchronous work would release the lock at once.
+//! A function that only starts asynchronous work would release the lock at once.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

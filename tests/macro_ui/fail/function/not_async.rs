@@ -1,4 +1,4 @@
-//! B85: only an async function waits.
+//! Only an async function waits.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B85: the lock would end before the future starts.
+//! The lock would end before the future starts.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B26: fields end where an `Option` begins.
+//! Fields end where an `Option` begins.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B26: a type parameter needs a `Display` to stand in a key.
+//! A type parameter needs a `Display` to stand in a key.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B26: a value that may be missing has no `Display`; it is taken apart before the call.
+//! A value that may be missing has no `Display`; it is taken apart before the call.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B81: an alias is judged by what it stands for.
+//! An alias is judged by what it stands for.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B81: a type parameter as error needs its bound.
+//! A type parameter as error needs its bound.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

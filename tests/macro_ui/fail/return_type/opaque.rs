@@ -1,4 +1,4 @@
-//! B81: an opaque type is judged by what it is.
+//! An opaque type is judged by what it is.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B81: an `Option` or a plain value has no room for a refusal.
+//! An `Option` or a plain value has no room for a refusal.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

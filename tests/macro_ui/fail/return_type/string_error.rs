@@ -1,4 +1,4 @@
-//! B81: an error type of the standard library's needs a `Result` of another type.
+//! An error type of the standard library's needs a `Result` of another type.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

@@ -1,4 +1,4 @@
-//! B81: the return type of a boxed method is judged as well.
+//! The return type of a boxed method is judged as well.
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock};

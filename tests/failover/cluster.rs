@@ -1,4 +1,4 @@
-//! Faults in a cluster.
+//! A cluster: its slots, its redirections, and a master that is unreachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -19,16 +19,16 @@ async fn end(cluster: &Cluster, id: &str, warnings: usize) {
 /// One of three masters is unreachable for two leases. Locks on the other masters are kept, and functions with locks on this one are
 /// stopped before their leases end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b09_one_bad_node_starves_all_renewals() {
+async fn an_unreachable_master_does_not_delay_the_renewals_on_others() {
     let count = timing::times(60, 300);
     let lease = timing::millis(1_500);
     let cluster = Cluster::start();
     let network = Network::to_cluster(&cluster);
     let locks = manager_builder(&network.url()).build().unwrap();
-    let blocked = cluster.master_of("boleto:b09");
+    let blocked = cluster.master_of("boleto:one-unreachable");
     let mut guards: Vec<(LockGuard, bool)> = Vec::new();
     for number in 0..count {
-        let key = format!("boleto:b09:{number}");
+        let key = format!("boleto:one-unreachable:{number}");
         let guard = locks.lock(&key).lease(lease).acquire().await.unwrap();
         guards.push((guard, cluster.master_of(&key) == blocked));
     }
@@ -54,11 +54,11 @@ async fn b09_one_bad_node_starves_all_renewals() {
             guard.release().await.unwrap();
         }
     }
-    let again = locks.lock("boleto:b09").acquire();
+    let again = locks.lock("boleto:one-unreachable").acquire();
     let again = timing::soon("it is back", again).await.unwrap();
     again.release().await.unwrap();
     timing::soon("it shuts down", locks.shutdown(timing::timeout())).await;
-    end(&cluster, "boleto:b09", theirs).await;
+    end(&cluster, "boleto:one-unreachable", theirs).await;
 }
 
 fn odd_names() -> Vec<String> {
@@ -74,9 +74,9 @@ fn odd_names() -> Vec<String> {
         "\u{1f512}",
         "\u{5de}\u{5e4}\u{5ea}\u{5d7}",
     ]
-    .map(|name| format!("boleto:b29:{name}"))
+    .map(|name| format!("boleto:odd-names:{name}"))
     .into();
-    names.push(format!("boleto:b29:{}", " ".repeat(1_024)));
+    names.push(format!("boleto:odd-names:{}", " ".repeat(1_024)));
     names
 }
 
@@ -110,7 +110,7 @@ async fn lifecycle(locks: LockManager, key: String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b29_braces_control_or_odd_characters() {
+async fn keys_may_have_braces_and_control_characters() {
     let cluster = Cluster::start();
     let locks = cluster.manager();
     let mut lives = JoinSet::new();
@@ -129,7 +129,7 @@ async fn b29_braces_control_or_odd_characters() {
         assert_eq!(record["key"], key.as_str());
         guard.release().await.unwrap();
     }
-    end(&cluster, "boleto:b29", 0).await;
+    end(&cluster, "boleto:odd-names", 0).await;
 }
 
 /// The keys that a call of a script declares.
@@ -144,7 +144,7 @@ fn declared(seen: &Seen) -> Option<Vec<&str>> {
 
 /// For all operations, the keys of a call are in one slot, and no script uses a key that its call didn't declare.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b33_crossslot() {
+async fn a_script_declares_all_its_keys_and_they_are_in_one_slot() {
     let cluster = Cluster::start();
     let masters: Vec<&RedisServer> = cluster.servers().iter().take(3).collect();
     let monitors: Vec<Monitor> = masters.iter().map(|master| master.monitor()).collect();
@@ -152,11 +152,17 @@ async fn b33_crossslot() {
     let locks = cluster.manager();
     let mut lives = JoinSet::new();
     for number in 0..6 {
-        lives.spawn(lifecycle(locks.clone(), format!("boleto:b33:{number}")));
+        lives.spawn(lifecycle(
+            locks.clone(),
+            format!("boleto:one-slot:{number}"),
+        ));
     }
     timing::soon("all lived", lives.join_all()).await;
-    let waits = locks.lock("boleto:b33").acquire().await.unwrap();
-    let late = locks.lock("boleto:b33").wait(timing::millis(200)).acquire();
+    let waits = locks.lock("boleto:one-slot").acquire().await.unwrap();
+    let late = locks
+        .lock("boleto:one-slot")
+        .wait(timing::millis(200))
+        .acquire();
     late.await.map(drop).unwrap_err();
     waits.release().await.unwrap();
     let raw = masters.first().unwrap().raw();
@@ -183,12 +189,12 @@ async fn b33_crossslot() {
         }
     }
     assert!(calls > 60, "only {calls}");
-    end(&cluster, "boleto:b33", 0).await;
+    end(&cluster, "boleto:one-slot", 0).await;
 }
 
 /// Scripts only use the keys in `KEYS`, on every topology.
 #[test]
-fn b106_undeclared_keys_in_scripts() {
+fn no_script_knows_the_name_of_a_key() {
     let folder = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../lockruntime/src/backend/redis/scripts"
@@ -236,7 +242,7 @@ fn b106_undeclared_keys_in_scripts() {
 /// Each master is replaced in turn, while the map of slots can't be read for two seconds. Calls don't follow more redirections than
 /// necessary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b66_redirect_storm() {
+async fn a_failover_without_a_map_of_slots_causes_few_redirections() {
     let (holders, waiters) = (timing::times(10, 50), timing::times(20, 100));
     let cluster = Cluster::start();
     let network = Network::to_cluster(&cluster);
@@ -244,7 +250,7 @@ async fn b66_redirect_storm() {
     let lease = timing::millis(6_000);
     let mut guards = BTreeMap::new();
     for number in 0..holders {
-        let key = format!("boleto:b66:{number}");
+        let key = format!("boleto:few-redirections:{number}");
         let guard = locks.lock(&key).lease(lease).acquire().await.unwrap();
         guards.insert(key, guard);
     }
@@ -290,7 +296,7 @@ async fn b66_redirect_storm() {
     }
     timing::soon("all had their turn", waiting.join_all()).await;
     timing::soon("it shuts down", locks.shutdown(timing::timeout())).await;
-    end(&cluster, "boleto:b66", 0).await;
+    end(&cluster, "boleto:few-redirections", 0).await;
 }
 
 /// Handoff messages reach a subscriber on another server, and a new subscriber if that server fails.

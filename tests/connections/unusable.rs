@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use lockruntime::{BackendErrorKind, LockError, LockManager};
+use tests::calls::{count_in_turn, count_or_not};
 use tests::server::{Port, Settings, lock_url, manager_builder};
 use tests::{RedisServer, logs, timing, wire};
-
-use super::{count_in_turn, count_or_not};
 
 /// The errors of both modes. Checks that the function didn't run.
 async fn refused(manager: &LockManager, id: &str) -> [LockError; 2] {

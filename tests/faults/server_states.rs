@@ -19,7 +19,7 @@ async fn hangs_no_longer_than_its_limit(what: &str, address: &str) {
     let ran = AtomicBool::new(false);
     let start = Instant::now();
     let call = locks
-        .lock("boleto:b52")
+        .lock("boleto:server-down")
         .wait(wait)
         .run(async { ran.store(true, Ordering::SeqCst) });
     let error = timing::soon("the call returns", call).await.unwrap_err();
@@ -41,7 +41,11 @@ async fn hangs_no_longer_than_its_limit(what: &str, address: &str) {
     assert!(!ran.load(Ordering::SeqCst), "{what}: the body ran");
     // a call in reject mode doesn't wait either
     let start = Instant::now();
-    let reject = locks.lock("boleto:b52").try_acquire().await.unwrap_err();
+    let reject = locks
+        .lock("boleto:server-down")
+        .try_acquire()
+        .await
+        .unwrap_err();
     assert!(
         matches!(reject, LockError::Backend { .. }),
         "{what}: {reject:?}"
@@ -50,7 +54,7 @@ async fn hangs_no_longer_than_its_limit(what: &str, address: &str) {
 }
 
 #[tokio::test]
-async fn b52_hang_when_redis_is_down() {
+async fn a_call_ends_with_its_wait_if_the_server_is_down() {
     let closed = Port::claim();
     let closed = (format!("127.0.0.1:{}", closed.number()), closed);
     let open = Port::claim();
@@ -84,7 +88,7 @@ async fn b52_hang_when_redis_is_down() {
 /// Scripts are flushed all the time under load. Callers don't notice, no lock is lost, and a script is only sent again if the server lost
 /// it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b55_script_cache_lost() {
+async fn flushed_scripts_are_sent_again_and_fail_no_call() {
     const CALLERS: usize = 8;
     /// acquire, renew, release, withdraw
     const SCRIPTS: u64 = 4;
@@ -108,7 +112,11 @@ async fn b55_script_cache_lost() {
                     timing::pass(timing::micros(300)).await;
                     inside.store(false, Ordering::SeqCst);
                 };
-                locks.lock("boleto:b55").run(body).await.unwrap();
+                locks
+                    .lock("boleto:scripts-flushed")
+                    .run(body)
+                    .await
+                    .unwrap();
                 calls.fetch_add(1, Ordering::Relaxed);
             }
         });
@@ -118,7 +126,9 @@ async fn b55_script_cache_lost() {
         let locks = managers[0].clone();
         tokio::spawn(async move {
             let body = timing::past(stop);
-            let lock = locks.lock("boleto:b55-held").lease(timing::short_lease());
+            let lock = locks
+                .lock("boleto:scripts-flushed-held")
+                .lease(timing::short_lease());
             lock.run(body).await
         })
     };
@@ -142,20 +152,20 @@ async fn b55_script_cache_lost() {
         sent >= flushes && sent <= most,
         "{sent} for {flushes} flushes"
     );
-    tidy::end(&server, "boleto:b55", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:scripts-flushed", timing::lease(), 0).await;
 }
 
 /// The server restarts without data. The old holder is stopped as soon as its process has reconnected, and the next holder has a greater
 /// token. Both functions may only run at the same time until the old process has reconnected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b57_redis_restarts_empty() {
+async fn a_holder_is_stopped_when_its_server_restarts_without_data() {
     for protocol in [3, 2] {
         restarts_empty(protocol).await;
     }
 }
 
 async fn restarts_empty(protocol: u32) {
-    let key = &*format!("boleto:b57-{protocol}");
+    let key = &*format!("boleto:restarts-empty-{protocol}");
     let lease = timing::millis(9_000);
     let mut server = RedisServer::start();
     let build = || {
@@ -223,8 +233,8 @@ async fn restarts_empty(protocol: u32) {
 /// A server without free memory evicts the lock. The holder is stopped at its next renewal with an error that mentions eviction, and the
 /// next token is greater. The memory policy causes a warning at the start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b60_lock_key_evicted() {
-    let key = "boleto:b60";
+async fn an_evicted_lock_is_reported_as_such() {
+    let key = "boleto:no-memory";
     let server = RedisServer::with(
         Settings::default()
             .line("maxmemory 3mb")

@@ -1,19 +1,14 @@
-//! Lost locks.
+//! Locks that are lost, or released twice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use lockruntime::{LockError, LossReason};
-use tests::fault::{Flow, Proxy};
-use tests::history::What;
-use tests::process::{Api, Body, Holder, Setup};
-use tests::register::Register;
+use tests::fault::{Close, Flow, Proxy};
 use tests::server::{Raw, Seen};
 use tests::wire::Verb;
-use tests::{RedisServer, check, tidy, timing, wire};
-
-use super::HOLDER;
+use tests::{RedisServer, tidy, timing, wire};
 
 /// The end of the old holder.
 #[derive(Clone, Copy, Debug)]
@@ -26,12 +21,12 @@ enum End {
 
 /// An operator deletes the key, and another caller acquires it. However the old holder ends, the new holder keeps its lock.
 #[tokio::test]
-async fn b04_releases_anothers_lock() {
+async fn an_old_holder_never_releases_the_lock_of_a_new_one() {
     let server = RedisServer::start();
     let (old, new, raw) = (server.manager(), server.manager(), server.raw());
     let monitor = server.monitor();
     for end in [End::Value, End::Error, End::Panic, End::Cancelled] {
-        let key = format!("boleto:b04-{end:?}");
+        let key = format!("boleto:old-holder-{end:?}");
         let record = wire::record(&key);
         let (begin, begun) = tokio::sync::oneshot::channel();
         let (finish, finished) = tokio::sync::oneshot::channel::<()>();
@@ -92,27 +87,27 @@ async fn b04_releases_anothers_lock() {
         assert!(guard.is_held());
         guard.release().await.unwrap();
     }
-    tidy::end(&server, "boleto:b04", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:old-holder", timing::lease(), 0).await;
 }
 
 /// The same while the old holder still runs. It notices with its next renewal, which doesn't affect the new holder.
 #[tokio::test]
-async fn b04_a_running_holder_is_notified() {
+async fn a_holder_learns_with_its_next_renewal_that_its_lock_was_taken() {
     let server = RedisServer::start();
     let (old, new, raw) = (server.manager(), server.manager(), server.raw());
-    let record = wire::record("boleto:running-b04");
+    let record = wire::record("boleto:running-old-holder");
     let (begin, begun) = tokio::sync::oneshot::channel();
     let call = tokio::spawn(async move {
         let body = async {
             begin.send(()).unwrap();
             std::future::pending::<()>().await;
         };
-        old.lock("boleto:running-b04").run(body).await
+        old.lock("boleto:running-old-holder").run(body).await
     });
     begun.await.unwrap();
     raw.run::<()>(&["DEL", &record]);
     let guard = new
-        .lock("boleto:running-b04")
+        .lock("boleto:running-old-holder")
         .lease(timing::long_lease())
         .acquire()
         .await
@@ -140,12 +135,12 @@ async fn b04_a_running_holder_is_notified() {
     );
     assert_eq!(raw.run::<String>(&["GET", &record]), before);
     guard.release().await.unwrap();
-    tidy::end(&server, "boleto:running-b04", timing::lease(), 1).await;
+    tidy::end(&server, "boleto:running-old-holder", timing::lease(), 1).await;
 }
 
 /// Renewals arrive two leases late, after somebody else has held and released the lock. They don't create the lock again.
 #[tokio::test]
-async fn b06_renewal_revives_a_lost_lock() {
+async fn a_late_renewal_does_not_revive_a_lost_lock() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let (far, near, raw) = (
@@ -155,7 +150,7 @@ async fn b06_renewal_revives_a_lost_lock() {
     );
     let monitor = server.monitor();
     let start = monitor.mark();
-    let record = wire::record("boleto:b06");
+    let record = wire::record("boleto:late-renewal");
     let ticks = Arc::new(AtomicU64::new(0));
     let call = tokio::spawn({
         let ticks = Arc::clone(&ticks);
@@ -166,17 +161,20 @@ async fn b06_renewal_revives_a_lost_lock() {
                     timing::pass(timing::millis(1)).await;
                 }
             };
-            far.lock("boleto:b06").run(body).await.map(|(): ()| ())
+            far.lock("boleto:late-renewal")
+                .run(body)
+                .await
+                .map(|(): ()| ())
         }
     });
     // the server must know the script, or the late call would do nothing anyway
-    let renewed = || wire::renewals(&monitor.since(start), "boleto:b06") > 0;
+    let renewed = || wire::renewals(&monitor.since(start), "boleto:late-renewal") > 0;
     timing::until("the lock is renewed", timing::timeout(), renewed).await;
     proxy.flow(Flow::Hold, Flow::Pass);
     let held = Instant::now();
     // when this call gets the lock, the first function must have ended
     let at_entry = near
-        .lock("boleto:b06")
+        .lock("boleto:late-renewal")
         .run(async { ticks.load(Ordering::SeqCst) })
         .await
         .unwrap();
@@ -204,57 +202,20 @@ async fn b06_renewal_revives_a_lost_lock() {
         "a late renewal created {record}: {late:?}"
     );
     assert!(!raw.has(&record));
-    tidy::end(&server, "boleto:b06", timing::lease(), 1).await;
-}
-
-/// During a partition that silently drops everything, the old function ends before the new one begins. Its call returns an error within a
-/// lease.
-#[tokio::test]
-async fn b14_holder_not_notified_of_the_loss() {
-    let (server, register) = (RedisServer::start(), Register::start());
-    let proxy = Proxy::before(&server.address());
-    let lease = timing::crash_lease();
-    let near = Setup::new(&server, &register).lease(lease);
-    let mut first = Holder::start(HOLDER, &near.clone().through(&server, &proxy.address()));
-    let mut second = Holder::start(HOLDER, &near);
-    first.call("first", "b14", Api::Queue, Body::UntilFinish);
-    let (_, token) = first.entered("first");
-    second.call("second", "b14", Api::Queue, Body::For(timing::short_body()));
-    timing::pass(timing::millis(300)).await;
-    proxy.black_hole();
-    let cut = Instant::now();
-    let error = first.returned("first");
-    assert!(error.starts_with("Lost: "), "{error}");
-    assert!(
-        cut.elapsed() <= lease + timing::moment(),
-        "notified after {:?}",
-        cut.elapsed()
-    );
-    let (_, next) = second.entered("second");
-    assert_eq!(second.returned("second"), "");
-
-    let events = register.events();
-    check::assert_exclusive(&events);
-    let last = events.iter().rfind(|event| event.token == token).unwrap();
-    let entered = events
-        .iter()
-        .find(|event| event.token == next && event.what == What::Entered)
-        .unwrap();
-    assert!(
-        last.at < entered.at,
-        "the first body was alive {:?} after the second began",
-        last.at - entered.at
-    );
-    tidy::end(&server, "boleto:b14", lease, 0).await;
+    tidy::end(&server, "boleto:late-renewal", timing::lease(), 1).await;
 }
 
 /// The server is paused. After half a lease, the lock is kept. After one and a half leases, the function is stopped before the server
 /// continues, and late replies don't change that.
 #[tokio::test]
-async fn b71_server_slow_or_blocked() {
+async fn a_lock_outlives_a_short_pause_of_its_server_but_no_long_one() {
     let mut server = RedisServer::start();
     let (manager, lease) = (server.manager(), timing::lease());
-    let guard = manager.lock("boleto:b71").acquire().await.unwrap();
+    let guard = manager
+        .lock("boleto:server-paused")
+        .acquire()
+        .await
+        .unwrap();
     server.pause();
     timing::pass(lease / 2).await;
     assert!(guard.is_held());
@@ -274,7 +235,11 @@ async fn b71_server_slow_or_blocked() {
                     timing::pass(timing::millis(1)).await;
                 }
             };
-            manager.lock("boleto:b71").run(body).await.map(|(): ()| ())
+            manager
+                .lock("boleto:server-paused")
+                .run(body)
+                .await
+                .map(|(): ()| ())
         }
     });
     timing::until("the body runs", timing::timeout(), || {
@@ -295,9 +260,9 @@ async fn b71_server_slow_or_blocked() {
     let ended = ticks.load(Ordering::SeqCst);
     timing::pass((lease * 3 / 2).saturating_sub(start.elapsed())).await;
     server.resume();
-    assert_free_for_good(&server.raw(), "boleto:b71").await;
+    assert_free_for_good(&server.raw(), "boleto:server-paused").await;
     assert_eq!(ticks.load(Ordering::SeqCst), ended);
-    tidy::end(&server, "boleto:b71", lease, 1).await;
+    tidy::end(&server, "boleto:server-paused", lease, 1).await;
 }
 
 /// Waits until the key is gone, and checks that it doesn't come back within a lease.
@@ -309,4 +274,129 @@ async fn assert_free_for_good(raw: &Raw, key: &str) {
         assert!(!raw.has(&record), "{record} came back");
         timing::pass(timing::tick()).await;
     }
+}
+
+/// However a lock was lost or dropped, the same key can be locked again at once: by the same task, another task, or another runtime.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_can_be_locked_again_however_its_lock_ended() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let (manager, raw) = (server.manager_at(&proxy.address()), server.raw());
+    let record = wire::record("boleto:locked-again");
+    for loss in ["deleted", "expired", "release failed"] {
+        for api in ["same task", "another task", "another runtime"] {
+            let guard = manager.lock("boleto:locked-again").acquire().await.unwrap();
+            match loss {
+                "deleted" => {
+                    raw.run::<()>(&["DEL", &record]);
+                    timing::soon("the loss is reported", guard.lost()).await;
+                }
+                "expired" => {
+                    proxy.black_hole();
+                    timing::soon("the loss is reported", guard.lost()).await;
+                    timing::until("the server's lease ends", timing::timeout(), || {
+                        !raw.has(&record)
+                    })
+                    .await;
+                    proxy.heal();
+                }
+                _ => {
+                    let release = |request: &_| Verb::of(request) == Some(Verb::Release);
+                    let mut lost = proxy.swallow_request(release, Some(Close::Reset));
+                    // the guard is dropped, and its first release is lost
+                    drop(guard);
+                    timing::soon("the release is lost", lost.sprung()).await;
+                }
+            }
+            let again = {
+                let manager = manager.clone();
+                async move {
+                    let start = Instant::now();
+                    let guard = manager.lock("boleto:locked-again").acquire().await.unwrap();
+                    guard.release().await.unwrap();
+                    start.elapsed()
+                }
+            };
+            let took = match api {
+                "same task" => again.await,
+                "another task" => tokio::spawn(again).await.unwrap(),
+                _ => std::thread::spawn(|| {
+                    let runtime = tokio::runtime::Builder::new_current_thread();
+                    { runtime }.build().unwrap().block_on(again)
+                })
+                .join()
+                .unwrap(),
+            };
+            // includes the time for a new connection, and for the second attempt of a release
+            let bound = timing::moment() * 2;
+            assert!(took < bound, "{loss}, {api}: {took:?}");
+        }
+    }
+    tidy::end(&server, "boleto:locked-again", timing::lease(), 6).await;
+}
+
+/// A lock is released twice, in every possible way, with a new owner in between. Only one command is sent, and the new owner keeps the
+/// lock.
+#[tokio::test]
+async fn a_second_release_leaves_the_new_holder_alone() {
+    let server = RedisServer::start();
+    let (manager, other) = (server.manager(), server.manager());
+    let (raw, monitor) = (server.raw(), server.monitor());
+    let record = wire::record("boleto:released-twice");
+    for ending in [
+        "release, drop",
+        "twice",
+        "dropped while releasing",
+        "in the body",
+    ] {
+        let start = monitor.mark();
+        let lock = manager.lock("boleto:released-twice");
+        let guard = match ending {
+            "in the body" => {
+                let body = async {
+                    let held_lock = lockruntime::current().unwrap();
+                    held_lock.release().await.unwrap();
+                    other.lock("boleto:released-twice").acquire().await.unwrap()
+                };
+                lock.run(body).await.unwrap()
+            }
+            "dropped while releasing" => {
+                let guard = lock.acquire().await.unwrap();
+                let held_lock = guard.held_lock();
+                {
+                    let mut releasing = std::pin::pin!(guard.release());
+                    // the release is sent, but has no reply yet
+                    let first = std::future::poll_fn(|context| {
+                        std::task::Poll::Ready(releasing.as_mut().poll(context))
+                    });
+                    assert!(first.await.is_pending());
+                }
+                let next = other.lock("boleto:released-twice").acquire().await.unwrap();
+                held_lock.release().await.unwrap();
+                next
+            }
+            ending => {
+                let guard = lock.acquire().await.unwrap();
+                let held_lock = guard.held_lock();
+                if ending == "twice" {
+                    guard.release().await.unwrap();
+                } else {
+                    held_lock.release().await.unwrap();
+                    drop(guard);
+                }
+                let next = other.lock("boleto:released-twice").acquire().await.unwrap();
+                held_lock.release().await.unwrap();
+                next
+            }
+        };
+        let before: String = raw.run(&["GET", &record]);
+        assert!(guard.is_held(), "{ending}");
+        assert_eq!(wire::owner_of(&before).0, guard.owner_token().to_string());
+        let releases = wire::executed(&monitor.since(start), Verb::Release);
+        // if the caller drops its release, the watchdog's thread may send it once more; that doesn't affect the new owner
+        let most = 1 + usize::from(ending == "dropped while releasing");
+        assert!((1..=most).contains(&releases), "{ending}: {releases}");
+        guard.release().await.unwrap();
+    }
+    tidy::end(&server, "boleto:released-twice", timing::lease(), 0).await;
 }

@@ -1,28 +1,30 @@
-//! The results of calls. A function never runs without its lock.
+//! What a call returns when something fails. A function never runs without its lock.
 
 use std::any::Any;
+use std::collections::HashSet;
+use std::error::Error;
 use std::future::pending;
 use std::panic::panic_any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use lockruntime::{LockError, LockManager, distributed_lock};
+use lockruntime::{LockError, LockManager, Mode, distributed_lock};
+use tests::calls::{count_in_turn, count_or_not, variant};
 use tests::fault::Proxy;
-use tests::server::{Settings, lock_url, manager_builder};
+use tests::server::{Port, Settings, lock_url, manager_builder};
 use tests::{RedisServer, tidy, timing, wire};
-
-use super::{count_in_turn, count_or_not, variant};
 
 /// After a timeout, a refusal, without a server and without rights, there are four errors, and the function never runs.
 #[tokio::test]
-async fn b03_body_runs_without_the_lock() {
+async fn a_function_never_runs_without_its_lock() {
     let mut server =
         RedisServer::with(Settings::default().line("user poor on >word ~* &* +@connection"));
     let holder = server.manager();
     let caller = server.manager();
     let count = Arc::new(AtomicU64::new(0));
     let guard = holder
-        .lock("boleto:b03")
+        .lock("boleto:never-unlocked")
         .lease(timing::long_lease())
         .acquire()
         .await
@@ -30,13 +32,13 @@ async fn b03_body_runs_without_the_lock() {
     let mut errors = Vec::new();
     errors.push(
         caller
-            .scope(count_in_turn("b03", Arc::clone(&count)))
+            .scope(count_in_turn("never-unlocked", Arc::clone(&count)))
             .await
             .unwrap_err(),
     );
     errors.push(
         caller
-            .scope(count_or_not("b03", Arc::clone(&count)))
+            .scope(count_or_not("never-unlocked", Arc::clone(&count)))
             .await
             .unwrap_err(),
     );
@@ -45,22 +47,22 @@ async fn b03_body_runs_without_the_lock() {
         .build()
         .unwrap();
     errors.push(
-        poor.scope(count_or_not("b03", Arc::clone(&count)))
+        poor.scope(count_or_not("never-unlocked", Arc::clone(&count)))
             .await
             .unwrap_err(),
     );
     errors.push(
-        poor.scope(count_in_turn("b03", Arc::clone(&count)))
+        poor.scope(count_in_turn("never-unlocked", Arc::clone(&count)))
             .await
             .unwrap_err(),
     );
     // one warning: the poor user's missing rights
-    tidy::end(&server, "boleto:b03", timing::lease(), 1).await;
+    tidy::end(&server, "boleto:never-unlocked", timing::lease(), 1).await;
     server.kill();
     errors.push(
         timing::soon(
             "no server",
-            caller.scope(count_or_not("b03", Arc::clone(&count))),
+            caller.scope(count_or_not("never-unlocked", Arc::clone(&count))),
         )
         .await
         .unwrap_err(),
@@ -68,7 +70,7 @@ async fn b03_body_runs_without_the_lock() {
     errors.push(
         timing::soon(
             "no server",
-            caller.scope(count_in_turn("b03", Arc::clone(&count))),
+            caller.scope(count_in_turn("never-unlocked", Arc::clone(&count))),
         )
         .await
         .unwrap_err(),
@@ -110,7 +112,7 @@ enum End {
 
 /// Nine runs: the caller gets the function's result, whatever happens to the release.
 #[tokio::test]
-async fn b88_release_error_hides_the_body_result() {
+async fn a_failed_release_does_not_change_the_result() {
     for fault in [Fault::Cut, Fault::Timeout, Fault::NotOwner] {
         for end in [End::Error, End::Value, End::Panic] {
             release_fails(fault, end).await;
@@ -127,7 +129,7 @@ async fn release_fails(fault: Fault, end: End) {
         .build()
         .unwrap();
     let (other, raw) = (server.manager(), server.raw());
-    let key = format!("boleto:b88-{fault:?}-{end:?}");
+    let key = format!("boleto:failed-release-{fault:?}-{end:?}");
     let record = wire::record(&key);
     let call = tokio::spawn({
         let (proxy, key, record) = (Arc::clone(&proxy), key.clone(), record.clone());
@@ -232,11 +234,11 @@ async fn outer(id: &str, inside: Inside) -> Result<(), PayError> {
 
 /// Errors and panics are passed on unchanged, through one lock and through two nested ones, and each lock is released.
 #[tokio::test]
-async fn b89_error_or_panic_swallowed_or_changed() {
+async fn errors_and_panics_are_passed_on_unchanged() {
     let server = RedisServer::start();
     for nested in [false, true] {
         for inside in [Inside::Declines, Inside::Panics, Inside::CancelsItself] {
-            let id = format!("b89-{inside:?}-{nested}");
+            let id = format!("passed-on-{inside:?}-{nested}");
             let manager = server
                 .manager_builder()
                 .lease(timing::long_lease())
@@ -257,7 +259,7 @@ async fn b89_error_or_panic_swallowed_or_changed() {
             tidy::gone_within(&server, timing::moment()).await;
         }
     }
-    tidy::end(&server, "b89", timing::lease(), 0).await;
+    tidy::end(&server, "passed-on", timing::lease(), 0).await;
 }
 
 async fn call(
@@ -275,4 +277,84 @@ async fn call(
             }
         })
         .await
+}
+
+#[distributed_lock(key = "boleto:<id>", mode = "reject")]
+async fn without_a_manager(id: &str) -> Result<(), LockError> {
+    Ok(())
+}
+
+/// Eleven causes, from a busy lock to a missing manager, have eleven variants. Each has key and mode, and errors of the storage also have
+/// its message.
+#[tokio::test(flavor = "multi_thread")]
+async fn each_cause_has_its_own_variant() {
+    let server =
+        RedisServer::with(Settings::default().line("user poor on >word ~* &* +@connection"));
+    let locks = server.manager();
+    let key = "boleto:each-cause";
+    let mut errors = Vec::new();
+    let guard = locks.lock(key).acquire().await.unwrap();
+    errors.push(locks.lock(key).try_acquire().await.unwrap_err());
+    let wait = timing::millis(50);
+    errors.push(locks.lock(key).wait(wait).acquire().await.unwrap_err());
+    guard.release().await.unwrap();
+    let stopped = server.manager();
+    stopped.shutdown(Duration::ZERO).await;
+    errors.push(stopped.lock(key).acquire().await.unwrap_err());
+    let port = Port::claim();
+    let nowhere = lock_url("", &format!("127.0.0.1:{}", port.number()));
+    let nowhere = manager_builder(&nowhere).build().unwrap();
+    errors.push(nowhere.lock(key).try_acquire().await.unwrap_err());
+    let poor = manager_builder(&lock_url("poor:word@", &server.address()))
+        .build()
+        .unwrap();
+    errors.push(poor.lock(key).try_acquire().await.unwrap_err());
+    errors.push(locks.lock("").acquire().await.unwrap_err());
+    let short = locks.lock(key).lease(Duration::from_millis(1));
+    errors.push(short.acquire().await.unwrap_err());
+    let raw = server.raw();
+    let lost = locks.lock(key).run(async {
+        raw.run::<()>(&["DEL", &wire::record(key)]);
+        std::future::pending::<()>().await;
+    });
+    errors.push(timing::soon("the loss is noticed", lost).await.unwrap_err());
+    let capped = locks.lock(key).max_hold(timing::millis(50));
+    let capped = capped.run(std::future::pending::<()>());
+    errors.push(timing::soon("the cap ends it", capped).await.unwrap_err());
+    let nested = locks
+        .lock(key)
+        .run(async { locks.lock(key).acquire().await.map(drop) });
+    errors.push(nested.await.unwrap().unwrap_err());
+    errors.push(without_a_manager("each-cause").await.unwrap_err());
+
+    let variants: HashSet<_> = errors.iter().map(variant).collect();
+    assert_eq!(variants.len(), errors.len(), "{errors:#?}");
+    for error in &errors {
+        let whole: &(dyn Error + Send + Sync + 'static) = error;
+        let at_storage = matches!(
+            error,
+            LockError::Backend { .. } | LockError::Permission { .. }
+        );
+        assert_eq!(whole.source().is_some(), at_storage, "{error:?}");
+        let expected = if matches!(error, LockError::InvalidKey { .. }) {
+            ""
+        } else if matches!(error, LockError::NotConfigured { .. }) {
+            "boleto:<id>"
+        } else {
+            key
+        };
+        assert_eq!(error.key(), expected, "{error:?}");
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+    let modes: Vec<_> = errors.iter().map(LockError::mode).collect();
+    let (queue, reject) = (Mode::Queue, Mode::Reject);
+    assert_eq!(
+        modes,
+        [
+            reject, queue, queue, reject, reject, queue, queue, queue, queue, queue, reject
+        ]
+    );
+    // two warnings: the lost lock, and the poor user's missing rights
+    tidy::end(&server, key, timing::lease(), 2).await;
+    drop::<LockManager>(stopped);
 }

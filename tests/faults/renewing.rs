@@ -7,23 +7,22 @@ use std::time::Instant;
 
 use lockruntime::LockGuard;
 use rand::RngExt;
+use tests::calls::variant;
 use tests::fault::{Close, Proxy};
 use tests::wire::Verb;
 use tests::{RedisServer, tidy, timing, wire};
 use tokio::task::JoinSet;
 
-use super::variant;
-
 /// The connection breaks for half a lease. The lock is kept under its token, and later locks are still renewed after each third of their
 /// lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b08_watchdog_dies_after_one_error() {
+async fn renewals_go_on_after_a_broken_connection() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let lease = timing::millis(1_500);
     let (first_leases, second_leases) = if timing::is_long() { (6, 4) } else { (3, 2) };
     let (manager, monitor) = (server.manager_at(&proxy.address()), server.monitor());
-    let first = manager.lock("boleto:b08-first").lease(lease);
+    let first = manager.lock("boleto:broken-once-first").lease(lease);
     let start = Instant::now();
     let body = async {
         let held_lock = lockruntime::current().unwrap();
@@ -37,26 +36,30 @@ async fn b08_watchdog_dies_after_one_error() {
     };
     let held_lock = first.run(body).await.unwrap();
     let mark = monitor.mark();
-    let second = manager.lock("boleto:b08-second").lease(lease);
+    let second = manager.lock("boleto:broken-once-second").lease(lease);
     second
         .run(timing::pass(lease * second_leases))
         .await
         .unwrap();
-    let renewals = wire::renewals(&monitor.since(mark), "boleto:b08-second");
+    let renewals = wire::renewals(&monitor.since(mark), "boleto:broken-once-second");
     let due = 3 * second_leases as usize;
     assert!(
         (due - 3..=due + 1).contains(&renewals),
         "{renewals} in {second_leases} leases"
     );
-    let next = manager.lock("boleto:b08-first").acquire().await.unwrap();
+    let next = manager
+        .lock("boleto:broken-once-first")
+        .acquire()
+        .await
+        .unwrap();
     assert!(next.fencing_token() > held_lock.fencing_token());
     next.release().await.unwrap();
-    tidy::end(&server, "boleto:b08", lease, 0).await;
+    tidy::end(&server, "boleto:broken-once", lease, 0).await;
 }
 
 /// One process holds many locks. All are kept, no renewal is late, and there are no more renewals than necessary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b10_many_locks_in_one_process() {
+async fn one_process_keeps_a_thousand_locks() {
     let (holds, lease, leases) = if timing::is_long() {
         (20_000, timing::millis(6_000), 10)
     } else {
@@ -77,7 +80,7 @@ async fn b10_many_locks_in_one_process() {
         for number in guards.len()..(guards.len() + 500).min(holds) {
             let manager = manager.clone();
             batch.spawn(async move {
-                let key = format!("boleto:b10-{number}");
+                let key = format!("boleto:a-thousand-{number}");
                 manager.lock(&key).lease(lease).acquire().await.unwrap()
             });
         }
@@ -110,13 +113,13 @@ async fn b10_many_locks_in_one_process() {
         tidy::left_behind(&raw).is_empty()
     })
     .await;
-    tidy::end(&server, "boleto:b10-", lease, 0).await;
+    tidy::end(&server, "boleto:a-thousand-", lease, 0).await;
 }
 
 /// Ten thousand functions end in the millisecond of a renewal, whose reply is late or lost with the connection. Each call returns its value
 /// or `Lost`, never both, and nothing panics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b12_two_paths_release_a_lock_at_once() {
+async fn a_function_that_ends_during_a_renewal_returns_its_value_or_a_loss() {
     const TASKS: usize = 200;
     let rounds = if timing::is_long() { 50 } else { 10 };
     let server = RedisServer::start();
@@ -128,7 +131,7 @@ async fn b12_two_paths_release_a_lock_at_once() {
     for task in 0..TASKS {
         let (manager, values, losses) = (manager.clone(), Arc::clone(&values), Arc::clone(&losses));
         tasks.spawn(async move {
-            let key = format!("boleto:b12-{task}");
+            let key = format!("boleto:during-renewal-{task}");
             for _ in 0..rounds {
                 let off = rand::rng().random_range(0..2_000);
                 let length =
@@ -177,14 +180,14 @@ async fn b12_two_paths_release_a_lock_at_once() {
     assert_eq!(values + losses, (TASKS * rounds) as u64);
     assert!(values > losses, "{values} values, {losses} losses");
     proxy.heal();
-    let warned = tests::logs::warnings_about(&["boleto:b12"]).len();
-    tidy::end(&server, "boleto:b12", lease, warned).await;
+    let warned = tests::logs::warnings_about(&["boleto:during-renewal"]).len();
+    tidy::end(&server, "boleto:during-renewal", lease, warned).await;
 }
 
 /// Ten locks are held. One key is deleted, then one renewal times out, then the server is down for three leases. Each time only the
 /// affected calls return an error, and the process continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b16_loss_kills_the_process() {
+async fn a_loss_ends_only_the_call_that_it_concerns() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let (manager, raw) = (server.manager_at(&proxy.address()), server.raw());
@@ -193,17 +196,17 @@ async fn b16_loss_kills_the_process() {
     for number in 0..10 {
         let manager = manager.clone();
         calls.spawn(async move {
-            let key = format!("boleto:b16-{number}");
+            let key = format!("boleto:one-of-ten-{number}");
             let call = manager.lock(&key).run(pending::<()>());
             (number, call.await.unwrap_err())
         });
     }
     timing::until("all are held", timing::timeout(), || {
-        let held = |number| raw.has(&wire::record(&format!("boleto:b16-{number}")));
+        let held = |number| raw.has(&wire::record(&format!("boleto:one-of-ten-{number}")));
         (0..10).all(held)
     })
     .await;
-    raw.run::<()>(&["DEL", &wire::record("boleto:b16-3")]);
+    raw.run::<()>(&["DEL", &wire::record("boleto:one-of-ten-3")]);
     let joined = timing::soon("one call fails", calls.join_next()).await;
     let (number, error) = joined.unwrap().expect("no task ends by a panic");
     assert_eq!(number, 3);
@@ -229,16 +232,16 @@ async fn b16_loss_kills_the_process() {
     assert_eq!(left, 9);
     timing::pass((lease * 3).saturating_sub(start.elapsed())).await;
     proxy.heal();
-    let again = manager.lock("boleto:b16-3").acquire();
+    let again = manager.lock("boleto:one-of-ten-3").acquire();
     let again = timing::soon("the process goes on", again).await.unwrap();
     again.release().await.unwrap();
-    tidy::end(&server, "boleto:b16", lease, 10).await;
+    tidy::end(&server, "boleto:one-of-ten", lease, 10).await;
 }
 
 /// The key is deleted, and every reply takes 400 ms. The call returns as soon as the loss is known, and the release is repeated until the
 /// lease would have ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b17_loss_known_call_still_hangs() {
+async fn a_call_that_lost_its_lock_does_not_wait_for_the_release() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let (manager, raw, monitor) = (
@@ -256,12 +259,16 @@ async fn b17_loss_known_call_still_hangs() {
             begin.send(()).unwrap();
             pending::<()>().await;
         };
-        let error = manager.lock("boleto:b17").run(body).await.unwrap_err();
+        let error = manager
+            .lock("boleto:known-loss")
+            .run(body)
+            .await
+            .unwrap_err();
         let detected: Instant = dropped.lock().unwrap().take().unwrap();
         (error, detected.elapsed())
     });
     begun.await.unwrap();
-    raw.run::<()>(&["DEL", &wire::record("boleto:b17")]);
+    raw.run::<()>(&["DEL", &wire::record("boleto:known-loss")]);
     proxy.delay(timing::millis(200));
     let start = Instant::now();
     let (error, after) = timing::soon("the call returns", call).await.unwrap();
@@ -283,7 +290,7 @@ async fn b17_loss_known_call_still_hangs() {
     let more = verbs.iter().filter(|seen| Verb::of_seen(seen).is_some());
     assert_eq!(more.count(), 0, "it goes on after the lease");
     proxy.heal();
-    tidy::end(&server, "boleto:b17", lease, 1).await;
+    tidy::end(&server, "boleto:known-loss", lease, 1).await;
 }
 
 struct WhenDropped(Arc<std::sync::Mutex<Option<Instant>>>);
@@ -292,4 +299,73 @@ impl Drop for WhenDropped {
     fn drop(&mut self) {
         *self.0.lock().unwrap() = Some(Instant::now());
     }
+}
+
+/// Ten thousand locks are held for 0 to 5 ms, and a third of the calls is cancelled at a random moment. No key is left after its release,
+/// and at the end the watchdog sends nothing more.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watchdog_sends_nothing_after_the_last_release() {
+    const ROUNDS: usize = 10_000;
+    const TASKS: usize = 40;
+    let server = RedisServer::start();
+    let monitor = server.monitor();
+    let start = monitor.mark();
+    let lease = timing::lease();
+    let managers = [0, 1].map(|_| server.manager_builder().lease(lease).build().unwrap());
+    let mut tasks = JoinSet::new();
+    for task in 0..TASKS {
+        let (manager, raw) = (managers[task % 2].clone(), server.raw());
+        // half of the tasks use the same keys in both managers, so that there are also handoffs
+        let key = if task < TASKS / 2 {
+            format!("boleto:after-release-{}", task % 5)
+        } else {
+            format!("boleto:after-release-own-{task}")
+        };
+        tasks.spawn(async move {
+            for _ in 0..ROUNDS / TASKS {
+                let (body, cancelled, moment) = {
+                    let mut random = rand::rng();
+                    (
+                        random.random_range(0..5_000),
+                        random.random_ratio(1, 3),
+                        random.random_range(0..6_000),
+                    )
+                };
+                let call = manager.lock(&key).run(timing::pass(timing::micros(body)));
+                if cancelled {
+                    drop(tokio::time::timeout(timing::micros(moment), call).await);
+                } else {
+                    call.await.unwrap();
+                    if key.contains("own") {
+                        // this call's release is confirmed, but the release of a cancelled call before it may come later
+                        timing::until("its key is gone", timing::moment(), || {
+                            !raw.has(&wire::record(&key))
+                        })
+                        .await;
+                    }
+                }
+            }
+        });
+    }
+    timing::soon("all rounds are over", tasks.join_all()).await;
+    tidy::gone_within(&server, timing::moment()).await;
+    // the last heartbeat may still be on its way; a snapshot follows it on the same connection
+    for manager in &managers {
+        manager.snapshot("boleto:after-release-0").await.unwrap();
+    }
+    let over = monitor.mark();
+    let releases = monitor
+        .between(start, over)
+        .iter()
+        .filter(|seen| Verb::of_seen(seen) == Some(Verb::Release))
+        .count();
+    assert!(releases > ROUNDS / 3, "{releases} releases");
+    timing::pass(lease * 3).await;
+    let late: Vec<_> = monitor
+        .since(over)
+        .into_iter()
+        .filter(|seen| Verb::of_seen(seen).is_some())
+        .collect();
+    assert!(late.is_empty(), "{late:?}");
+    tidy::end(&server, "boleto:after-release", lease, 0).await;
 }

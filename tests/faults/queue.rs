@@ -1,105 +1,54 @@
 //! The order of waiters, and the cost of waiting.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use lockruntime::LockError;
+use tests::calls::variant;
+use tests::fault::Proxy;
 use tests::joined::Joined;
 use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::server::Settings;
 use tests::wire::Verb;
-use tests::{RedisServer, tidy, timing, wire};
+use tests::{RedisServer, check, history, tidy, timing, wire};
 use tokio::task::JoinSet;
 
-use super::{HOLDER, variant};
-
-/// Twenty callers in reject mode try in tight loops, while a queue is never empty. In a hundred handoffs, none of them gets the lock.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b41_newcomer_overtakes_the_queue() {
-    const HANDOFFS: u64 = 100;
-    let server = RedisServer::start();
-    let managers = [server.manager(), server.manager()];
-    let raw = server.raw();
-    let (entered, over) = (
-        Arc::new(AtomicU64::new(0)),
-        Arc::new(AtomicBool::new(false)),
-    );
-    let guard = managers[0].lock("boleto:b41").acquire().await.unwrap();
-    let mut waiters = JoinSet::new();
-    for waiter in 0..5 {
-        let (manager, entered, over) = (
-            managers[waiter % 2].clone(),
-            Arc::clone(&entered),
-            Arc::clone(&over),
-        );
-        waiters.spawn(async move {
-            while !over.load(Ordering::SeqCst) {
-                let body = async {
-                    let count = entered.fetch_add(1, Ordering::SeqCst) + 1;
-                    // from here on the queue may be empty, so the lock may be free
-                    if count >= HANDOFFS {
-                        over.store(true, Ordering::SeqCst);
-                    }
-                    // gives the others time to join the queue again
-                    timing::pass(timing::millis(2)).await;
-                };
-                manager.lock("boleto:b41").run(body).await.unwrap();
-            }
-        });
-    }
-    let queue = wire::queue("boleto:b41");
-    timing::until("all five queue", timing::timeout(), || {
-        raw.run::<u64>(&["ZCARD", &queue]) == 5
-    })
-    .await;
-    let mut bargers = JoinSet::new();
-    for barger in 0..20 {
-        let (manager, over) = (managers[barger % 2].clone(), Arc::clone(&over));
-        bargers.spawn(async move {
-            let mut refused = 0;
-            while !over.load(Ordering::SeqCst) {
-                match manager.lock("boleto:b41").try_acquire().await {
-                    Ok(guard) => {
-                        let late = over.load(Ordering::SeqCst);
-                        drop(guard);
-                        assert!(late, "a reject caller entered");
-                    }
-                    Err(error) => {
-                        assert_eq!(variant(&error), "Busy", "{error}");
-                        refused += 1;
-                    }
-                }
-            }
-            refused
-        });
-    }
-    guard.release().await.unwrap();
-    timing::soon("the handoffs are through", waiters.join_all()).await;
-    let refused: Vec<u32> = timing::soon("the others end", bargers.join_all()).await;
-    assert!(refused.iter().sum::<u32>() > 100, "{refused:?}");
-    assert!(entered.load(Ordering::SeqCst) >= HANDOFFS);
-    tidy::end(&server, "boleto:b41", timing::lease(), 0).await;
-}
+use super::HOLDER;
 
 /// The lock is free, and the first waiter in the queue is dead. The next waiter doesn't use much processor time until it gets the lock.
 #[tokio::test]
-async fn b43_busy_loop_while_not_first() {
+async fn a_waiter_behind_a_dead_one_sends_few_requests() {
     let (server, register) = (RedisServer::start(), Register::start());
     let (raw, monitor) = (server.raw(), server.monitor());
     let setup = Setup::new(&server, &register).lease(timing::long_lease());
-    let queue = wire::queue("boleto:b43");
+    let queue = wire::queue("boleto:few-requests");
     let queued = |count: u64| {
         timing::block_until("it is queued", timing::timeout(), || {
             raw.run::<u64>(&["ZCARD", &queue]) == count
         })
     };
-    let guard = server.manager().lock("boleto:b43").acquire().await.unwrap();
+    let guard = server
+        .manager()
+        .lock("boleto:few-requests")
+        .acquire()
+        .await
+        .unwrap();
     let [mut dead, mut alive] = [0, 1].map(|_| Holder::start(HOLDER, &setup));
-    dead.call("dead", "b43", Api::Queue, Body::For(timing::short_body()));
+    dead.call(
+        "dead",
+        "few-requests",
+        Api::Queue,
+        Body::For(timing::short_body()),
+    );
     queued(1);
-    alive.call("alive", "b43", Api::Queue, Body::For(timing::short_body()));
+    alive.call(
+        "alive",
+        "few-requests",
+        Api::Queue,
+        Body::For(timing::short_body()),
+    );
     queued(2);
     dead.process().kill();
     let (start, mark, busy) = (Instant::now(), monitor.mark(), alive.process().busy());
@@ -122,13 +71,13 @@ async fn b43_busy_loop_while_not_first() {
     assert!(busy <= allowed, "{busy:?} of {took:?}");
     assert_eq!(alive.returned("alive"), "");
     drop((dead, alive));
-    tidy::end(&server, "boleto:b43", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:few-requests", timing::lease(), 0).await;
 }
 
 /// Somebody has removed the expiry of a lock. Each heartbeat reports that no lease is left, but the first waiter doesn't get the lock.
 #[tokio::test]
-async fn b43_busy_loop_while_first() {
-    let (server, key) = (RedisServer::start(), "boleto:b43-first");
+async fn a_first_waiter_sends_few_heartbeats_to_a_lock_without_expiry() {
+    let (server, key) = (RedisServer::start(), "boleto:few-requests-first");
     let (locks, raw, monitor) = (server.manager(), server.raw(), server.monitor());
     let holder = locks.lock(key).lease(timing::long_lease());
     let holder = holder.acquire().await.unwrap();
@@ -147,7 +96,7 @@ async fn b43_busy_loop_while_first() {
 
 /// With five hundred waiters of five managers, a handoff costs as much as with few. Waiting costs two commands a second for each manager.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b44_thundering_herd() {
+async fn a_handoff_wakes_one_waiter_of_five_hundred() {
     const WAITERS: usize = 500;
     const HANDOFFS: usize = 100;
     let (server, joined) = (RedisServer::start(), Joined::default());
@@ -164,14 +113,18 @@ async fn b44_thundering_herd() {
             builder.build().unwrap()
         })
         .collect();
-    let guard = managers[0].lock("boleto:b44").acquire().await.unwrap();
+    let guard = managers[0]
+        .lock("boleto:one-wakes")
+        .acquire()
+        .await
+        .unwrap();
     let (entered, mut entered_by) = tokio::sync::mpsc::channel(1);
     let mut waiters = JoinSet::new();
     for waiter in 0..WAITERS {
         let (manager, entered) = (managers[waiter % 5].clone(), entered.clone());
         waiters.spawn(async move {
             let body = async { entered.send(()).await };
-            manager.lock("boleto:b44").run(body).await.unwrap()
+            manager.lock("boleto:one-wakes").run(body).await.unwrap()
         });
     }
     joined.until(WAITERS).await;
@@ -211,13 +164,13 @@ async fn b44_thundering_herd() {
     drop(entered_by);
     waiters.abort_all();
     drop(waiters);
-    tidy::end(&server, "boleto:b44", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:one-wakes", timing::lease(), 0).await;
 }
 
 /// With five thousand tickets on one key, no request takes longer: neither acquire, heartbeat, withdraw nor release. Dead tickets are
 /// removed in batches.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b45_script_cost_grows_with_the_queue() {
+async fn a_long_queue_makes_no_script_longer() {
     const TICKETS: usize = 5_000;
     let server = RedisServer::start();
     let raw = server.raw();
@@ -232,15 +185,15 @@ async fn b45_script_cost_grows_with_the_queue() {
             .unwrap()
     };
     let (crowd, near) = (manager(&server), manager(&server));
-    let guard = near.lock("boleto:b45").acquire().await.unwrap();
-    let queue = wire::queue("boleto:b45");
+    let guard = near.lock("boleto:long-queue").acquire().await.unwrap();
+    let queue = wire::queue("boleto:long-queue");
     let mut waiters = JoinSet::new();
     let entered = Arc::new(AtomicU64::new(0));
     let enter = |waiters: &mut JoinSet<()>, entered: &Arc<AtomicU64>, count: usize| {
         for _ in 0..count {
             let (crowd, entered) = (crowd.clone(), Arc::clone(entered));
             waiters.spawn(async move {
-                if let Ok(guard) = crowd.lock("boleto:b45").acquire().await {
+                if let Ok(guard) = crowd.lock("boleto:long-queue").acquire().await {
                     entered.fetch_add(1, Ordering::SeqCst);
                     guard.release().await.unwrap();
                 }
@@ -260,7 +213,7 @@ async fn b45_script_cost_grows_with_the_queue() {
     let many = many.await;
     let full = timed(&raw, async || {
         for _ in 0..50 {
-            let call = near.lock("boleto:b45").max_waiters(100);
+            let call = near.lock("boleto:long-queue").max_waiters(100);
             let error = call.acquire().await.unwrap_err();
             assert_eq!(variant(&error), "Busy", "{error}");
         }
@@ -268,7 +221,7 @@ async fn b45_script_cost_grows_with_the_queue() {
     let full = full.await;
     let given_up = timed(&raw, async || {
         for _ in 0..50 {
-            let call = near.lock("boleto:b45").wait(timing::millis(30));
+            let call = near.lock("boleto:long-queue").wait(timing::millis(30));
             let error = call.acquire().await.unwrap_err();
             assert!(["WaitTimedOut", "Backend"].contains(&variant(&error).as_str()));
         }
@@ -301,7 +254,7 @@ async fn b45_script_cost_grows_with_the_queue() {
     waiters.abort_all();
     drop(waiters);
     timing::until("all have left", timing::timeout(), || length() == 0).await;
-    tidy::end(&server, "boleto:b45", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:long-queue", timing::lease(), 0).await;
 }
 
 /// The server's average time for a script during `work`, in microseconds.
@@ -327,7 +280,7 @@ async fn timed(raw: &tests::server::Raw, work: impl AsyncFnOnce()) -> f64 {
 /// Connections with a subscription are killed again and again, and the server restarts once with its data. All waiters get the lock, and
 /// after that, handoffs are as fast as before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b47_pub_sub_connection_cut() {
+async fn handoff_messages_arrive_again_after_subscriptions_are_cut() {
     let (every, rounds) = if timing::is_long() {
         (timing::millis(500), 40)
     } else {
@@ -353,7 +306,7 @@ async fn b47_pub_sub_connection_cut() {
                     entered.fetch_add(1, Ordering::SeqCst);
                     timing::pass(timing::millis(5)).await;
                 };
-                match manager.lock("boleto:b47").run(body).await {
+                match manager.lock("boleto:subscribes-again").run(body).await {
                     Ok(()) => {}
                     // a first request without a server returns this error
                     Err(LockError::Backend { .. }) => timing::pass(timing::tick()).await,
@@ -381,13 +334,23 @@ async fn b47_pub_sub_connection_cut() {
     timing::soon("all finish", waiters.join_all()).await;
     // without faults again, alternating between two managers
     let mut tasks = JoinSet::new();
-    let guard = managers[0].lock("boleto:b47").acquire().await.unwrap();
+    let guard = managers[0]
+        .lock("boleto:subscribes-again")
+        .acquire()
+        .await
+        .unwrap();
     let raw = server.raw();
     for waiter in 0..20 {
         let manager = managers[(waiter + 1) % 2].clone();
-        tasks.spawn(async move { manager.lock("boleto:b47").run(async {}).await.unwrap() });
+        tasks.spawn(async move {
+            manager
+                .lock("boleto:subscribes-again")
+                .run(async {})
+                .await
+                .unwrap()
+        });
         timing::until("it queues", timing::timeout(), || {
-            raw.run::<usize>(&["ZCARD", &wire::queue("boleto:b47")]) == waiter + 1
+            raw.run::<usize>(&["ZCARD", &wire::queue("boleto:subscribes-again")]) == waiter + 1
         })
         .await;
     }
@@ -396,18 +359,18 @@ async fn b47_pub_sub_connection_cut() {
     timing::soon("all are through", tasks.join_all()).await;
     let each = start.elapsed() / 20;
     assert!(each < timing::millis(50), "{each:?} a handoff");
-    tidy::end(&server, "boleto:b47", lease, 0).await;
+    tidy::end(&server, "boleto:subscribes-again", lease, 0).await;
 }
 
 /// A waiter's ticket is deleted by hand. It notices within a heartbeat, and joins the queue again at the end. It never gets the lock
 /// without a ticket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b51_own_ticket_vanishes_while_waiting() {
+async fn a_waiter_whose_ticket_is_deleted_joins_again_at_the_end() {
     let server = RedisServer::start();
     let (near, far, raw) = (server.manager(), server.manager(), server.raw());
-    let queue = wire::queue("boleto:b51");
+    let queue = wire::queue("boleto:ticket-deleted");
     let guard = near
-        .lock("boleto:b51")
+        .lock("boleto:ticket-deleted")
         .lease(timing::long_lease())
         .acquire()
         .await
@@ -418,7 +381,7 @@ async fn b51_own_ticket_vanishes_while_waiting() {
         let (far, order) = (far.clone(), Arc::clone(&order));
         waiters.spawn(async move {
             let body = async { order.lock().unwrap().push(waiter) };
-            far.lock("boleto:b51").run(body).await.unwrap();
+            far.lock("boleto:ticket-deleted").run(body).await.unwrap();
         });
         timing::until("it queues", timing::timeout(), || {
             raw.run::<usize>(&["ZCARD", &queue]) == waiter + 1
@@ -444,13 +407,13 @@ async fn b51_own_ticket_vanishes_while_waiting() {
     guard.release().await.unwrap();
     timing::soon("both enter", waiters.join_all()).await;
     assert_eq!(*order.lock().unwrap(), [1, 0]);
-    tidy::end(&server, "boleto:b51", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:ticket-deleted", timing::lease(), 0).await;
 }
 
 /// Handoffs to other callers don't change a call's `wait`. With `wait` 0 there is one attempt, and without `wait` the manager's default
 /// applies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b53_wait_limit_ignored_or_cut_short() {
+async fn handoffs_to_others_do_not_change_a_wait() {
     let server = RedisServer::start();
     let (near, raw, monitor) = (server.manager(), server.raw(), server.monitor());
     let far = server
@@ -458,13 +421,13 @@ async fn b53_wait_limit_ignored_or_cut_short() {
         .wait(timing::millis(700))
         .build()
         .unwrap();
-    let queue = wire::queue("boleto:b53");
-    let guard = near.lock("boleto:b53").acquire().await.unwrap();
+    let queue = wire::queue("boleto:own-wait");
+    let guard = near.lock("boleto:own-wait").acquire().await.unwrap();
     let mut rivals = JoinSet::new();
     for rival in 0..4 {
         let near = near.clone();
         rivals.spawn(async move {
-            let call = near.lock("boleto:b53").wait(timing::timeout());
+            let call = near.lock("boleto:own-wait").wait(timing::timeout());
             call.run(timing::pass(timing::millis(500))).await.unwrap();
         });
         timing::until("it queues", timing::timeout(), || {
@@ -477,7 +440,7 @@ async fn b53_wait_limit_ignored_or_cut_short() {
         let far = far.clone();
         async move {
             let start = Instant::now();
-            let call = far.lock("boleto:b53").wait(wait);
+            let call = far.lock("boleto:own-wait").wait(wait);
             (call.acquire().await.map(drop), start.elapsed())
         }
     });
@@ -497,16 +460,16 @@ async fn b53_wait_limit_ignored_or_cut_short() {
     );
 
     let start = monitor.mark();
-    let zero = far.lock("boleto:b53").wait(Duration::ZERO);
+    let zero = far.lock("boleto:own-wait").wait(Duration::ZERO);
     let error = zero.acquire().await.unwrap_err();
     assert_eq!(variant(&error), "WaitTimedOut", "{error}");
     assert_eq!(wire::executed(&monitor.since(start), Verb::Acquire), 1);
     rivals.abort_all();
     drop(rivals);
 
-    let holder = near.lock("boleto:b53").acquire().await.unwrap();
+    let holder = near.lock("boleto:own-wait").acquire().await.unwrap();
     let start = Instant::now();
-    let error = far.lock("boleto:b53").acquire().await.unwrap_err();
+    let error = far.lock("boleto:own-wait").acquire().await.unwrap_err();
     let (took, wait) = (start.elapsed(), timing::millis(700));
     assert_eq!(variant(&error), "WaitTimedOut", "{error}");
     assert!(
@@ -514,42 +477,129 @@ async fn b53_wait_limit_ignored_or_cut_short() {
         "{took:?}"
     );
     holder.release().await.unwrap();
-    tidy::end(&server, "boleto:b53", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:own-wait", timing::lease(), 0).await;
 }
 
-/// All processes die, with ten waiters on each of a hundred keys. All their keys expire.
+/// Five processes with ten waiters each get the lock in the order in which the server received their requests.
 #[tokio::test]
-async fn b54_queue_data_left_behind() {
-    const KEYS: usize = 100;
-    const WAITERS: usize = 10;
+async fn waiters_of_five_processes_enter_in_the_order_of_their_arrival() {
     let (server, register) = (RedisServer::start(), Register::start());
-    let raw = server.raw();
-    // slower heartbeats, because a thousand waiters with the tests' timings would overload the machine
-    let (heartbeat, presence) = (timing::millis(500), timing::millis(1_250));
-    let mut setup = Setup::new(&server, &register).lease(timing::millis(3_000));
-    (setup.heartbeat, setup.presence) = (heartbeat, presence);
-    let expiry = heartbeat * 4;
-    let mut holders = [0, 1].map(|_| Holder::start(HOLDER, &setup));
-    for key in 0..KEYS {
-        for waiter in 0..=WAITERS {
-            let (name, id) = (format!("{key}-{waiter}"), format!("b54-{key}"));
-            holders[waiter % 2].call(&name, &id, Api::Queue, Body::For(timing::timeout()));
-        }
+    let (raw, monitor) = (server.raw(), server.monitor());
+    let start = monitor.mark();
+    let setup = Setup::new(&server, &register);
+    let queue = wire::queue("boleto:five-processes");
+    let mut holders: Vec<_> = (0..5).map(|_| Holder::start(HOLDER, &setup)).collect();
+    let guard = server
+        .manager()
+        .lock("boleto:five-processes")
+        .acquire()
+        .await
+        .unwrap();
+    for waiter in 0..50 {
+        // not round robin, so that the order of processes is irregular
+        holders[waiter * waiter % 5].call(
+            &waiter.to_string(),
+            "five-processes",
+            Api::Queue,
+            Body::For(timing::short_body()),
+        );
+        timing::block_until("it is queued", timing::timeout(), || {
+            raw.run::<usize>(&["ZCARD", &queue]) == waiter + 1
+        });
     }
-    timing::block_until("all are there", timing::timeout(), || {
-        (0..KEYS).all(|key| {
-            let key = format!("boleto:b54-{key}");
-            let waiting: usize = raw.run(&["ZCARD", &wire::queue(&key)]);
-            waiting == WAITERS && raw.has(&wire::record(&key))
+    let numbers: Vec<(String, f64)> = raw.run(&["ZRANGE", &queue, "0", "-1", "WITHSCORES"]);
+    guard.release().await.unwrap();
+    let owners: Vec<_> = (0..50)
+        .map(|waiter: usize| holders[waiter * waiter % 5].entered(&waiter.to_string()).0)
+        .collect();
+    for holder in holders {
+        holder.quit();
+    }
+
+    let events = register.events();
+    check::assert_exclusive(&events);
+    let entered: Vec<_> = history::entries(&events, "boleto:five-processes")
+        .iter()
+        .map(|event| event.body.clone())
+        .collect();
+    assert_eq!(
+        entered, owners,
+        "the order of entry is the order of the calls"
+    );
+    let tickets: Vec<_> = numbers
+        .iter()
+        .map(|(member, _)| member[member.len() - 32..].to_owned())
+        .collect();
+    assert_eq!(
+        entered, tickets,
+        "the order of entry is the order of the ticket numbers"
+    );
+    let arrivals = wire::arrivals(&monitor.since(start));
+    check::assert_none(
+        "entered out of turn",
+        &check::out_of_turn(&arrivals, &events),
+    );
+    tidy::end(&server, "boleto:five-processes", timing::lease(), 0).await;
+}
+
+/// All handoff messages are lost. Fifty waiters of two managers still get the lock in order, each within one heartbeat.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiters_enter_in_order_if_all_handoff_messages_are_lost() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let (near, raw) = (server.manager(), server.raw());
+    let managers = [
+        server.manager_at(&proxy.address()),
+        server.manager_at(&proxy.address()),
+    ];
+    let monitor = server.monitor();
+    proxy.drop_messages();
+    let guard = near.lock("boleto:no-messages").acquire().await.unwrap();
+    let spans = Arc::new(Mutex::new(Vec::new()));
+    let mut waiters = JoinSet::new();
+    for waiter in 0..50_usize {
+        // alternate between the managers, so that every handoff goes to the other one
+        let (manager, spans) = (managers[waiter % 2].clone(), Arc::clone(&spans));
+        waiters.spawn(async move {
+            let body = async {
+                let entered = Instant::now();
+                timing::pass(timing::millis(10)).await;
+                spans
+                    .lock()
+                    .unwrap()
+                    .push((waiter, entered, Instant::now()));
+            };
+            manager.lock("boleto:no-messages").run(body).await.unwrap();
+        });
+        let queue = wire::queue("boleto:no-messages");
+        timing::until("it is queued", timing::timeout(), || {
+            raw.run::<usize>(&["ZCARD", &queue]) == waiter + 1
         })
-    });
-    for holder in &mut holders {
-        holder.process().kill();
+        .await;
     }
-    let limit = setup.lease.max(expiry * 2) + timing::millis(1_000);
-    tidy::gone_within(&server, limit).await;
-    let keys = raw.keys("*");
-    assert_eq!(keys.len(), KEYS, "a counter for each key, and nothing else");
-    assert!(keys.iter().all(|key| key.ends_with(":n")));
-    tidy::end(&server, "boleto:b54", timing::lease(), 0).await;
+    let start = monitor.mark();
+    guard.release().await.unwrap();
+    timing::soon("all are through", waiters.join_all()).await;
+    assert!(
+        monitor
+            .since(start)
+            .iter()
+            .any(|seen| seen.name() == "publish"),
+        "nothing was announced, so nothing was lost"
+    );
+    let spans = spans.lock().unwrap().clone();
+    assert_eq!(
+        spans.iter().map(|(waiter, ..)| *waiter).collect::<Vec<_>>(),
+        (0..50).collect::<Vec<_>>()
+    );
+    for pair in spans.windows(2) {
+        let gap = pair[1].1 - pair[0].2;
+        // the next heartbeat, and the request that it leads to
+        assert!(
+            gap <= timing::heartbeat() + timing::moment(),
+            "waiter {} entered after {gap:?}",
+            pair[1].0
+        );
+    }
+    tidy::end(&server, "boleto:no-messages", timing::lease(), 0).await;
 }

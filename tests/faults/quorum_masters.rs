@@ -1,4 +1,4 @@
-//! Faults in a quorum.
+//! Masters of a quorum that fail, forget or reply late, and requests that reach only some of them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,13 +14,13 @@ use tokio::task::JoinSet;
 
 /// One of three masters fails in every possible way. Callers don't notice, and there is one warning.
 #[tokio::test(flavor = "multi_thread")]
-async fn b76_one_bad_node_fails_all() {
+async fn one_failed_master_of_three_fails_no_call() {
     for fault in ["refused", "black hole", "read-only", "full", "password"] {
         let masters = Masters::start(3);
         let (bad, proxy) = (&masters.servers[2], &masters.proxies[2]);
         let raw = bad.raw();
         let locks = masters.fragile_manager();
-        let key = format!("boleto:b76:{}", fault.replace(' ', "-"));
+        let key = format!("boleto:one-failed:{}", fault.replace(' ', "-"));
         // use the quorum first, so that all nodes have written something
         let guard = locks.lock(&key).acquire().await.unwrap();
         guard.release().await.unwrap();
@@ -60,8 +60,8 @@ async fn b76_one_bad_node_fails_all() {
 
 /// One of three nodes replies half a second late. Calls don't wait for it, and their locks are released there too.
 #[tokio::test(flavor = "multi_thread")]
-async fn b77_waits_for_the_slowest_node() {
-    const KEY: &str = "boleto:b77";
+async fn calls_do_not_wait_for_the_slowest_master() {
+    const KEY: &str = "boleto:one-slow";
     let masters = Masters::start(3);
     let locks = masters.fragile_manager();
     let warm = locks.lock(KEY).acquire().await.unwrap();
@@ -90,8 +90,8 @@ async fn b77_waits_for_the_slowest_node() {
 /// Another caller holds three of five nodes. The other two grant the lock, but their replies are lost. The call is refused at once, and
 /// nothing of it is left on these nodes.
 #[tokio::test(flavor = "multi_thread")]
-async fn b79_minority_left_overs() {
-    const KEY: &str = "boleto:b79";
+async fn a_refused_call_leaves_nothing_on_a_minority() {
+    const KEY: &str = "boleto:left-on-minority";
     let masters = Masters::start(5);
     let rival = masters.manager();
     let locks = masters.fragile_manager();
@@ -139,8 +139,8 @@ async fn b79_minority_left_overs() {
 
 /// Twenty callers compete on three masters. Each round has one winner, soon.
 #[tokio::test(flavor = "multi_thread")]
-async fn b80_no_winner_among_many() {
-    const KEY: &str = "boleto:b80";
+async fn each_round_among_twenty_callers_has_a_winner() {
+    const KEY: &str = "boleto:twenty-callers";
     let masters = Masters::start(3);
     let managers: Vec<_> = (0..4).map(|_| masters.manager()).collect();
     let inside = Arc::new(AtomicU32::new(0));

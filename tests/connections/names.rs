@@ -47,7 +47,7 @@ async fn contend(managers: &[LockManager], key: &'static str) {
 
 /// Two applications with the same keys, where one application's name is a prefix of the other's. Each user has rights to only one of them.
 #[tokio::test(flavor = "multi_thread")]
-async fn b32_prefix_applied_twice_or_not_everywhere() {
+async fn every_name_on_the_server_has_the_application_once() {
     let settings = Settings::default()
         .line(&rule("short", "a"))
         .line(&rule("long", "ab"));
@@ -56,7 +56,7 @@ async fn b32_prefix_applied_twice_or_not_everywhere() {
     let mark = monitor.mark();
     let short = [(); 2].map(|()| manager(&server, "short", "a"));
     let long = [(); 2].map(|()| manager(&server, "long", "ab"));
-    let key = "boleto:b32";
+    let key = "boleto:two-apps";
     tokio::join!(contend(&short, key), contend(&long, key));
     // the applications don't exclude each other
     let one = short[0].lock(key).try_acquire().await.unwrap();
@@ -109,12 +109,16 @@ async fn b32_prefix_applied_twice_or_not_everywhere() {
 /// With the documented rights everything works. With rights to another application's names, no lock is acquired. The tests in `connections`
 /// remove single rights, and `conformance` runs its whole suite with the documented rights.
 #[tokio::test(flavor = "multi_thread")]
-async fn b69_restricted_acl_user() {
+async fn rights_to_one_application_are_none_to_another() {
     let server = RedisServer::with(Settings::default().line(&rule("locks", "a")));
     let own = [(); 2].map(|()| manager(&server, "locks", "a"));
-    contend(&own, "boleto:b69").await;
+    contend(&own, "boleto:other-app").await;
     let other = manager(&server, "locks", "b");
-    let error = other.lock("boleto:b69").try_acquire().await.unwrap_err();
+    let error = other
+        .lock("boleto:other-app")
+        .try_acquire()
+        .await
+        .unwrap_err();
     assert!(
         matches!(error, lockruntime::LockError::Permission { .. }),
         "{error:?}"
@@ -124,5 +128,5 @@ async fn b69_restricted_acl_user() {
         "the pattern isn't named: {error}"
     );
     // one warning: the missing right
-    tidy::end(&server, "boleto:b69", timing::lease(), 1).await;
+    tidy::end(&server, "boleto:other-app", timing::lease(), 1).await;
 }

@@ -1,51 +1,10 @@
-//! Resources on the server: keys, connections and subscriptions.
+//! How many connections and subscriptions a manager needs.
 
 use std::time::Duration;
 
-use rand::RngExt;
-use tests::process::{Api, Holder, Instruction, Setup};
-use tests::register::Register;
 use tests::server::{Raw, Settings, manager_builder};
 use tests::{RedisServer, tidy, timing};
 use tokio::task::JoinSet;
-
-use super::HOLDER;
-
-/// Processes die at random moments while they acquire, renew, wait and release. All keys of the locks always have an expiry.
-#[tokio::test]
-async fn b25_key_without_expiry() {
-    let (server, register) = (RedisServer::start(), Register::start());
-    let raw = server.raw();
-    // a renewal every 40 ms
-    let setup = Setup::new(&server, &register).lease(timing::millis(120));
-    let mut seen = 0;
-    for _ in 0..timing::times(40, 500) {
-        let mut holder = Holder::start(HOLDER, &setup);
-        holder.send(&Instruction::Pay {
-            tasks: 12,
-            payments: 1_000,
-            boletos: 3,
-            api: Api::Queue,
-        });
-        let micros = rand::rng().random_range(0..60_000);
-        timing::pass(timing::micros(micros)).await;
-        holder.process().kill();
-        seen += all_expire(&raw);
-    }
-    assert!(seen > 40, "only {seen} keys were there to check");
-    tidy::end(&server, "boleto:b25", timing::lease(), 0).await;
-}
-
-/// Checks that all keys expire, and returns their number. A key may disappear during the check.
-fn all_expire(raw: &Raw) -> usize {
-    let keys = raw.keys("*");
-    for key in &keys {
-        assert!(key.starts_with("lib_"), "{key} isn't a lock's");
-        // it panics when there is none
-        let _left = raw.left(key);
-    }
-    keys.len()
-}
 
 /// The number of connections, subscriptions and channels of a server.
 #[derive(Debug, PartialEq)]
@@ -67,7 +26,7 @@ fn clients(raw: &Raw) -> Clients {
 /// In rounds with contention, a third of the calls times out and a third is cancelled. At the end there are as many channels and
 /// subscriptions as before, and no more connections than documented.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b49_subscription_leak() {
+async fn cancelled_calls_leave_no_subscription_or_connection() {
     const CALLERS: usize = 20;
     let server = RedisServer::start();
     let raw = server.raw();
@@ -89,7 +48,7 @@ async fn b49_subscription_leak() {
         let locks = managers[caller % 2].clone();
         callers.spawn(async move {
             for round in 0..timing::times(600, 10_000) / CALLERS {
-                let lock = locks.lock("boleto:b49");
+                let lock = locks.lock("boleto:no-leak");
                 let body = timing::pass(timing::micros(200));
                 match (caller + round) % 10 {
                     0..3 => drop(lock.wait(timing::millis(3)).run(body).await),
@@ -107,12 +66,12 @@ async fn b49_subscription_leak() {
     // and one for this runtime, which locks often
     let list: String = raw.run(&["CLIENT", "LIST"]);
     assert!(settled(3 + managers.len()), "{list}");
-    tidy::end(&server, "boleto:b49", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:no-leak", timing::lease(), 0).await;
 }
 
 /// Thousands of waiters of one process, each with its own key, on a server that accepts few connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b50_too_many_connections_or_subscriptions() {
+async fn a_thousand_waiters_share_their_connections() {
     let waiters = timing::times(1_000, 5_000);
     let server = RedisServer::with(Settings::default().line("maxclients 50"));
     let raw = server.raw();
@@ -128,14 +87,14 @@ async fn b50_too_many_connections_or_subscriptions() {
     let (holder, waiter) = (build(), build());
     let mut guards = Vec::new();
     for number in 0..waiters {
-        let key = format!("boleto:b50-{number}");
+        let key = format!("boleto:few-connections-{number}");
         guards.push(holder.lock(&key).acquire().await.unwrap());
     }
     let mut waiting = JoinSet::new();
     for number in 0..waiters {
         let waiter = waiter.clone();
         waiting.spawn(async move {
-            let key = format!("boleto:b50-{number}");
+            let key = format!("boleto:few-connections-{number}");
             waiter.lock(&key).run(async {}).await.unwrap();
         });
     }
@@ -154,5 +113,5 @@ async fn b50_too_many_connections_or_subscriptions() {
     }
     timing::soon("all had their turn", waiting.join_all()).await;
     few();
-    tidy::end(&server, "boleto:b50", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:few-connections", timing::lease(), 0).await;
 }

@@ -1,18 +1,22 @@
-//! Faults of masters with replicas, with and without sentinels.
+//! Masters that become replicas or refuse writes, with and without sentinels.
 
 use lockruntime::{BackendErrorKind, LockError};
 use tests::server::Raw;
 use tests::topology::{MASTER, Sentinel, Topology};
 use tests::{RedisServer, logs, timing};
 
-const KEY: &str = "boleto:b62";
+const KEY: &str = "boleto:demoted-master";
 
 /// A single server becomes a replica while clients are connected. Calls return an error, and don't send too many requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b62_talking_to_a_read_only_replica() {
+async fn a_server_that_becomes_a_replica_is_named_and_not_flooded() {
     let server = RedisServer::start();
     let (locks, raw) = (server.manager(), server.raw());
-    let held = locks.lock("boleto:b62:held").acquire().await.unwrap();
+    let held = locks
+        .lock("boleto:demoted-master:held")
+        .acquire()
+        .await
+        .unwrap();
     raw.run::<()>(&["REPLICAOF", "127.0.0.1", "1"]);
     let error = locks.lock(KEY).try_acquire().await.map(drop).unwrap_err();
     let LockError::Backend { source, .. } = &error else {
@@ -56,12 +60,12 @@ async fn too_few_replicas_are_reported() {
 
 /// With sentinels, clients leave a demoted server at once. Held locks are kept under their tokens, and calls continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b62_demoted_under_sentinels() {
+async fn clients_leave_a_master_that_the_sentinels_demote() {
     let topology = Sentinel::start();
     let locks = topology.manager();
     let lease = timing::millis(5_000);
     let held = locks
-        .lock("boleto:b62:held")
+        .lock("boleto:demoted-master:held")
         .lease(lease)
         .acquire()
         .await
@@ -79,7 +83,7 @@ async fn b62_demoted_under_sentinels() {
     let guard = locks.lock(KEY).lease(lease).acquire().await.unwrap();
     guard.release().await.unwrap();
     timing::until_async("the new master has it", || async {
-        let seen = locks.snapshot("boleto:b62:held").await;
+        let seen = locks.snapshot("boleto:demoted-master:held").await;
         seen.is_ok_and(|seen| seen.held.is_some_and(|held| held.token == token))
     })
     .await;
