@@ -13,7 +13,7 @@ mod servers;
 mod topologies;
 
 use lockruntime::{LockGuard, LockManager};
-use tests::timing;
+use tests::{RedisServer, timing};
 use tokio::task::JoinHandle;
 
 /// Starts a caller that waits for `key`, and returns when it is in the queue.
@@ -32,4 +32,12 @@ async fn waiter(locks: &LockManager, key: &'static str) -> JoinHandle<LockGuard>
         timing::pass(timing::millis(2)).await;
     }
     task
+}
+
+/// How a command that `lockctl` advises begins.
+fn advised(server: &RedisServer, app: &str, environment: &str) -> String {
+    format!(
+        "lockctl --url '{}' --app {app} --env {environment}",
+        server.url()
+    )
 }

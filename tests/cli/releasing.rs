@@ -4,9 +4,10 @@ use lockruntime::LockError;
 use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
 use tests::lockctl::lockctl;
 use tests::masters::Masters;
+use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, tidy, timing, wire};
 
-use super::waiter;
+use super::{advised, waiter};
 
 #[tokio::test]
 async fn a_wrong_owner_changes_nothing() {
@@ -136,7 +137,10 @@ async fn a_stored_result_is_forgotten() {
     assert!(!pay().await.unwrap().unwrap().replayed);
     let shown = lockctl(&url, &["show", "boleto:42"]);
     assert!(
-        shown.out.contains(" --env kit forget boleto:42"),
+        shown.out.contains(&format!(
+            ": {} forget boleto:42\n",
+            advised(&server, APP, ENVIRONMENT)
+        )),
         "{shown:?}"
     );
     let shown = lockctl(&url, &["--json", "show", "boleto:42"]);

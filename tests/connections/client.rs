@@ -5,7 +5,7 @@ use tests::server::{Settings, manager_builder};
 use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, logs, tidy, timing, wire};
 
-use super::{connections, contend};
+use super::{contend, until_connections};
 
 fn over(client: &redis::Client) -> LockManager {
     logs::listen();
@@ -33,7 +33,7 @@ async fn a_client_is_taken_as_it_is() {
     let locks = over(&client);
     assert!(locks.health().await.unwrap().is_sound());
     // the client library uses RESP2 by default: one connection for requests, and one for the subscription
-    assert_eq!(connections(&raw), 2);
+    until_connections(&raw, 2).await;
     let resp3 = redis::Client::open(format!(
         "redis://worker:word@{}/2?protocol=resp3",
         server.address()
@@ -41,7 +41,7 @@ async fn a_client_is_taken_as_it_is() {
     .unwrap();
     let other = over(&resp3);
     contend([&locks, &other], "boleto:client").await;
-    assert_eq!(connections(&raw), 3);
+    until_connections(&raw, 3).await;
     let guard = locks.lock("boleto:client").acquire().await.unwrap();
     raw.run::<()>(&["SELECT", "2"]);
     assert!(raw.has(&wire::record("boleto:client")));

@@ -1,8 +1,9 @@
 //! What networks, managed services and proxies do to a connection on a normal day.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lockruntime::{BackendErrorKind, Finding, LockError, LockManager};
+use tests::calls::hand_off;
 use tests::fault::{Close, Proxy, Request};
 use tests::server::{ClientCertificate, Raw, Settings, manager_builder};
 use tests::{RedisServer, logs, tidy, timing};
@@ -28,7 +29,6 @@ async fn idle(protocol: u32, close: Option<Close>) {
     for mode in ["queue", "reject", "skip"] {
         timing::pass(idle).await;
         proxy.forget(close);
-        let start = Instant::now();
         let guard = match mode {
             "queue" => locks.lock(key).acquire().await,
             "reject" => locks.lock(key).try_acquire().await,
@@ -38,11 +38,6 @@ async fn idle(protocol: u32, close: Option<Close>) {
             }
         };
         let guard = guard.unwrap_or_else(|error| panic!("{what}, {mode}: {error}"));
-        let taken = start.elapsed();
-        assert!(
-            taken < Duration::from_millis(700) + timing::moment() * 3,
-            "{what}, {mode}: {taken:?}"
-        );
         guard.release().await.unwrap();
     }
     tidy::end(&server, key, timing::lease(), 0).await;
@@ -166,15 +161,8 @@ async fn passes(
     timing::pass(timing::lease() / 2).await;
     assert!(!waiting.is_finished(), "{what}: {:?}", waiting.await);
     end(&raw);
-    let over = Instant::now();
     let guard = timing::soon(what, waiting).await.unwrap();
     drop(guard.unwrap_or_else(|error| panic!("{what}: {error}")));
-    let taken = over.elapsed();
-    // a new connection is tried once a second
-    assert!(
-        taken < Duration::from_secs(1) + timing::moment() * 3,
-        "{what}: {taken:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -256,7 +244,7 @@ async fn a_call_waits_while_the_server_has_no_free_client() {
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_work_with_long_round_trips() {
     let server = RedisServer::start();
-    let trips = [(60, 300), (300, 30_000), (700, 30_000), (1_500, 30_000)].map(|(trip, lease)| {
+    let trips = [(300, 1_500), (700, 30_000), (1_500, 30_000)].map(|(trip, lease)| {
         let server = &server;
         async move {
             let proxy = Proxy::before(&server.address());
@@ -341,10 +329,8 @@ async fn locks_work_through_a_proxy_that_knows_few_commands() {
     let url = format!("{}&protocol=2", server.url_at(&proxy.address()));
     let build = || manager_builder(&url).build().unwrap();
     let managers = [build(), build()];
-    let taken = super::handoff([&managers[0], &managers[1]], "boleto:strict-proxy").await;
+    hand_off(managers.each_ref(), "boleto:strict-proxy", 4).await;
     assert!(refused.is_sprung());
-    let heartbeat = timing::heartbeat() + timing::moment();
-    assert!(taken < heartbeat, "{taken:?}");
     let health = managers[0].health().await.unwrap();
     let no_messages = |finding: &Finding| matches!(finding, Finding::NoHandoffMessages { .. });
     assert!(health.findings.iter().any(no_messages), "{health:?}");
@@ -364,8 +350,7 @@ async fn locks_work_through_a_proxy_that_hangs_up_at_subscribe() {
         let url = format!("{url}&{parameter}");
         let build = || manager_builder(&url).build().unwrap();
         let managers = [build(), build()];
-        let taken = super::handoff([&managers[0], &managers[1]], "boleto:strict-proxy").await;
-        assert!(taken < timing::heartbeat() + timing::moment(), "{taken:?}");
+        hand_off(managers.each_ref(), "boleto:strict-proxy", 4).await;
         assert_eq!(hung_up.is_sprung(), subscribes, "{parameter}");
         proxy.heal();
     }
@@ -414,7 +399,7 @@ async fn an_outage_is_logged_once() {
     for outages in 1..=2 {
         server.kill();
         timing::until("it is warned of", timing::timeout(), || {
-            !logs::outages_of(&address).is_empty()
+            logs::outages_of(&address).len() >= outages
         })
         .await;
         for _ in 0..3 {

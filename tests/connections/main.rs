@@ -64,44 +64,10 @@ async fn contend(managers: [&LockManager; 2], key: &str) {
     assert_eq!(count.load(Ordering::SeqCst), CALLERS as u64 * ROUNDS);
 }
 
-/// The time limit for a handoff if its message arrives. Without the message, a handoff takes half a heartbeat on average. Tests that must
-/// detect a missing message set the heartbeat to 2 s.
-fn prompt() -> std::time::Duration {
-    timing::millis(250)
-}
-
 /// The number of connections to the server, excluding `raw`.
 fn connections(raw: &Raw) -> usize {
     let list: String = raw.run(&["CLIENT", "LIST"]);
     list.lines().count() - 1
-}
-
-/// The average time of some handoffs between two managers.
-async fn handoff(managers: [&LockManager; 2], key: &str) -> std::time::Duration {
-    const HANDOFFS: u32 = 8;
-    let lease = timing::long_lease();
-    let mut guard = managers[0].lock(key).lease(lease).acquire().await.unwrap();
-    let mut taken = std::time::Duration::ZERO;
-    for turn in 1..=HANDOFFS {
-        let (locks, key) = (managers[turn as usize % 2].clone(), key.to_owned());
-        let next = {
-            let key = key.clone();
-            let locks = locks.clone();
-            tokio::spawn(async move { locks.lock(&key).lease(lease).acquire().await })
-        };
-        timing::soon("the next one queues", async {
-            while locks.snapshot(&key).await.unwrap().waiting.is_empty() {
-                tokio::task::yield_now().await;
-            }
-        })
-        .await;
-        guard.release().await.unwrap();
-        let start = std::time::Instant::now();
-        guard = timing::soon("its turn comes", next).await.unwrap().unwrap();
-        taken += start.elapsed();
-    }
-    guard.release().await.unwrap();
-    taken / HANDOFFS
 }
 
 /// A cluster of one server. At a plain URL it behaves like a sharded service behind one address.
@@ -124,4 +90,10 @@ async fn until_waiting(server: &RedisServer, key: &str, count: usize) {
     let (raw, queue) = (server.raw(), tests::wire::queue(key));
     let waits = || raw.run::<usize>(&["ZCARD", &queue]) == count;
     timing::until("the calls wait", timing::timeout(), waits).await;
+}
+
+/// Waits until the server has `count` connections besides `raw`. A connection that was replaced or only tried closes a moment later.
+async fn until_connections(raw: &Raw, count: usize) {
+    let what = format!("there are {count} connections");
+    timing::until(&what, timing::timeout(), || connections(raw) == count).await;
 }

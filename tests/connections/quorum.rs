@@ -12,7 +12,7 @@ use tests::{timing, wire};
 async fn a_lock_has_its_full_lease_when_the_function_starts() {
     let (masters, key) = (Masters::start(3), "boleto:full-lease");
     let locks = masters.fragile_manager();
-    timing::until_async("it connects", || async { locks.health().await.is_ok() }).await;
+    masters.connect(&locks).await;
     let lock = locks.lock(key).lease(timing::long_lease());
     let held = lock.wait(timing::timeout()).acquire().await.unwrap();
     masters
@@ -79,12 +79,7 @@ async fn a_call_that_reaches_a_minority_of_a_new_quorum_blocks_nobody() {
 async fn health_names_a_dead_master_and_a_majority_that_does_not_count() {
     let mut masters = Masters::start(3);
     let locks = masters.manager();
-    locks
-        .lock("boleto:health")
-        .wait(timing::timeout())
-        .run(async {})
-        .await
-        .unwrap();
+    masters.connect(&locks).await;
     for server in &masters.servers[1..] {
         server.raw().run::<()>(&["FLUSHALL"]);
     }

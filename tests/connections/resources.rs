@@ -62,10 +62,15 @@ async fn cancelled_calls_leave_no_subscription_or_connection() {
         });
     }
     timing::soon("all rounds are over", callers.join_all()).await;
-    tidy::gone_within(&server, timing::presence() * 2).await;
+    tidy::gone(&server).await;
     // and one for this runtime, which locks often
     let list: String = raw.run(&["CLIENT", "LIST"]);
-    assert!(settled(3 + managers.len()), "{list}");
+    timing::until(
+        &format!("few are left of {list}"),
+        timing::timeout(),
+        || settled(3 + managers.len()),
+    )
+    .await;
     tidy::end(&server, "boleto:no-leak", timing::lease(), 0).await;
 }
 

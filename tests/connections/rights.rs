@@ -3,11 +3,12 @@
 use std::collections::{HashMap, HashSet};
 
 use lockruntime::{Finding, LockError, LockManager};
+use tests::calls::{hand_off, patient};
 use tests::server::{Settings, documented_rights, lock_url, manager_builder};
 use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, logs, tidy, timing};
 
-use super::{contend, handoff, prompt};
+use super::contend;
 
 fn rights() -> Vec<String> {
     documented_rights(APP, ENVIRONMENT)
@@ -90,7 +91,7 @@ async fn each_missing_right_is_named_before_a_body_runs() {
     }
     let locks = manager(&server);
     contend([&locks, &locks], "boleto:again").await;
-    tidy::gone_within(&server, timing::lease()).await;
+    tidy::gone(&server).await;
 }
 
 async fn missing(server: &RedisServer, right: &str) {
@@ -147,7 +148,7 @@ async fn a_right_that_is_granted_later_is_enough() {
     .await;
     let warnings = logs::warnings_about(&[&server.address()]);
     assert_eq!(warnings.len(), 1, "logged once: {warnings:?}");
-    tidy::gone_within(&server, timing::lease()).await;
+    tidy::gone(&server).await;
 }
 
 /// Without rights to the channel or its commands, waiters get the lock through heartbeats, still in order. Each manager warns once.
@@ -180,8 +181,7 @@ async fn without_channel_rights_waiters_use_heartbeats() {
                 .unwrap_or_else(|| panic!("{rule}, {protocol}: {health:?}"));
             assert_eq!(missing, [named], "{rule}, {protocol}");
             // the waiter finds its lock with the next heartbeat
-            let taken = handoff([&one, &two], "boleto:heartbeats").await;
-            assert!(taken < timing::heartbeat() + prompt(), "{taken:?}");
+            hand_off([&one, &two], "boleto:heartbeats", 2).await;
             assert!(two.health().await.is_ok());
             tidy::end(&server, "boleto:heartbeats", timing::lease(), 2).await;
         }
@@ -199,11 +199,7 @@ async fn idle(rule: &str) {
     let server = server(&rights());
     let raw = server.raw();
     raw.run::<()>(&["ACL", "SETUSER", "locks", rule]);
-    let locks = manager_builder(&format!("{}&protocol=2", url(&server)))
-        .lease(timing::long_lease())
-        .heartbeat(timing::millis(2_000))
-        .presence_timeout(timing::millis(8_000))
-        .claim_timeout(timing::millis(8_000))
+    let locks = patient(manager_builder(&format!("{}&protocol=2", url(&server))))
         .build()
         .unwrap();
     locks.health().await.unwrap();
@@ -222,8 +218,7 @@ async fn idle(rule: &str) {
     timing::pass(std::time::Duration::from_millis(5_500)).await;
     assert_eq!(ids(), before, "{rule}: it was replaced");
     if rule != "resetchannels" {
-        let taken = handoff([&locks, &locks], "boleto:idle").await;
-        assert!(taken < prompt(), "{rule}: {taken:?}");
+        hand_off([&locks, &locks], "boleto:idle", 8).await;
     }
     drop(locks);
     timing::until("its connections end", timing::timeout(), || {

@@ -3,11 +3,12 @@
 use std::error::Error;
 
 use lockruntime::{LockError, LockManager};
+use tests::calls::{hand_off, patient};
 use tests::server::{Port, Settings, lock_url, manager_builder};
 use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, logs, tidy, timing, wire};
 
-use super::{connections, contend, handoff, prompt};
+use super::{connections, contend, until_connections};
 
 /// User, password with characters that URLs escape, and a database.
 #[tokio::test(flavor = "multi_thread")]
@@ -75,17 +76,14 @@ async fn over_a_socket() {
     assert!(error.to_string().contains(&socket), "{error}");
 }
 
-/// With RESP2, a second connection receives the handoff messages, and handoffs are as fast.
+/// With RESP2, a second connection receives the handoff messages, and handoffs need no heartbeat.
 #[tokio::test(flavor = "multi_thread")]
 async fn resp2_and_resp3_side_by_side() {
     let server = RedisServer::start();
     let raw = server.raw();
     let url = |protocol: u32| format!("{}&protocol={protocol}", server.url());
     let build = |protocol| {
-        manager_builder(&url(protocol))
-            .lease(timing::long_lease())
-            .heartbeat(timing::millis(2_000))
-            .presence_timeout(timing::millis(8_000)).claim_timeout(timing::millis(8_000))
+        patient(manager_builder(&url(protocol)))
             // no direct connections, because the test counts connections
             .direct(false)
             .build()
@@ -99,7 +97,7 @@ async fn resp2_and_resp3_side_by_side() {
     timing::until("RESP2 has two connections", timing::timeout(), two).await;
     let new = build(3);
     assert!(new.health().await.unwrap().is_sound());
-    assert_eq!(connections(&raw) - before, 3, "with RESP3 as well");
+    until_connections(&raw, before + 3).await;
     let clients: String = raw.run(&["CLIENT", "LIST"]);
     for (words, count) in [(" resp=3", 1), (" sub=1", 2)] {
         // servers before 7.0 don't report a client's protocol
@@ -110,24 +108,20 @@ async fn resp2_and_resp3_side_by_side() {
         assert_eq!(seen, count, "{words} in {clients}");
     }
     for managers in [[&old, &old], [&old, &new], [&new, &old]] {
-        let taken = handoff(managers, "boleto:resp").await;
-        assert!(taken < prompt(), "{taken:?}");
+        hand_off(managers, "boleto:resp", 8).await;
     }
     contend([&old, &new], "boleto:resp").await;
-    assert_eq!(connections(&raw) - before, 3, "in the end");
+    until_connections(&raw, before + 3).await;
     tidy::end(&server, "boleto:resp", timing::lease(), 0).await;
 }
 
-/// If only the second RESP2 connection breaks, the manager replaces both, and handoffs are fast again.
+/// If only the second RESP2 connection breaks, the manager replaces both, and handoffs need no heartbeat.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_second_connection_of_resp2_comes_back() {
     let server = RedisServer::start();
     let raw = server.raw();
     let url = format!("{}&protocol=2", server.url());
-    let locks = manager_builder(&url)
-        .lease(timing::long_lease())
-        .heartbeat(timing::millis(2_000))
-        .presence_timeout(timing::millis(8_000)).claim_timeout(timing::millis(8_000))
+    let locks = patient(manager_builder(&url))
         // no direct connections, because the test counts connections
         .direct(false)
         .build()
@@ -140,8 +134,7 @@ async fn the_second_connection_of_resp2_comes_back() {
             clients.contains("sub=1")
         })
         .await;
-        let taken = handoff([&locks, &locks], "boleto:second").await;
-        assert!(taken < prompt(), "{taken:?}");
+        hand_off([&locks, &locks], "boleto:second", 8).await;
     }
     timing::until("the old ones are closed", timing::timeout(), || {
         connections(&raw) == 2

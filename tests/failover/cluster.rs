@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use lockruntime::{LockGuard, LockManager};
+use tests::calls::{hand_off, patient};
 use tests::server::{Monitor, Raw, Seen, manager_builder};
 use tests::topology::{Cluster, Network, Topology};
 use tests::wire::ENVIRONMENT;
@@ -304,45 +305,15 @@ async fn a_failover_without_a_map_of_slots_causes_few_redirections() {
 async fn handoff_messages_survive_the_server_that_is_listened_to() {
     let cluster = Cluster::start();
     let network = Network::to_cluster(&cluster);
-    let slow = Duration::from_secs(5);
-    let manager = |url: &str| {
-        manager_builder(url)
-            .heartbeat(slow)
-            .presence_timeout(slow * 4)
-            .claim_timeout(slow * 4)
-            .build()
-            .unwrap()
-    };
-    let (locks, rival) = (
-        manager(&network.url()),
-        manager(&cluster.url_in(ENVIRONMENT)),
-    );
-    let lease = timing::long_lease();
-    let woken = async |key: &str| {
-        let guard = rival.lock(key).lease(lease).acquire().await.unwrap();
-        let waiter = tokio::spawn({
-            let (locks, key) = (locks.clone(), key.to_owned());
-            async move { locks.lock(&key).lease(lease).acquire().await.unwrap() }
-        });
-        timing::until_async("it waits", || async {
-            rival.snapshot(key).await.unwrap().waiting.len() == 1
-        })
-        .await;
-        let start = Instant::now();
-        guard.release().await.unwrap();
-        let guard = timing::soon("it is woken", waiter).await.unwrap();
-        let took = start.elapsed();
-        guard.release().await.unwrap();
-        took
-    };
-    let took = woken("boleto:wake:1").await;
-    assert!(took < timing::moment(), "{took:?}");
-    // cut all proxies, so that the manager has to subscribe on another server
+    // ten heartbeats would take longer than the test waits
+    let [locks, rival] = [network.url(), cluster.url_in(ENVIRONMENT)].map(|url| {
+        let builder = patient(manager_builder(&url));
+        builder.heartbeat(Duration::from_secs(5)).build().unwrap()
+    });
+    hand_off([&locks, &rival], "boleto:wake:1", 20).await;
     for proxy in &network.proxies {
         proxy.cut(tests::fault::Close::Reset);
     }
-    timing::pass(timing::millis(700)).await;
-    let took = woken("boleto:wake:2").await;
-    assert!(took < timing::moment(), "{took:?}");
+    hand_off([&locks, &rival], "boleto:wake:2", 20).await;
     end(&cluster, "boleto:wake", 0).await;
 }

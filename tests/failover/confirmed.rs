@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use lockruntime::LockError;
+use tests::calls::connect;
 use tests::server::{Raw, Settings, documented_rights, manager_builder};
 use tests::topology::{Cluster, Sentinel, Topology};
 use tests::wire::{APP, ENVIRONMENT};
@@ -15,6 +16,11 @@ use super::lease;
 use super::load::say;
 
 const KEY: &str = "boleto:unreplicated";
+
+/// A lease so long that no renewal is due while a test waits.
+fn unrenewed() -> Duration {
+    timing::timeout() * 10
+}
 
 /// Makes the replicas follow an address without a master, until the sentinels repair that after some seconds.
 fn cut_replicas(topology: &Sentinel, master: usize) {
@@ -34,7 +40,7 @@ async fn a_lock_that_a_failover_of_sentinels_loses_is_reported() {
     let warm = two.lock("boleto:warm").acquire().await.unwrap();
     warm.release().await.unwrap();
     cut_replicas(&topology, master);
-    let first = one.lock(KEY).lease(lease()).acquire().await.unwrap();
+    let first = one.lock(KEY).lease(unrenewed()).acquire().await.unwrap();
     let token = first.fencing_token();
     topology.server(master).kill();
     let killed = Instant::now();
@@ -43,8 +49,8 @@ async fn a_lock_that_a_failover_of_sentinels_loses_is_reported() {
         .await
         .unwrap();
     assert!(second.fencing_token() > token);
-    // as soon as its process finds the new master, and not only with the next renewal, after 3 s
-    timing::until("the first is stopped", timing::millis(600), || {
+    // as soon as its process finds the new master, and not only with the next renewal
+    timing::until("the first is stopped", timing::timeout(), || {
         !first.is_held()
     })
     .await;
@@ -76,7 +82,7 @@ async fn a_grant_that_no_replica_has_is_undone() {
     guard.release().await.unwrap();
     cut_replicas(&topology, master);
     for mode in ["queue", "reject"] {
-        let request = locks.lock(KEY);
+        let request = locks.lock(KEY).lease(timing::long_lease());
         let outcome = match mode {
             "queue" => request.acquire().await,
             _ => request.try_acquire().await,
@@ -88,7 +94,7 @@ async fn a_grant_that_no_replica_has_is_undone() {
         );
         assert!(error.is_retryable());
         let record = wire::record(KEY);
-        timing::until("no key is left", timing::moment() * 5, || !raw.has(&record)).await;
+        timing::until("no key is left", timing::timeout(), || !raw.has(&record)).await;
     }
     timing::until("the replicas are back", timing::timeout() * 2, || {
         raw.run::<String>(&["INFO", "replication"])
@@ -133,7 +139,7 @@ async fn a_lock_that_a_failover_of_a_cluster_loses_is_reported() {
     cluster.server(replica).pause();
     let raw = cluster.servers().get(master).unwrap().raw();
     raw.run::<()>(&["CLIENT", "KILL", "TYPE", "replica"]);
-    let first = one.lock(KEY).lease(lease()).acquire().await.unwrap();
+    let first = one.lock(KEY).lease(unrenewed()).acquire().await.unwrap();
     let token = first.fencing_token();
     cluster.server(master).kill();
     cluster.server(replica).resume();
@@ -147,7 +153,7 @@ async fn a_lock_that_a_failover_of_a_cluster_loses_is_reported() {
     let second = timing::soon("the other one enters", second).await;
     assert!(second.fencing_token() > token);
     // its process makes no other calls, and its next renewal only comes after a third of the lease
-    timing::until("the first is stopped", timing::millis(1_000), || {
+    timing::until("the first is stopped", timing::timeout(), || {
         !first.is_held()
     })
     .await;
@@ -165,7 +171,13 @@ async fn a_cluster_confirms_each_lock_with_its_own_replicas() {
     let master = cluster.master_of(KEY);
     let replica = cluster.replica_of(master).unwrap();
     cluster.server(replica).kill();
-    let error = locks.lock(KEY).try_acquire().await.map(drop).unwrap_err();
+    let error = locks
+        .lock(KEY)
+        .lease(timing::long_lease())
+        .try_acquire()
+        .await
+        .map(drop)
+        .unwrap_err();
     assert!(
         matches!(error, LockError::NotReplicated { .. }),
         "{error:?}"
@@ -179,12 +191,12 @@ async fn a_cluster_confirms_each_lock_with_its_own_replicas() {
     guard.release().await.unwrap();
     let raw: Raw = cluster.servers().get(master).unwrap().raw();
     let record = wire::record(KEY);
-    timing::until("no key is left", timing::moment() * 5, || !raw.has(&record)).await;
+    timing::until("no key is left", timing::timeout(), || !raw.has(&record)).await;
 }
 
 /// Callers that wait for replicas are confirmed in batches.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_grants_are_confirmed_as_fast_as_one() {
+async fn many_grants_are_confirmed_together() {
     let settings = Settings::default().line("repl-diskless-sync-delay 0");
     let master = RedisServer::with(settings.clone());
     let proxy_port = slow_proxy_to(master.address(), timing::millis(30)).await;
@@ -200,6 +212,7 @@ async fn many_grants_are_confirmed_as_fast_as_one() {
         .confirm_replicas(1)
         .build()
         .unwrap();
+    connect(&locks).await;
     let mut calls = JoinSet::new();
     for number in 0..40 {
         let locks = locks.clone();

@@ -25,7 +25,7 @@ async fn a_server_that_becomes_a_replica_is_named_and_not_flooded() {
     assert_eq!(source.kind(), BackendErrorKind::ReadOnly);
     assert!(error.to_string().contains("read-only replica"), "{error}");
     let before = raw.calls("evalsha");
-    timing::until("it is stopped", timing::lease() * 2, || !held.is_held()).await;
+    timing::until("it is stopped", timing::timeout(), || !held.is_held()).await;
     let calls = raw.calls("evalsha") - before;
     assert!(calls <= 20, "{calls} in a lease");
     raw.run::<()>(&["REPLICAOF", "NO", "ONE"]);
@@ -63,7 +63,7 @@ async fn too_few_replicas_are_reported() {
 async fn clients_leave_a_master_that_the_sentinels_demote() {
     let topology = Sentinel::start();
     let locks = topology.manager();
-    let lease = timing::millis(5_000);
+    let lease = timing::millis(4_000);
     let held = locks
         .lock("boleto:demoted-master:held")
         .lease(lease)

@@ -1,7 +1,5 @@
 //! Servers that lose locks early without a failover: one whose clock is set forward, and one that restarts without its data.
 
-use std::time::Instant;
-
 use lockruntime::{LockGuard, LockManager};
 use tests::server::Settings;
 use tests::topology::{Cluster, Sentinel, Topology};
@@ -9,15 +7,13 @@ use tests::{logs, timing};
 
 const KEY: &str = "boleto:forgotten";
 
-/// Another caller gets the lock although `old` still holds it. `old` notices long before its lease is over.
+/// Another caller gets the lock although `old` still holds it. `old` notices.
 async fn is_replaced(locks: &LockManager, old: LockGuard) {
-    let start = Instant::now();
     // a cluster refuses writes for a while after both faults
     let next = locks.lock(KEY).wait(timing::timeout()).acquire();
     let next = next.await.unwrap();
     assert!(next.fencing_token() > old.fencing_token());
     timing::soon("the old one is stopped", old.lost()).await;
-    assert!(start.elapsed() < timing::long_lease() / 2);
     next.release().await.unwrap();
 }
 

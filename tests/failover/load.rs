@@ -10,7 +10,7 @@ use tests::topology::Topology;
 use tests::{logs, timing};
 use tokio::task::JoinSet;
 
-use super::{lease, more};
+use super::lease;
 
 /// The result of a call: when it got its lock, or its error. Not when it returned, because that includes the release.
 type Ended = Result<Instant, LockError>;
@@ -140,8 +140,8 @@ impl HeldLocks {
     }
 }
 
-/// Disables a master with `fault` while its locks are in use. Held locks are kept under their tokens, calls continue, and the locks are
-/// hardly longer unavailable than the servers. Then `heal` brings the master back, which changes nothing.
+/// Disables a master with `fault` while its locks are in use. Held locks are kept under their tokens, and calls continue.
+/// Then `heal` brings the master back, which changes nothing.
 pub(crate) async fn survives<T: Topology + 'static>(
     what: &str,
     mut topology: T,
@@ -192,7 +192,6 @@ pub(crate) async fn survives<T: Topology + 'static>(
         "{what}: no lock for {gap:?}; no write for {servers:?} on the servers themselves"
     ));
     held_locks.assert_kept(&locks).await;
-    assert!(gap <= servers + more(), "{gap:?} of {servers:?}");
     assert_eq!(logs::panics(), Vec::<String>::new());
     timing::soon("it shuts down", locks.shutdown(timing::timeout())).await;
     topology

@@ -27,12 +27,7 @@ mod unattended;
 
 use std::time::Duration;
 
-use tests::{stall, timing};
-
-/// How much longer than the servers themselves the locks may be unavailable.
-fn more() -> Duration {
-    timing::millis(500) + stall::lately()
-}
+use tests::timing;
 
 /// A lease that is longer than a failover.
 fn lease() -> Duration {

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use lockruntime::{LockError, LockManager};
-use tests::server::{Settings, manager_builder};
+use tests::calls::connect;
+use tests::server::{Raw, Settings, manager_builder};
 use tests::topology::{Cluster, Network, Sentinel, Topology};
 use tests::{logs, timing};
 
@@ -12,14 +13,13 @@ use super::load::say;
 
 const KEY: &str = "boleto:outage";
 
-/// A call that ends soon, with an error of the storage.
+/// A call that ends with an error of the storage.
 async fn refused(locks: &LockManager, key: &str) {
-    let start = Instant::now();
-    let outcome = locks.lock(key).try_acquire().await.map(drop);
+    let outcome = timing::soon("the call ends", locks.lock(key).try_acquire())
+        .await
+        .map(drop);
     let error = outcome.unwrap_err();
     assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
-    let took = start.elapsed();
-    assert!(took < timing::millis(3_000), "{error} after {took:?}");
 }
 
 async fn works(locks: &LockManager, key: &str) -> bool {
@@ -36,7 +36,7 @@ async fn grants_of_an_old_master(settings: &Settings) -> usize {
     let old = topology.master();
     let network = Network::to_sentinel(&topology);
     let cut_off = manager_builder(&network.url()).build().unwrap();
-    assert!(works(&cut_off, KEY).await);
+    connect(&cut_off).await;
     for (place, proxy) in network.proxies.iter().enumerate() {
         if place != old {
             proxy.black_hole();
@@ -53,7 +53,16 @@ async fn grants_of_an_old_master(settings: &Settings) -> usize {
     topology.server(old).resume();
     let start = Instant::now();
     let (mut grants, mut last) = (0, Duration::ZERO);
-    while start.elapsed() < timing::millis(14_000) {
+    let is_demoted = || {
+        let raw = Raw::try_connect(&topology.servers().get(old).unwrap().address());
+        let info = raw.and_then(|raw| raw.attempt::<String>(&["INFO", "replication"]).ok());
+        info.is_some_and(|info| info.contains("role:slave"))
+    };
+    while !is_demoted() {
+        assert!(
+            start.elapsed() < timing::timeout(),
+            "the sentinels don't demote it"
+        );
         if works(&cut_off, KEY).await {
             grants += 1;
             last = start.elapsed();
@@ -63,8 +72,7 @@ async fn grants_of_an_old_master(settings: &Settings) -> usize {
     say(&format!(
         "{grants} grants of an old master, the last after {last:?}"
     ));
-    // the sentinels demote it
-    assert!(last < timing::millis(12_000), "{last:?}");
+    assert!(!works(&cut_off, KEY).await);
     assert!(guard.is_held());
     guard.release().await.unwrap();
     assert_eq!(logs::panics(), Vec::<String>::new());
@@ -101,7 +109,7 @@ async fn most_sentinels_are_down() {
     timing::until_async("a new process finds the master", || works(&new, KEY)).await;
     let master = topology.master_of(KEY);
     topology.server(master).kill();
-    timing::until("the holder is stopped", timing::lease() * 2, || {
+    timing::until("the holder is stopped", timing::timeout(), || {
         !held.is_held()
     })
     .await;
@@ -128,7 +136,7 @@ async fn slots_of_a_cluster_are_down() {
     let lost = locks.lock(KEY).acquire().await.unwrap();
     cluster.server(replica).kill();
     cluster.server(gone).kill();
-    timing::until("the holder is stopped", timing::lease() * 2, || {
+    timing::until("the holder is stopped", timing::timeout(), || {
         !lost.is_held()
     })
     .await;

@@ -14,7 +14,14 @@ const KEY: &str = "boleto:moves";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_held_and_queued_lock_moves() {
     let cluster = Cluster::start();
-    let (locks, others) = (cluster.manager(), cluster.manager());
+    // waiters lose their places if the move takes longer than their presence
+    let [locks, others] = [(); 2].map(|()| {
+        cluster
+            .builder()
+            .presence_timeout(Duration::from_secs(60))
+            .build()
+            .unwrap()
+    });
     let slot = cluster.slot_of(KEY);
     let from = cluster.master_of(KEY);
     let to = (from + 1) % 3;
@@ -48,7 +55,6 @@ async fn a_held_and_queued_lock_moves() {
     .await;
     // the lock's keys are on two servers during the move
     let cluster = tokio::task::spawn_blocking(move || {
-        // shorter than the presence timeout in total, or waiters lose their places
         let pause = || timing::block(timing::heartbeat() / 2);
         cluster.move_slot(slot, from, to, pause);
         cluster

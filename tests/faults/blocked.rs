@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use lockruntime::LockError;
+use tests::calls::connect;
 use tests::server::manager_builder;
 use tests::{RedisServer, tidy, timing};
 use tokio::sync::Barrier;
@@ -66,6 +67,7 @@ async fn a_caller_that_is_blocked_has_timed_out() {
     let server = RedisServer::start();
     let builder = manager_builder(&server.url()).claim_timeout(timing::millis(100));
     let (manager, other) = (builder.build().unwrap(), server.manager());
+    connect(&manager).await;
     let held = other.lock(KEY).acquire().await.unwrap();
     let wait = timing::millis(500);
     let blocks = async {

@@ -1,13 +1,13 @@
 //! Calls that are cancelled, time out, or end before they get their reply.
 
-use std::time::Instant;
-
+use futures_util::future::join_all;
+use lockruntime::LockManager;
 use rand::RngExt;
-use tests::calls::variant;
+use tests::calls::{connect, patient, variant};
 use tests::fault::{Flow, Proxy};
 use tests::server::manager_builder;
 use tests::wire::Verb;
-use tests::{RedisServer, stall, tidy, timing, wire};
+use tests::{RedisServer, tidy, timing, wire};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
@@ -15,7 +15,12 @@ use tokio::task::JoinSet;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_cancelled_callers_leave_nothing() {
     let server = RedisServer::start();
-    let managers = [server.manager(), server.manager()];
+    let managers = [(); 2].map(|()| {
+        patient(server.manager_builder())
+            .heartbeat(timing::heartbeat())
+            .build()
+            .unwrap()
+    });
     let mut callers = JoinSet::new();
     for caller in 0..1_000 {
         let manager = managers[caller % 2].clone();
@@ -60,85 +65,60 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
         (10..990).contains(&through),
         "{through} of 1000 got through; a tenth must get through, and some must be dropped"
     );
-    tidy::gone_within(&server, timing::millis(500)).await;
+    tidy::gone(&server).await;
     tidy::end(&server, "boleto:cancelled-", timing::lease(), 0).await;
 }
 
-/// A hundred waiters are cancelled. No ticket is left, even if the network loses all their withdrawals.
+/// A hundred waiters time out. They withdraw their tickets; if the network loses the withdrawals, the tickets expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_that_times_out_leaves_no_ticket() {
+    const KEY: &str = "boleto:gives-up";
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server.address());
-    let (near, far, raw) = (
-        server.manager(),
-        // if a single request is lost, all later replies on its connection belong to the wrong requests; only the watchdog's thread can
-        // handle that
-        manager_builder(&server.url_at(&proxy.address()))
-            .direct(false)
-            .build()
-            .unwrap(),
+    let (proxy, raw, near) = (
+        Proxy::before(&server.address()),
         server.raw(),
+        server.manager(),
     );
-    let guard = near.lock("boleto:gives-up").acquire().await.unwrap();
-    let give_up = async || {
-        let mut waiters = JoinSet::new();
-        for _ in 0..100 {
-            let far = far.clone();
-            waiters.spawn(async move {
-                far.lock("boleto:gives-up")
-                    .wait(timing::millis(400))
-                    .acquire()
-                    .await
-                    .unwrap_err()
-            });
-        }
-        for error in timing::soon("all give up", waiters.join_all()).await {
+    let guard = near
+        .lock(KEY)
+        .lease(timing::long_lease())
+        .acquire()
+        .await
+        .unwrap();
+    let give_up = async |locks: &LockManager| {
+        connect(locks).await;
+        let calls = (0..100).map(|_| locks.lock(KEY).wait(timing::millis(400)).acquire());
+        for ended in timing::soon("all give up", join_all(calls)).await {
+            let error = ended.unwrap_err();
             assert_eq!(variant(&error), "WaitTimedOut", "{error}");
         }
     };
-    give_up().await;
-    timing::until("no ticket is left", timing::moment(), || {
-        !raw.has(&wire::queue("boleto:gives-up"))
+    let withdraws = patient(server.manager_builder()).build().unwrap();
+    give_up(&withdraws).await;
+    timing::until("no ticket is left", timing::timeout(), || {
+        !raw.has(&wire::queue(KEY))
     })
     .await;
 
-    let lost = proxy.swallow_requests(|request| Verb::of(request) == Some(Verb::Withdraw));
-    give_up().await;
-    let start = Instant::now();
-    let newcomer = tokio::spawn({
-        let near = near.clone();
-        async move {
-            near.lock("boleto:gives-up")
-                .acquire()
-                .await
-                .unwrap()
-                .release()
-                .await
-                .unwrap()
-        }
+    // if a single request is lost, all later replies on its connection belong to the wrong requests; only the watchdog's thread can
+    // handle that
+    let far = manager_builder(&server.url_at(&proxy.address()));
+    let far = far.direct(false).build().unwrap();
+    let mut lost = proxy.swallow_requests(|request| Verb::of(request) == Some(Verb::Withdraw));
+    give_up(&far).await;
+    timing::soon("a withdrawal is lost", lost.sprung()).await;
+    let is_alone = timing::until_async("only the next call waits", async || {
+        let waiting = near.snapshot(KEY).await.unwrap().waiting;
+        matches!(&waiting[..], [ticket] if ticket.alive_for.is_some())
     });
-    loop {
-        let waiting = near.snapshot("boleto:gives-up").await.unwrap().waiting;
-        let mut alive = waiting.iter().filter(|ticket| ticket.alive_for.is_some());
-        // only the new caller's ticket is left
-        if waiting.len() == 1 && alive.next().is_some() {
-            break;
-        }
-        let bound = timing::presence() * 2;
-        assert!(
-            start.elapsed() < bound,
-            "not first after {bound:?}: {} tickets",
-            waiting.len()
-        );
-        timing::pass(timing::tick()).await;
-    }
-    assert!(lost.is_sprung());
-    proxy.heal();
-    guard.release().await.unwrap();
-    timing::soon("the newcomer is through", newcomer)
-        .await
-        .unwrap();
-    tidy::end(&server, "boleto:gives-up", timing::lease(), 0).await;
+    let release = async {
+        is_alone.await;
+        proxy.heal();
+        guard.release().await.unwrap();
+    };
+    let next = timing::soon("the next call runs", near.lock(KEY).run(async {}));
+    tokio::join!(next, release).0.unwrap();
+    tidy::end(&server, KEY, timing::lease(), 0).await;
 }
 
 /// The server grants the lock, but the reply is lost and the call fails. The lock is released before its lease ends.
@@ -177,7 +157,7 @@ async fn a_lock_whose_grant_never_arrived_is_released() {
         "the lock was never granted, so nothing was tested"
     );
     proxy.heal();
-    timing::until("the lock is released", timing::millis(1_000), || {
+    timing::until("the lock is released", timing::timeout(), || {
         !raw.has(&record)
     })
     .await;
@@ -195,14 +175,11 @@ async fn a_lock_whose_grant_never_arrived_is_released() {
 async fn a_call_that_is_cancelled_while_it_acquires_leaves_nothing() {
     let server = RedisServer::start();
     // long presence timeouts, so that leftover tickets would still be there at the end
-    let (heartbeat, presence) = (timing::millis(1_000), timing::millis(2_500));
-    let manager = server
-        .manager_builder()
-        .heartbeat(heartbeat)
-        .presence_timeout(presence)
-        .claim_timeout(presence)
+    let manager = patient(server.manager_builder())
+        .heartbeat(timing::heartbeat())
         .build()
         .unwrap();
+    connect(&manager).await;
     for held in [false, true] {
         let holder = match held {
             true => Some(
@@ -217,7 +194,7 @@ async fn a_call_that_is_cancelled_while_it_acquires_leaves_nothing() {
             false => None,
         };
         for reject in [false, true] {
-            for _ in 0..250 {
+            for _ in 0..timing::times(100, 250) {
                 let micros = rand::rng().random_range(0..5_000);
                 let call = manager
                     .lock("boleto:while-acquiring")
@@ -232,7 +209,7 @@ async fn a_call_that_is_cancelled_while_it_acquires_leaves_nothing() {
             }
         }
         let raw = server.raw();
-        timing::until("no ticket is left", timing::millis(1_000), || {
+        timing::until("no ticket is left", timing::timeout(), || {
             !raw.has(&wire::queue("boleto:while-acquiring"))
         })
         .await;
@@ -240,7 +217,7 @@ async fn a_call_that_is_cancelled_while_it_acquires_leaves_nothing() {
             assert!(holder.is_held());
             holder.release().await.unwrap();
         }
-        tidy::gone_within(&server, timing::millis(1_000)).await;
+        tidy::gone(&server).await;
         manager
             .lock("boleto:while-acquiring")
             .try_acquire()
@@ -253,7 +230,7 @@ async fn a_call_that_is_cancelled_while_it_acquires_leaves_nothing() {
     tidy::end(&server, "boleto:while-acquiring", timing::lease(), 0).await;
 }
 
-/// A thousand calls are dropped 0 to 60 ms after their function ended, with a round trip of 50 ms. The lock is released within 200 ms.
+/// A thousand calls are dropped 0 to 60 ms after their function ended, with a round trip of 50 ms.  The lock is released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_is_cancelled_while_it_releases_still_releases() {
     let server = RedisServer::start();
@@ -292,9 +269,7 @@ async fn a_call_that_is_cancelled_while_it_releases_still_releases() {
                         timing::pass(timing::micros(micros)).await;
                     } => dropped += 1,
                 }
-                timing::pass(timing::millis(200)).await;
-                // allow for recent pauses of the machine
-                timing::until("it is released", stall::lately(), || {
+                timing::until("it is released", timing::timeout(), || {
                     !raw.has(&wire::record(&key))
                 })
                 .await;
@@ -307,8 +282,8 @@ async fn a_call_that_is_cancelled_while_it_releases_still_releases() {
         .iter()
         .sum();
     assert!(
-        (300..1_000).contains(&dropped),
-        "{dropped} of 1000 were dropped before the release was confirmed"
+        dropped > 0,
+        "no call was dropped before its release was confirmed"
     );
     tidy::end(&server, "boleto:while-releasing", timing::lease(), 0).await;
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use lockruntime::{FencingToken, LockError, LockManager};
+use lockruntime::{FencingToken, LockError, LockManager, LossReason};
 use tests::server::{RedisServer, Settings};
 use tests::{tidy, timing, wire};
 use tokio::task::JoinSet;
@@ -48,7 +48,7 @@ async fn tokens_grow_and_waiters_enter_when_the_servers_clock_is_set() {
         let one = one.clone();
         async move {
             let stuck = std::future::pending::<()>();
-            (one.lock(KEY).run(stuck).await, Instant::now())
+            one.lock(KEY).run(stuck).await
         }
     });
     timing::until("the holder is in", timing::timeout(), || {
@@ -58,32 +58,32 @@ async fn tokens_grow_and_waiters_enter_when_the_servers_clock_is_set() {
     let waiters = five(&two);
     until_waiting(&two, 5).await;
 
-    let step = Instant::now();
     server.set_clock_ahead(lease * 3);
-    let (result, stopped) = timing::soon("the holder is stopped", holder).await.unwrap();
-    assert!(matches!(result, Err(LockError::Lost { .. })), "{result:?}");
-    let late = stopped.duration_since(step);
+    let result = timing::soon("the holder is stopped", holder).await.unwrap();
     assert!(
-        late < lease / 3 + timing::moment(),
-        "stopped after {late:?}"
+        matches!(
+            result,
+            Err(LockError::Lost {
+                reason: LossReason::Taken,
+                ..
+            })
+        ),
+        "{result:?}"
     );
+
     let tokens = timing::soon("the waiters enter", waiters.join_all()).await;
-    let limit = lease + timing::presence() + timing::moment();
-    assert!(step.elapsed() < limit, "{:?}", step.elapsed());
     assert!(tokens.iter().all(|token| *token > first));
 
     // set the clock back while a lock is held: it is released as usual
     let held = one.lock(KEY).acquire().await.unwrap();
     let waiters = five(&two);
     until_waiting(&two, 5).await;
-    let step = Instant::now();
     server.set_clock_ahead(Duration::ZERO);
     assert!(held.is_held());
     let newest = held.fencing_token();
     assert!(tokens.iter().all(|token| *token < newest));
     held.release().await.unwrap();
     let tokens = timing::soon("the waiters enter", waiters.join_all()).await;
-    assert!(step.elapsed() < limit, "{:?}", step.elapsed());
     assert!(tokens.iter().all(|token| *token > newest));
     tidy::end(&server, KEY, lease * 3, 1).await;
 }

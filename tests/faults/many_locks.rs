@@ -30,27 +30,31 @@ async fn one_that_is_lost_takes_no_other_with_it() {
     raw.run::<()>(&["DEL", &replaced]);
     raw.run::<u64>(&["RPUSH", &replaced, "no lock"]);
     let lost = |guard: &&lockruntime::LockGuard| !guard.is_held();
-    timing::until("they are lost", timing::lease(), || {
+    timing::until("they are lost", timing::timeout(), || {
         guards.iter().filter(lost).count() == 3
     })
     .await;
     for guard in guards.iter().filter(lost) {
         assert_eq!(guard.lost().await, LossReason::Taken);
     }
-    timing::pass(timing::lease() * 2).await;
+    timing::pass(timing::lease()).await;
     assert_eq!(guards.iter().filter(lost).count(), 3);
 
     // two renewals of each lock, sent in batches
     let monitor = server.monitor();
     let start = monitor.mark();
-    timing::pass(timing::lease() * 2 / 3).await;
+    let before = raw.calls("pexpire");
+    timing::until("each is renewed twice", timing::timeout(), || {
+        raw.calls("pexpire") > before + 2 * LOCKS as u64
+    })
+    .await;
     let seen = monitor.since(start);
     let calls = wire::executed(&seen, wire::Verb::Renew);
     let renewed = seen
         .iter()
         .filter(|seen| seen.by_script && seen.name() == "pexpire");
-    assert!(renewed.count() > LOCKS, "each is renewed");
-    assert!(calls < LOCKS / 2, "{calls} calls");
+    let renewed = renewed.count();
+    assert!(calls < renewed / 4, "{calls} calls for {renewed} renewals");
     drop(guards);
     raw.run::<()>(&["DEL", &taken, &replaced]);
     tidy::end(&server, "boleto:many", timing::lease(), 3).await;

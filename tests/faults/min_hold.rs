@@ -4,13 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lockruntime::Event;
-use tests::calls::variant;
 use tests::fault::{Close, Proxy};
-use tests::history::What;
 use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
 use tests::wire::Verb;
-use tests::{RedisServer, check, tidy, timing, wire};
+use tests::{RedisServer, tidy, timing, wire};
 use tokio::sync::Notify;
 
 use super::HOLDER;
@@ -74,92 +72,47 @@ async fn a_result_is_stored_again_on_a_server_that_takes_over() {
     assert_eq!(again.await.unwrap().unwrap().value, 1);
 }
 
-/// A short job with `min_hold`: its call returns at once. The next caller gets the lock when `min_hold` is over, and calls in reject mode
-/// are refused until then. Nothing is renewed after the return. If the process dies, the key isn't locked for longer.
+/// After the function has returned, the server keeps the lock for `min_hold` without renewals, also if the process dies.
 #[tokio::test]
-async fn min_hold_outlives_its_process_but_not_an_unfinished_function() {
-    let least = timing::millis(2_000);
-    for death in ["none", "after the return", "in the body"] {
-        let (server, register) = (RedisServer::start(), Register::start());
-        let (raw, monitor) = (server.raw(), server.monitor());
-        let setup = Setup::new(&server, &register);
-        let (mut first, mut second) =
-            (Holder::start(HOLDER, &setup), Holder::start(HOLDER, &setup));
-        let body = match death {
-            "in the body" => Body::UntilFinish,
-            _ => Body::For(timing::millis(10)),
-        };
-        let called = Instant::now();
-        first.call("first", "at-least", Api::AtLeast(least), body);
-        let (owner, token) = first.entered("first");
-        second.call(
-            "second",
-            "at-least",
-            Api::Queue,
-            Body::For(timing::short_body()),
-        );
-        let queue = wire::queue("boleto:at-least");
-        timing::block_until("the second queues", timing::timeout(), || raw.has(&queue));
-        if death != "in the body" {
-            assert_eq!(first.returned("first"), "");
-            let took = called.elapsed();
-            assert!(took < timing::moment() * 2, "the caller waited {took:?}");
-        }
-        let returned = monitor.mark();
-        if death != "none" {
-            first.process().kill();
-        }
-        let third = server.manager();
-        let mut refused = 0;
-        let next = loop {
-            match third.lock("boleto:at-least").try_acquire().await {
-                Err(error) => assert_eq!(variant(&error), "Busy", "{error}"),
-                Ok(guard) => {
-                    // the second call has ended by then, but its report may still be under way
-                    let (_, next) = second.entered("second");
-                    assert!(
-                        guard.fencing_token().get() > next,
-                        "a reject caller was first"
-                    );
-                    assert!(next > token);
-                    break next;
-                }
-            }
-            refused += 1;
-            timing::pass(timing::tick()).await;
-            assert!(called.elapsed() < timing::timeout());
-        };
-        assert!(refused > 10, "{refused}");
-        assert_eq!(second.returned("second"), "");
-        let events = register.events();
-        check::assert_exclusive(&events);
-        let entered = |token| {
-            let enters = |event: &&tests::history::Event| {
-                event.what == What::Entered && event.token == token
-            };
-            events.iter().find(enters).unwrap().at
-        };
-        let after = entered(next) - entered(token);
-        if death == "in the body" {
-            // its lease ends, as ever
-            assert!(
-                after < timing::lease() + timing::moment() * 2,
-                "a death kept the lock held for {after:?}"
-            );
-        } else {
-            // the register records the first entry a little after the lock was acquired
-            let early = timing::millis(20);
-            assert!(
-                after + early >= least && after <= least + timing::millis(200),
-                "death {death}: the second entered after {after:?}"
-            );
-            let renewals = monitor.since(returned);
-            let renewed = renewals.iter().any(|seen| {
-                Verb::of_seen(seen) == Some(Verb::Renew)
-                    && seen.words.iter().any(|word| word.contains(&owner))
-            });
-            assert!(!renewed, "renewed after the return");
-        }
-        tidy::end(&server, "boleto:at-least", timing::lease(), 0).await;
-    }
+async fn min_hold_outlives_its_process() {
+    let (server, register) = (RedisServer::start(), Register::start());
+    let (raw, monitor, least) = (server.raw(), server.monitor(), timing::lease() * 2);
+    let mut first = Holder::start(HOLDER, &Setup::new(&server, &register));
+    let called = Instant::now();
+    first.call(
+        "first",
+        "at-least",
+        Api::AtLeast(least),
+        Body::For(timing::tick()),
+    );
+    let (_, token) = first.entered("first");
+    assert_eq!(first.returned("first"), "");
+    let left = raw.left(&wire::record("boleto:at-least"));
+    assert!(left <= Some(least + timing::lease() / 4), "{left:?}");
+    let returned = monitor.mark();
+    timing::pass(timing::lease() / 2).await;
+    first.process().kill();
+    assert_eq!(wire::executed(&monitor.since(returned), Verb::Renew), 0);
+
+    let locks = server.manager();
+    let next = locks.lock("boleto:at-least").wait(timing::timeout());
+    let next = next.acquire().await.unwrap();
+    assert!(called.elapsed() >= least && next.fencing_token().get() > token);
+    next.release().await.unwrap();
+    tidy::end(&server, "boleto:at-least", timing::lease(), 0).await;
+}
+
+#[tokio::test]
+async fn a_process_that_dies_in_its_function_keeps_its_lock_for_the_lease_and_not_for_min_hold() {
+    let (server, register) = (RedisServer::start(), Register::start());
+    let mut first = Holder::start(HOLDER, &Setup::new(&server, &register));
+    first.call("first", "dies-early", Api::AtLeast(HOUR), Body::UntilFinish);
+    let (_, token) = first.entered("first");
+    first.process().kill();
+    let locks = server.manager();
+    let next = locks.lock("boleto:dies-early").wait(timing::timeout());
+    let next = next.acquire().await.unwrap();
+    assert!(next.fencing_token().get() > token);
+    next.release().await.unwrap();
+    tidy::end(&server, "boleto:dies-early", timing::lease(), 0).await;
 }

@@ -23,7 +23,12 @@ async fn a_stopped_holder_does_nothing_when_it_wakes_up() {
     let stopped = Instant::now();
     next.call("next", "paused", Api::Queue, Body::UntilFinish);
     let (owner, later) = next.entered("next");
-    timing::pass((timing::lease() * 3).saturating_sub(stopped.elapsed())).await;
+    timing::pass(
+        (timing::lease() * 3)
+            .saturating_sub(stopped.elapsed())
+            .max(timing::lease()),
+    )
+    .await;
     holder.process().resume();
     let error = holder.returned("holder");
     assert!(error.starts_with("Lost: "), "{error}");

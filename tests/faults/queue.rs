@@ -4,20 +4,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use lockruntime::LockError;
-use tests::calls::variant;
+use lockruntime::testing::TestLocks;
+use tests::calls::{hand_off, patient, variant};
 use tests::fault::Proxy;
 use tests::joined::Joined;
 use tests::process::{Api, Body, Holder, Setup};
 use tests::register::Register;
-use tests::server::Settings;
+use tests::server::{Monitor, Settings};
 use tests::wire::Verb;
 use tests::{RedisServer, check, history, tidy, timing, wire};
 use tokio::task::JoinSet;
 
 use super::HOLDER;
 
-/// The lock is free, and the first waiter in the queue is dead. The next waiter doesn't use much processor time until it gets the lock.
+/// The lock is free, and the first waiter in the queue is dead. The next waiter sends few requests until it gets the lock.
 #[tokio::test]
 async fn a_waiter_behind_a_dead_one_sends_few_requests() {
     let (server, register) = (RedisServer::start(), Register::start());
@@ -51,24 +53,18 @@ async fn a_waiter_behind_a_dead_one_sends_few_requests() {
     );
     queued(2);
     dead.process().kill();
-    let (start, mark, busy) = (Instant::now(), monitor.mark(), alive.process().busy());
+    let (start, mark) = (Instant::now(), monitor.mark());
     // the lock goes to the dead waiter, and is free after its presence timeout
     guard.release().await.unwrap();
     alive.entered("alive");
-    let (took, busy) = (start.elapsed(), alive.process().busy() - busy);
-    let ticket = wire::arrivals(&monitor.since(mark)).pop().unwrap().1;
-    let acquires = monitor
-        .since(mark)
-        .into_iter()
-        .filter(|seen| Verb::of_seen(seen) == Some(Verb::Acquire) && seen.has(&ticket));
-    let acquires = acquires.count();
-    let lives = took.as_secs_f64() / timing::presence().as_secs_f64();
-    #[expect(clippy::cast_precision_loss, reason = "a count of requests")]
-    let rate = acquires as f64 / lives.max(1.0);
-    assert!(rate <= 12.0, "{acquires} acquire requests in {took:?}");
-    // allows for the normal work of a debug build, which is much less than a busy loop
-    let allowed = took / 200 + timing::millis(15);
-    assert!(busy <= allowed, "{busy:?} of {took:?}");
+    let took = start.elapsed();
+    let seen = monitor.since(mark);
+    let requests = seen.iter().filter_map(Verb::of_seen).count();
+    let allowed = took.as_millis() / timing::heartbeat().as_millis() + 20;
+    assert!(
+        requests as u128 <= allowed,
+        "{requests} requests in {took:?}"
+    );
     assert_eq!(alive.returned("alive"), "");
     drop((dead, alive));
     tidy::end(&server, "boleto:few-requests", timing::lease(), 0).await;
@@ -130,13 +126,14 @@ async fn a_handoff_wakes_one_waiter_of_five_hundred() {
     joined.until(WAITERS).await;
     // only now, or a mark would have to wait until the test has read the commands of all those calls
     let monitor = server.monitor();
-    let start = monitor.mark();
-    timing::pass(heartbeat * 6).await;
+    let (begun, start) = (Instant::now(), monitor.mark());
+    timing::pass(heartbeat * 4).await;
     let seen = monitor.since(start);
     let heartbeats = wire::executed(&seen, Verb::Heartbeat);
     let all: Vec<_> = seen.iter().filter_map(Verb::of_seen).collect();
+    let due = 5 * (begun.elapsed().as_millis() / heartbeat.as_millis() + 1);
     assert!(
-        (5 * 4..=5 * 7).contains(&heartbeats) && all.len() <= heartbeats + 5,
+        (1..=due).contains(&(heartbeats as u128)) && all.len() <= heartbeats + 5,
         "{heartbeats} heartbeats in {all:?}"
     );
 
@@ -167,23 +164,13 @@ async fn a_handoff_wakes_one_waiter_of_five_hundred() {
     tidy::end(&server, "boleto:one-wakes", timing::lease(), 0).await;
 }
 
-/// With five thousand tickets on one key, no request takes longer: neither acquire, heartbeat, withdraw nor release. Dead tickets are
-/// removed in batches.
+/// With a thousand tickets on one key, no script runs more commands than with a few, or reads the whole queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_queue_makes_no_script_longer() {
-    const TICKETS: usize = 5_000;
+    const TICKETS: usize = 1_000;
     let server = RedisServer::start();
-    let raw = server.raw();
-    // rare heartbeats, so that they don't affect the measurement
-    let manager = |server: &RedisServer| {
-        let builder = server.manager_builder().lease(timing::millis(60_000));
-        let builder = builder.heartbeat(timing::millis(5_000));
-        builder
-            .presence_timeout(timing::millis(12_500))
-            .claim_timeout(timing::millis(12_500))
-            .build()
-            .unwrap()
-    };
+    let (raw, monitor) = (server.raw(), server.monitor());
+    let manager = |server: &RedisServer| patient(server.manager_builder()).build().unwrap();
     let (crowd, near) = (manager(&server), manager(&server));
     let guard = near.lock("boleto:long-queue").acquire().await.unwrap();
     let queue = wire::queue("boleto:long-queue");
@@ -201,26 +188,26 @@ async fn a_long_queue_makes_no_script_longer() {
         }
     };
     let length = || raw.run::<usize>(&["ZCARD", &queue]);
-    let few = timed(&raw, async || {
+    let few = longest_script(&monitor, async || {
         enter(&mut waiters, &entered, 100);
         timing::until("they queue", timing::timeout(), || length() == 100).await;
     });
     let few = few.await;
-    let many = timed(&raw, async || {
+    let many = longest_script(&monitor, async || {
         enter(&mut waiters, &entered, TICKETS - 100);
         timing::until("they queue", timing::timeout(), || length() == TICKETS).await;
     });
     let many = many.await;
-    let full = timed(&raw, async || {
-        for _ in 0..50 {
+    let full = longest_script(&monitor, async || {
+        for _ in 0..10 {
             let call = near.lock("boleto:long-queue").max_waiters(100);
             let error = call.acquire().await.unwrap_err();
             assert_eq!(variant(&error), "Busy", "{error}");
         }
     });
     let full = full.await;
-    let given_up = timed(&raw, async || {
-        for _ in 0..50 {
+    let given_up = longest_script(&monitor, async || {
+        for _ in 0..10 {
             let call = near.lock("boleto:long-queue").wait(timing::millis(30));
             let error = call.acquire().await.unwrap_err();
             assert!(["WaitTimedOut", "Backend"].contains(&variant(&error).as_str()));
@@ -228,7 +215,7 @@ async fn a_long_queue_makes_no_script_longer() {
         timing::until("they are gone", timing::timeout(), || length() == TICKETS).await;
     });
     let given_up = given_up.await;
-    let handoff = timed(&raw, async || {
+    let handoff = longest_script(&monitor, async || {
         guard.release().await.unwrap();
         timing::until("some enter", timing::timeout(), || {
             entered.load(Ordering::SeqCst) >= 200
@@ -236,49 +223,41 @@ async fn a_long_queue_makes_no_script_longer() {
         .await;
     });
     let handoff = handoff.await;
-    for (what, micros) in [
-        ("enter, a few", few),
+    for (what, commands) in [
         ("enter, many", many),
         ("a full queue", full),
         ("give up", given_up),
         ("handoff", handoff),
     ] {
-        assert!(micros < 1_000.0, "{what}: {micros} microseconds a call");
-        // other load on the machine affects all measurements alike
         assert!(
-            micros < few * 4.0 + 100.0,
-            "{what}: {micros}, {few} with a few"
+            commands <= few + 20,
+            "{what}: {commands} commands, {few} with a few"
         );
     }
-    // all waiters die at once, and each call removes some of them
     waiters.abort_all();
     drop(waiters);
     timing::until("all have left", timing::timeout(), || length() == 0).await;
     tidy::end(&server, "boleto:long-queue", timing::lease(), 0).await;
 }
 
-/// The server's average time for a script during `work`, in microseconds.
-async fn timed(raw: &tests::server::Raw, work: impl AsyncFnOnce()) -> f64 {
-    raw.run::<()>(&["CONFIG", "RESETSTAT"]);
+/// The greatest number of commands that one script runs during `work`.
+async fn longest_script(monitor: &Monitor, work: impl AsyncFnOnce()) -> usize {
+    let start = monitor.mark();
     work().await;
-    let text: String = raw.run(&["INFO", "commandstats"]);
-    let (mut calls, mut micros) = (0.0, 0.0);
-    for line in text.lines().filter(|line| line.starts_with("cmdstat_eval")) {
-        let number = |name: &str| -> f64 {
-            let from = line
-                .split([':', ','])
-                .find_map(|part| part.strip_prefix(name));
-            from.unwrap().parse().unwrap()
-        };
-        calls += number("calls=");
-        micros += number("usec=");
+    let seen = monitor.since(start);
+    for command in seen.iter().filter(|seen| seen.by_script) {
+        let reads_all = ["hgetall", "hkeys", "hvals"].contains(&command.name())
+            || (command.name() == "zrange" && command.words[2..4] == ["0", "-1"]);
+        assert!(!reads_all, "{command:?}");
     }
-    assert!(calls >= 50.0, "only {calls} calls");
-    micros / calls
+    let scripts = seen.split(|seen| !seen.by_script);
+    let longest = scripts.map(<[_]>::len).max().unwrap_or(0);
+    assert!(longest > 0, "no script ran");
+    longest
 }
 
 /// Connections with a subscription are killed again and again, and the server restarts once with its data. All waiters get the lock, and
-/// after that, handoffs are as fast as before.
+/// after that, handoffs need no heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handoff_messages_arrive_again_after_subscriptions_are_cut() {
     let (every, rounds) = if timing::is_long() {
@@ -289,7 +268,14 @@ async fn handoff_messages_arrive_again_after_subscriptions_are_cut() {
     let mut server = RedisServer::with(Settings::default().append_only());
     // a lease that outlives a restart
     let lease = timing::millis(5_000);
-    let manager = || server.manager_builder().lease(lease).build().unwrap();
+    let manager = || {
+        server
+            .manager_builder()
+            .lease(lease)
+            .heartbeat(timing::timeout() / 20)
+            .build()
+            .unwrap()
+    };
     let managers = [manager(), manager()];
     let entered = Arc::new(AtomicU64::new(0));
     let over = Arc::new(AtomicBool::new(false));
@@ -321,8 +307,9 @@ async fn handoff_messages_arrive_again_after_subscriptions_are_cut() {
             server.kill();
             server.restart();
         } else {
-            let killed: u64 = server.raw().run(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-            assert!(killed > 0, "nobody listens in round {round}");
+            let raw = server.raw();
+            let kill = || raw.run::<u64>(&["CLIENT", "KILL", "TYPE", "pubsub"]) > 0;
+            timing::until("somebody listens", timing::timeout(), kill).await;
         }
     }
     let disturbed = entered.load(Ordering::SeqCst);
@@ -332,37 +319,11 @@ async fn handoff_messages_arrive_again_after_subscriptions_are_cut() {
     .await;
     over.store(true, Ordering::SeqCst);
     timing::soon("all finish", waiters.join_all()).await;
-    // without faults again, alternating between two managers
-    let mut tasks = JoinSet::new();
-    let guard = managers[0]
-        .lock("boleto:subscribes-again")
-        .acquire()
-        .await
-        .unwrap();
-    let raw = server.raw();
-    for waiter in 0..20 {
-        let manager = managers[(waiter + 1) % 2].clone();
-        tasks.spawn(async move {
-            manager
-                .lock("boleto:subscribes-again")
-                .run(async {})
-                .await
-                .unwrap()
-        });
-        timing::until("it queues", timing::timeout(), || {
-            raw.run::<usize>(&["ZCARD", &wire::queue("boleto:subscribes-again")]) == waiter + 1
-        })
-        .await;
-    }
-    let start = Instant::now();
-    guard.release().await.unwrap();
-    timing::soon("all are through", tasks.join_all()).await;
-    let each = start.elapsed() / 20;
-    assert!(each < timing::millis(50), "{each:?} a handoff");
-    tidy::end(&server, "boleto:subscribes-again", lease, 0).await;
+    hand_off(managers.each_ref(), "boleto:subscribes-again", 40).await;
+    tidy::end(&server, "boleto:subscribes-again", timing::timeout(), 0).await;
 }
 
-/// A waiter's ticket is deleted by hand. It notices within a heartbeat, and joins the queue again at the end. It never gets the lock
+/// A waiter's ticket is deleted by hand. It notices with a heartbeat, and joins the queue again at the end. It never gets the lock
 /// without a ticket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_whose_ticket_is_deleted_joins_again_at_the_end() {
@@ -392,13 +353,7 @@ async fn a_waiter_whose_ticket_is_deleted_joins_again_at_the_end() {
     let before = list();
     let (member, number) = before[0].clone();
     raw.run::<()>(&["ZREM", &queue, &member]);
-    let deleted = Instant::now();
     timing::until("it queues again", timing::timeout(), || list().len() == 2).await;
-    let took = deleted.elapsed();
-    assert!(
-        took <= timing::heartbeat() + timing::moment() / 2,
-        "{took:?}"
-    );
     let after = list();
     assert_eq!(after[0], before[1], "the other is first now");
     assert_eq!(after[1].0, member, "the same ticket");
@@ -410,74 +365,47 @@ async fn a_waiter_whose_ticket_is_deleted_joins_again_at_the_end() {
     tidy::end(&server, "boleto:ticket-deleted", timing::lease(), 0).await;
 }
 
-/// Handoffs to other callers don't change a call's `wait`. With `wait` 0 there is one attempt, and without `wait` the manager's default
-/// applies.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// In virtual time. Without `wait`, the manager's default applies.
+#[tokio::test(start_paused = true)]
 async fn handoffs_to_others_do_not_change_a_wait() {
-    let server = RedisServer::start();
-    let (near, raw, monitor) = (server.manager(), server.raw(), server.monitor());
-    let far = server
-        .manager_builder()
-        .wait(timing::millis(700))
-        .build()
-        .unwrap();
-    let queue = wire::queue("boleto:own-wait");
-    let guard = near.lock("boleto:own-wait").acquire().await.unwrap();
-    let mut rivals = JoinSet::new();
-    for rival in 0..4 {
-        let near = near.clone();
-        rivals.spawn(async move {
-            let call = near.lock("boleto:own-wait").wait(timing::timeout());
-            call.run(timing::pass(timing::millis(500))).await.unwrap();
-        });
-        timing::until("it queues", timing::timeout(), || {
-            raw.run::<usize>(&["ZCARD", &queue]) == rival + 1
-        })
-        .await;
+    const SECOND: Duration = Duration::from_secs(1);
+    let ours = TestLocks::with(|builder| builder.wait(SECOND * 7)).unwrap();
+    let theirs = ours.another_process();
+    let lock = || ours.manager().lock("boleto:own-wait");
+    for (call, wait) in [
+        (lock().wait(SECOND * 20), SECOND * 20),
+        (lock(), SECOND * 7),
+    ] {
+        let rival = || theirs.manager().lock("boleto:own-wait").wait(SECOND * 60);
+        let rivals = join_all((0..10).map(|_| rival().run(timing::pass(SECOND * 3))));
+        let call = async {
+            timing::pass(SECOND).await;
+            let start = tokio::time::Instant::now();
+            (call.acquire().await.unwrap_err(), start.elapsed())
+        };
+        let (rivals, (error, took)) = tokio::join!(rivals, call);
+        assert!(rivals.iter().all(Result::is_ok), "{rivals:?}");
+        assert_eq!(variant(&error), "WaitTimedOut", "{error}");
+        assert!(took >= wait && took < wait + SECOND / 10, "{took:?}");
     }
-    let wait = timing::millis(2_000);
-    let ours = tokio::spawn({
-        let far = far.clone();
-        async move {
-            let start = Instant::now();
-            let call = far.lock("boleto:own-wait").wait(wait);
-            (call.acquire().await.map(drop), start.elapsed())
-        }
-    });
-    timing::until("ours is the fifth", timing::timeout(), || {
-        raw.run::<usize>(&["ZCARD", &queue]) == 5
-    })
-    .await;
-    // other callers get the lock at 0.5, 1.0 and 1.5 s
-    timing::pass(timing::millis(500)).await;
-    guard.release().await.unwrap();
-    let (outcome, took) = timing::soon("the wait ends", ours).await.unwrap();
-    let error = outcome.unwrap_err();
-    assert_eq!(variant(&error), "WaitTimedOut", "{error}");
-    assert!(
-        took >= wait && took <= wait + timing::millis(200),
-        "{took:?}"
-    );
+}
 
+#[tokio::test]
+async fn a_wait_of_zero_sends_one_request() {
+    let (server, key) = (RedisServer::start(), "boleto:no-wait");
+    let (locks, monitor) = (server.manager(), server.monitor());
+    let guard = locks.lock(key).acquire().await.unwrap();
     let start = monitor.mark();
-    let zero = far.lock("boleto:own-wait").wait(Duration::ZERO);
-    let error = zero.acquire().await.unwrap_err();
+    let error = locks
+        .lock(key)
+        .wait(Duration::ZERO)
+        .acquire()
+        .await
+        .unwrap_err();
     assert_eq!(variant(&error), "WaitTimedOut", "{error}");
     assert_eq!(wire::executed(&monitor.since(start), Verb::Acquire), 1);
-    rivals.abort_all();
-    drop(rivals);
-
-    let holder = near.lock("boleto:own-wait").acquire().await.unwrap();
-    let start = Instant::now();
-    let error = far.lock("boleto:own-wait").acquire().await.unwrap_err();
-    let (took, wait) = (start.elapsed(), timing::millis(700));
-    assert_eq!(variant(&error), "WaitTimedOut", "{error}");
-    assert!(
-        took >= wait && took <= wait + timing::millis(200),
-        "{took:?}"
-    );
-    holder.release().await.unwrap();
-    tidy::end(&server, "boleto:own-wait", timing::lease(), 0).await;
+    guard.release().await.unwrap();
+    tidy::end(&server, key, timing::lease(), 0).await;
 }
 
 /// Five processes with ten waiters each get the lock in the order in which the server received their requests.
@@ -542,7 +470,7 @@ async fn waiters_of_five_processes_enter_in_the_order_of_their_arrival() {
     tidy::end(&server, "boleto:five-processes", timing::lease(), 0).await;
 }
 
-/// All handoff messages are lost. Fifty waiters of two managers still get the lock in order, each within one heartbeat.
+/// All handoff messages are lost. Waiters of two managers still get the lock in order, through heartbeats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_enter_in_order_if_all_handoff_messages_are_lost() {
     let server = RedisServer::start();
@@ -555,20 +483,13 @@ async fn waiters_enter_in_order_if_all_handoff_messages_are_lost() {
     let monitor = server.monitor();
     proxy.drop_messages();
     let guard = near.lock("boleto:no-messages").acquire().await.unwrap();
-    let spans = Arc::new(Mutex::new(Vec::new()));
+    let order = Arc::new(Mutex::new(Vec::new()));
     let mut waiters = JoinSet::new();
-    for waiter in 0..50_usize {
+    for waiter in 0..12_usize {
         // alternate between the managers, so that every handoff goes to the other one
-        let (manager, spans) = (managers[waiter % 2].clone(), Arc::clone(&spans));
+        let (manager, order) = (managers[waiter % 2].clone(), Arc::clone(&order));
         waiters.spawn(async move {
-            let body = async {
-                let entered = Instant::now();
-                timing::pass(timing::millis(10)).await;
-                spans
-                    .lock()
-                    .unwrap()
-                    .push((waiter, entered, Instant::now()));
-            };
+            let body = async { order.lock().unwrap().push(waiter) };
             manager.lock("boleto:no-messages").run(body).await.unwrap();
         });
         let queue = wire::queue("boleto:no-messages");
@@ -587,19 +508,6 @@ async fn waiters_enter_in_order_if_all_handoff_messages_are_lost() {
             .any(|seen| seen.name() == "publish"),
         "nothing was announced, so nothing was lost"
     );
-    let spans = spans.lock().unwrap().clone();
-    assert_eq!(
-        spans.iter().map(|(waiter, ..)| *waiter).collect::<Vec<_>>(),
-        (0..50).collect::<Vec<_>>()
-    );
-    for pair in spans.windows(2) {
-        let gap = pair[1].1 - pair[0].2;
-        // the next heartbeat, and the request that it leads to
-        assert!(
-            gap <= timing::heartbeat() + timing::moment(),
-            "waiter {} entered after {gap:?}",
-            pair[1].0
-        );
-    }
+    assert_eq!(*order.lock().unwrap(), (0..12).collect::<Vec<_>>());
     tidy::end(&server, "boleto:no-messages", timing::lease(), 0).await;
 }

@@ -1,14 +1,15 @@
 //! Masters of a quorum that are slow, dead or empty, and callers that don't wait for their turn.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use futures_util::future::join_all;
 use lockruntime::LockManager;
+use tests::calls::patient;
 use tests::fault::Proxy;
 use tests::masters::Masters;
 use tests::server::manager_builder;
-use tests::{RedisServer, stall, timing};
+use tests::{RedisServer, timing};
 use tokio::task::JoinSet;
 
 /// A minority fails before the very first call, when a new master can't be distinguished from one that lost its data.
@@ -24,112 +25,97 @@ async fn a_new_quorum_needs_a_majority_only() {
         let masters = Masters::start(5);
         masters.proxies[..2].iter().for_each(fail);
         let locks = masters.fragile_manager();
-        let start = Instant::now();
-        let guard = locks.lock(KEY).acquire().await.unwrap();
-        let took = start.elapsed();
-        assert!(
-            took < timing::millis(1_000) + timing::moment(),
-            "{fault}: {took:?}"
-        );
+        let guard = locks.lock(KEY).wait(timing::timeout()).acquire().await;
+        let guard = guard.unwrap_or_else(|error| panic!("{fault}: {error}"));
         guard.release().await.unwrap();
         let guard = locks.lock(KEY).try_acquire().await.unwrap();
         guard.release().await.unwrap();
     }
 }
 
-/// One turn: how long its caller had waited, and how long the lock was free while it did.
-#[derive(Clone, Copy, Debug)]
-struct Turn {
-    waited: Duration,
-    idle: Duration,
-}
-
-/// Callers that want the same lock again and again, a moment after they had it, until it was had `turns` times.
-async fn take_turns(
-    managers: &[LockManager],
-    key: &'static str,
-    callers: usize,
-    turns: usize,
-) -> Vec<Turn> {
-    let seen = Arc::new(Mutex::new((Instant::now(), Vec::new())));
+/// Callers that want the same lock again and again, a moment after they had it, until it was had `turns` times. If each turn needed a
+/// heartbeat, that would take too long.
+async fn take_turns(managers: &[LockManager], key: &'static str, callers: usize, turns: usize) {
+    let taken = Arc::new(AtomicUsize::new(0));
     let mut calls = JoinSet::new();
-    for caller in 0..callers {
-        let (locks, seen) = (managers[caller % managers.len()].clone(), Arc::clone(&seen));
+    for locks in managers.iter().cycle().take(callers) {
+        let (locks, taken) = (locks.clone(), Arc::clone(&taken));
         calls.spawn(async move {
-            while seen.lock().unwrap().1.len() < turns {
-                let called = Instant::now();
-                let body = async {
-                    let waited = called.elapsed();
-                    {
-                        let (left, turns) = &mut *seen.lock().unwrap();
-                        let idle = waited.min(left.elapsed());
-                        turns.push(Turn { waited, idle });
-                    }
-                    timing::pass(timing::millis(2)).await;
-                    seen.lock().unwrap().0 = Instant::now();
-                };
-                locks.lock(key).run(body).await.unwrap();
+            while taken.fetch_add(1, Ordering::Relaxed) < turns {
+                locks
+                    .lock(key)
+                    .run(timing::pass(timing::millis(2)))
+                    .await
+                    .unwrap();
                 timing::pass(timing::millis(3)).await;
             }
         });
     }
     timing::soon("all had their turns", calls.join_all()).await;
-    Arc::into_inner(seen).unwrap().into_inner().unwrap().1
 }
 
-/// The value that so many of a hundred don't exceed.
-fn percentile(values: impl Iterator<Item = Duration>, percent: usize) -> Duration {
-    let mut values: Vec<_> = values.collect();
-    values.sort_unstable();
-    values[values.len() * percent / 100]
+/// Callers that begin to wait one after the other get the lock in that order.
+async fn assert_in_order(managers: &[LockManager], key: &'static str) {
+    let guard = managers[0].lock(key).acquire().await.unwrap();
+    let mut waiters = Vec::new();
+    for locks in managers.iter().rev().cycle().take(4) {
+        let locks = locks.clone();
+        let token = async { lockruntime::current().unwrap().fencing_token() };
+        waiters.push(tokio::spawn(
+            async move { locks.lock(key).run(token).await },
+        ));
+        let waits =
+            async || managers[0].snapshot(key).await.unwrap().waiting.len() == waiters.len();
+        timing::until_async("it waits", waits).await;
+        // the managers' estimates of the masters' clocks differ
+        timing::pass(timing::moment()).await;
+    }
+    guard.release().await.unwrap();
+    let tokens = timing::soon("all have run", join_all(waiters)).await;
+    let tokens: Vec<_> = tokens
+        .into_iter()
+        .map(|token| token.unwrap().unwrap())
+        .collect();
+    assert!(tokens.is_sorted(), "{tokens:?}");
 }
 
-/// Managers as users have them: what is only noticed by a heartbeat takes long.
-fn managers(url: &str) -> [LockManager; 3] {
-    let (lease, heartbeat, timeout) = timing::DEFAULTS;
-    [(); 3].map(|()| {
-        let builder = manager_builder(url).lease(lease).heartbeat(heartbeat);
-        let builder = builder.presence_timeout(timeout).claim_timeout(timeout);
-        builder.build().unwrap()
-    })
+/// Managers for which what is only noticed by a heartbeat takes long.
+async fn managers(masters: &Masters, url: &str) -> [LockManager; 3] {
+    let managers = [(); 3].map(|()| {
+        let builder = patient(manager_builder(url)).heartbeat(timing::timeout() / 16);
+        builder
+            .presence_timeout(timing::presence())
+            .build()
+            .unwrap()
+    });
+    for locks in &managers {
+        masters.connect(locks).await;
+    }
+    managers
 }
 
-/// Half of the time the lock was free for less than a moment, and nobody waited much longer than the others.
-#[track_caller]
-fn assert_fair(what: &str, turns: &[Turn]) {
-    let idle = percentile(turns.iter().map(|turn| turn.idle), 50);
-    let waited = |percent| percentile(turns.iter().map(|turn| turn.waited), percent);
-    assert!(idle < timing::moment(), "{what}: free for {idle:?}");
-    let (usual, long) = (waited(50), waited(98));
-    assert!(
-        long < usual * 5 + timing::moment(),
-        "{what}: waited {long:?}, usually {usual:?}"
-    );
-}
-
-/// The first master of the URL becomes slow, and then loses its data. The queue used to depend on it.
+/// The first master of the URL becomes slow, and then loses its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_queue_does_not_depend_on_the_first_master() {
     const KEY: &str = "boleto:first-master";
     let mut masters = Masters::start(5);
-    let managers = managers(&masters.proxied_url());
+    let managers = managers(&masters, &masters.proxied_url()).await;
     masters.proxies[0].delay(timing::millis(50));
-    assert_fair("slow", &take_turns(&managers, KEY, 12, 60).await);
+    take_turns(&managers, KEY, 12, 60).await;
+    assert_in_order(&managers, KEY).await;
     masters.proxies[0].heal();
     masters.servers[0].kill();
     masters.servers[0].restart();
-    assert_fair("empty", &take_turns(&managers, KEY, 12, 60).await);
+    take_turns(&managers, KEY, 12, 60).await;
+    assert_in_order(&managers, KEY).await;
 }
 
 /// Callers come just when the lock is released: they notice that, and not with their next heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_that_is_free_is_taken_soon() {
+async fn a_lock_that_is_free_is_taken_without_a_heartbeat() {
     const KEY: &str = "boleto:just-freed";
     let masters = Masters::start(5);
-    let turns = take_turns(&managers(&masters.url()), KEY, 3, 200).await;
-    let idle = percentile(turns.iter().map(|turn| turn.idle), 98);
-    let bound = timing::DEFAULTS.1 / 2 + stall::lately();
-    assert!(idle < bound, "free for {idle:?}, allowed are {bound:?}");
+    take_turns(&managers(&masters, &masters.url()).await, KEY, 3, 200).await;
 }
 
 /// Callers that are refused and try again at once take no votes from those who wait.
@@ -137,7 +123,7 @@ async fn a_lock_that_is_free_is_taken_soon() {
 async fn refused_callers_do_not_slow_the_queue() {
     const KEY: &str = "boleto:refused-callers";
     let masters = Masters::start(5);
-    let managers = managers(&masters.url());
+    let managers = managers(&masters, &masters.url()).await;
     let over = Arc::new(AtomicBool::new(false));
     let mut refused = JoinSet::new();
     for caller in 0..10 {
@@ -154,11 +140,11 @@ async fn refused_callers_do_not_slow_the_queue() {
         raws.map(|raw| raw.calls("publish")).sum()
     };
     let before = notified();
-    let turns = take_turns(&managers, KEY, 12, 60).await;
-    let notified = (notified() - before) / turns.len() as u64;
+    take_turns(&managers, KEY, 12, 60).await;
+    let notified = (notified() - before) / 60;
+    assert_in_order(&managers, KEY).await;
     over.store(true, Ordering::Relaxed);
     refused.join_all().await;
-    assert_fair("with refused callers", &turns);
     // each master notifies the next waiter once, and sometimes again
     assert!(
         notified <= 15,

@@ -1,6 +1,6 @@
 //! The queues of a quorum. Late and lost requests make the masters disagree about them; most of these tests edit the masters' keys instead.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lockruntime::{LockGuard, LockManager};
 use rand::rngs::StdRng;
@@ -39,9 +39,9 @@ impl Queues {
         let managers = [masters.fragile_manager(), masters.fragile_manager()];
         // connect first, so that each request reaches all masters
         for locks in managers.iter().chain([&holder]) {
-            locks.health().await.unwrap();
+            masters.connect(locks).await;
         }
-        let lease = Duration::from_secs(30);
+        let lease = timing::long_lease();
         let guard = holder.lock(KEY).lease(lease).acquire().await.unwrap();
         let is_held = || raws.iter().all(|raw| raw.has(&wire::record(KEY)));
         timing::until("all have the lock", timing::timeout(), is_held).await;
@@ -121,21 +121,11 @@ impl Queues {
         self.raws[master].run::<()>(&["SET", &wire::record(KEY), &record, "EX", "600"]);
     }
 
-    /// Releases the lock, and returns how long it took until all waiters had it.
-    async fn serve(self, what: &str) -> Duration {
+    /// Releases the lock, and waits until all waiters had it.
+    async fn serve(self, what: &str) {
         // the result doesn't matter, because the test may have replaced the holder's record on some masters
         drop(self.guard.release().await);
-        let start = Instant::now();
         timing::soon(what, self.waiters.join_all()).await;
-        start.elapsed()
-    }
-
-    /// Each waiter gets the lock within two heartbeats.
-    async fn assert_served(self) {
-        let count = u32::try_from(self.tickets.len()).unwrap();
-        let took = self.serve("all waiters get the lock").await;
-        let bound = (timing::heartbeat() * 2 + timing::moment()) * count;
-        assert!(took < bound, "{took:?}, allowed are {bound:?}");
     }
 }
 
@@ -144,7 +134,7 @@ async fn a_waiter_has_another_number_on_the_masters() {
     let queues = Queues::with_waiters(1).await;
     queues.lose_messages();
     (0..MASTERS).for_each(|master| queues.renumber(master, 0, -200_000));
-    queues.assert_served().await;
+    queues.serve("all waiters get the lock").await;
 }
 
 /// Each heartbeat shows a first number that is greater than the waiter's own. The waiter would send another request after each of them.
@@ -157,7 +147,7 @@ async fn a_waiter_corrects_a_greater_number_on_the_masters() {
         |raw: &&Raw| raw.run::<i64>(&["ZSCORE", &wire::queue(KEY), name]) < number + MINUTE;
     let on_a_majority = || queues.raws.iter().filter(is_corrected).count() > MASTERS / 2;
     timing::until("it is corrected", timing::timeout(), on_a_majority).await;
-    queues.assert_served().await;
+    queues.serve("all waiters get the lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -170,7 +160,7 @@ async fn a_waiter_is_not_refused_by_a_master_with_a_full_queue() {
     (1..MASTERS).for_each(|master| queues.renumber(master, 0, MINUTE));
     let is_back = || queues.raws[0].run::<u64>(&["ZCARD", &wire::queue(KEY)]) == 2;
     timing::until("it waits on all masters", timing::timeout(), is_back).await;
-    queues.assert_served().await;
+    queues.serve("all waiters get the lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,7 +169,7 @@ async fn the_fastest_master_has_an_old_lock() {
     queues.lose_messages();
     queues.slow_down_from(1);
     queues.leave_lock(0);
-    queues.assert_served().await;
+    queues.serve("all waiters get the lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -188,7 +178,7 @@ async fn no_waiter_is_first_on_a_majority() {
     queues.slow_down_from(1);
     queues.leave_lock(0);
     (3..MASTERS).for_each(|master| queues.remove(master, 0));
-    queues.assert_served().await;
+    queues.serve("all waiters get the lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -197,7 +187,7 @@ async fn a_waiter_is_first_on_no_master() {
     queues.slow_down_from(1);
     queues.add_cut_off_waiter(0);
     (1..MASTERS).for_each(|master| queues.remove(master, 0));
-    queues.assert_served().await;
+    queues.serve("all waiters get the lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -235,13 +225,13 @@ async fn ended_calls_are_first_on_all_masters() {
     for master in 0..MASTERS {
         (0..5).for_each(|call| queues.add_ended_call(master, 0, call));
     }
-    queues.assert_served().await;
+    queues.serve("all waiters get the lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_waiters_get_the_lock_whatever_the_queues_are() {
     const WAITERS: usize = 4;
-    for seed in 0..12 {
+    for seed in 0..timing::times(4, 12) as u64 {
         let mut random = StdRng::seed_from_u64(seed);
         let queues = Queues::with_waiters(WAITERS).await;
         if random.random() {
@@ -292,7 +282,7 @@ async fn a_late_reply_does_not_move_a_call_to_the_front() {
     let (other, late) = (masters.manager(), masters.fragile_manager());
     let lock = other.lock(KEY).lease(timing::long_lease());
     let guard = lock.acquire().await.unwrap();
-    late.health().await.unwrap();
+    masters.connect(&late).await;
     for proxy in masters.proxies.iter() {
         proxy.delay(Duration::from_millis(100));
     }

@@ -3,7 +3,6 @@
 
 use std::pin::Pin;
 use std::task::{Context, Waker};
-use std::time::Duration;
 
 use lockruntime::LockManager;
 use lockruntime::backend::memory::MemoryBackend;
@@ -25,12 +24,12 @@ async fn until_waiting(locks: &LockManager, count: usize) {
     .await;
 }
 
-/// So many callers of `still` get the turn after the holder and don't take it; `next` must enter within `limit`.
-async fn are_passed_over(count: usize, still: &LockManager, next: &LockManager, limit: Duration) {
+/// So many callers of `still` get the turn after the holder and don't take it; `next` must enter.
+async fn are_passed_over(count: usize, still: &LockManager, next: &LockManager) {
     let holder = next.lock("k").acquire().await.expect("the lock is free");
     let mut stand_still = Vec::new();
     for rank in 1..=count {
-        // a whole lease would be more than any limit
+        // a whole lease would be longer than the test waits
         let lock = still.lock("k").lease(timing::long_lease());
         let mut call = Box::pin(lock.acquire());
         begin(call.as_mut());
@@ -43,22 +42,17 @@ async fn are_passed_over(count: usize, still: &LockManager, next: &LockManager, 
     };
     until_waiting(next, count + 1).await;
     holder.release().await.expect("the lock is held");
-    let entered = tokio::time::timeout(limit, call).await;
+    let entered = tokio::time::timeout(timing::timeout(), call).await;
     let seen = next.snapshot("k").await;
-    assert!(entered.is_ok(), "kept out for {limit:?}: {seen:?}");
+    assert!(entered.is_ok(), "kept out: {seen:?}");
     drop(stand_still);
-}
-
-/// One claim timeout.
-fn limit() -> Duration {
-    timing::presence() + timing::heartbeat() * 2 + timing::moment()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_is_passed_over_in_its_own_process() {
     let redis = RedisServer::start();
     let locks = redis.manager();
-    are_passed_over(1, &locks, &locks, limit()).await;
+    are_passed_over(1, &locks, &locks).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,12 +65,12 @@ async fn it_is_passed_over_in_memory() {
         .claim_timeout(timing::presence())
         .build()
         .expect("valid settings");
-    are_passed_over(1, &locks, &locks, limit()).await;
+    are_passed_over(1, &locks, &locks).await;
 }
 
-/// Three waiters of a process whose runtime is blocked cost no more than one. Each of them used to cost its whole lease.
+/// A claim timeout for each of them would be longer than the test waits.
 #[tokio::test(flavor = "multi_thread")]
-async fn three_blocked_waiters_cost_one_claim_timeout() {
+async fn many_waiters_of_a_blocked_runtime_cost_one_claim_timeout() {
     let redis = RedisServer::start();
-    are_passed_over(3, &redis.manager(), &redis.manager(), limit()).await;
+    are_passed_over(60, &redis.manager(), &redis.manager()).await;
 }

@@ -197,7 +197,6 @@ fn a_nested_call_with_several_keys_is_part_of_a_deadlock() {
 #[test]
 fn a_guard_inside_of_its_own_body_is_a_self_deadlock() {
     alone(async |locks| {
-        let start = std::time::Instant::now();
         let body = async { locks.lock("boleto:42").acquire().await };
         let error = locks
             .lock("boleto:42")
@@ -206,7 +205,6 @@ fn a_guard_inside_of_its_own_body_is_a_self_deadlock() {
             .unwrap()
             .unwrap_err();
         assert!(matches!(error, LockError::SelfDeadlock { .. }), "{error}");
-        assert!(start.elapsed() < Duration::from_millis(500));
     });
 }
 

@@ -56,15 +56,22 @@ functions! {
 
 #[test]
 fn the_future_is_no_larger_than_the_plain_one() {
+    // the sizes that the documentation names
+    assert_eq!(
+        (
+            size_of_val(&locked::large([0; 1024])),
+            size_of_val(&plain::large([0; 1024]))
+        ),
+        (1_048, 2_072)
+    );
     let mut wrong = Vec::new();
     macro_rules! compare {
         ($($name:ident($($argument:expr),*))*) => {$(
             let plain = size_of_val(&plain::$name($($argument),*));
             let locked = size_of_val(&locked::$name($($argument),*));
             let everything = size_of_val(&with_everything::$name($($argument),*));
-            eprintln!("{}: {plain} bytes plain, {locked} locked, {everything} with every argument", stringify!($name));
-            if locked > plain {
-                wrong.push(stringify!($name));
+            if locked.max(everything) > plain {
+                wrong.push((stringify!($name), plain, locked, everything));
             }
         )*};
     }

@@ -81,16 +81,17 @@ fn pause_crash_and_leave() {
 }
 
 #[test]
+#[ignore = "takes minutes; ./tests/run --long runs it"]
 fn several_faults_of_three_callers() {
-    holds_long("one of each fault", &three(ONE_OF_EACH));
-    holds_long("2 network faults", &three(Faults { network: 2, ..NONE }));
+    holds("one of each fault", &three(ONE_OF_EACH));
+    holds("2 network faults", &three(Faults { network: 2, ..NONE }));
     let faults = Faults {
         network: 2,
         ..PAUSE
     };
-    holds_long("2 network faults and a pause", &three(faults));
+    holds("2 network faults and a pause", &three(faults));
     let processes = Config::new(&[0, 1, 2], network_and(PAUSE));
-    holds_long("3 processes, network fault and pause", &processes);
+    holds("3 processes, network fault and pause", &processes);
 }
 
 /// Two lost messages cost nobody its place if the presence is long enough.

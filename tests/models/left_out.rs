@@ -1,7 +1,5 @@
 //! What each rule is for: without it, the search finds a run in which a check fails. So these tests show that the checks can fail, too.
 
-use tests::timing;
-
 use crate::checker::{
     BOUND, IN_ORDER, KEEPS_PLACE, NOT_TO_DEAD, ONE_RUNS, OWN_TOKEN, OWNS, TOKENS_GROW, breaks,
 };
@@ -318,19 +316,17 @@ fn ticket_in_doubt_is_withdrawn() {
 }
 
 #[test]
+#[ignore = "takes minutes; ./tests/run --long runs it"]
 fn ticket_that_was_queued_once_more_is_withdrawn() {
     let faults = Faults { network: 2, ..LOSS };
     let config = without(&[0, 1, 2], faults, |rules| rules.withdraws_requeued = false)
         .times(long_lease)
         .bound(Bound::Orphaned(2));
-    // two minutes
-    if timing::is_long() {
-        breaks(
-            "a ticket that was queued once more is withdrawn",
-            &config,
-            BOUND,
-        );
-    }
+    breaks(
+        "a ticket that was queued once more is withdrawn",
+        &config,
+        BOUND,
+    );
 }
 
 #[test]

@@ -593,6 +593,7 @@ fn renewal_needs_a_majority() {
 }
 
 #[test]
+#[ignore = "takes minutes; ./tests/run --long runs it"]
 fn holder_takes_no_node_with_a_greater_token() {
     let quorum = Quorum {
         tickets: &[0, 1, 2],
@@ -600,13 +601,11 @@ fn holder_takes_no_node_with_a_greater_token() {
         ..TWO
     };
     let quorum = without(quorum, |rules| rules.keep_compares_token = false);
-    if timing::is_long() {
-        breaks(
-            "a holder takes no node that has seen a greater token",
-            quorum,
-            TOKENS_GROW,
-        );
-    }
+    breaks(
+        "a holder takes no node that has seen a greater token",
+        quorum,
+        TOKENS_GROW,
+    );
 }
 
 /// A node could count for two tickets: for one before it lost its data, and for the other one after it. That takes requests as slow as half a

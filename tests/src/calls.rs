@@ -1,9 +1,12 @@
-//! Annotated functions that count their runs, and the names of errors.
+//! What the tests of several suites do with calls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use lockruntime::{LockError, distributed_lock};
+use lockruntime::{LockError, LockManager, LockManagerBuilder, distributed_lock};
+
+use crate::timing;
 
 /// Counts how often the function ran.
 #[distributed_lock(key = "boleto:<id>", mode = "queue", wait = "300ms")]
@@ -26,4 +29,50 @@ pub fn variant(error: &LockError) -> String {
         .chars()
         .take_while(char::is_ascii_alphanumeric)
         .collect()
+}
+
+/// Takes a lock once, so that the manager is connected and the server knows the scripts. Do this before a test cuts a manager off, or
+/// counts its requests.
+pub async fn connect(locks: &LockManager) {
+    let first = locks.lock("first-call").lease(timing::lease());
+    let first = first.wait(timing::timeout()).run(async {}).await;
+    first.expect("the storage is reachable");
+}
+
+/// Makes leases and presences longer than [`timing::timeout`], and heartbeats rare. Then nothing ends by itself while a test waits for it,
+/// and three handoffs that each need a heartbeat take too long for [`timing::soon`].
+pub fn patient(builder: LockManagerBuilder) -> LockManagerBuilder {
+    let longest = Duration::from_secs(60);
+    builder
+        .lease(timing::long_lease())
+        .heartbeat(longest / 4)
+        .presence_timeout(longest)
+        .claim_timeout(longest)
+}
+
+/// Hands a lock back and forth between two managers, each time to a call that has just begun to wait.
+pub async fn hand_off(managers: [&LockManager; 2], key: &str, times: usize) {
+    let lock = |locks: &LockManager| {
+        let (locks, key) = (locks.clone(), key.to_owned());
+        tokio::spawn(async move {
+            let lock = locks.lock(&key).lease(timing::long_lease());
+            lock.wait(timing::timeout()).acquire().await
+        })
+    };
+    let handoffs = async {
+        let mut guard = lock(managers[1]).await.expect("no panic")?;
+        for locks in managers.into_iter().cycle().take(times) {
+            let next = lock(locks);
+            timing::until_async("the next call waits", async || {
+                let seen = locks.snapshot(key).await;
+                seen.is_ok_and(|seen| !seen.waiting.is_empty())
+            })
+            .await;
+            guard.release().await?;
+            guard = next.await.expect("no panic")?;
+        }
+        guard.release().await
+    };
+    let done = timing::soon("all handoffs are done", handoffs).await;
+    done.expect("no call fails");
 }

@@ -8,7 +8,7 @@
 //! | [`fault`] | a proxy between client and server: delay, cut, black-hole, lose one reply |
 //! | [`process`] | other processes that take locks |
 //! | [`register`] | a server without faults, where functions record that they entered and left |
-//! | [`calls`] | annotated functions that count their runs |
+//! | [`calls`] | connect first, managers with which nothing expires, handoffs, functions that count their runs |
 //! | [`rival`] | calls an annotated function while another caller tries to get the lock |
 //! | [`history`], [`check`] | the recorded events, and their checks |
 //! | [`chaos`] | long runs with a random schedule of faults: the schedule, the records, and their checks |

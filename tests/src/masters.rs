@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use lockruntime::LockManager;
 
-use crate::RedisServer;
 use crate::fault::Proxy;
 use crate::server::{Settings, manager_builder};
 use crate::wire::{APP, ENVIRONMENT};
+use crate::{RedisServer, calls, timing};
 
 /// The masters and their proxies, in the same order.
 #[derive(Debug)]
@@ -67,6 +67,15 @@ impl Masters {
         manager_builder(&self.url())
             .build()
             .expect("the kit's URLs are valid")
+    }
+
+    /// Connects a manager to all masters, and takes a lock once. A master that the first call of a new quorum misses doesn't count for a
+    /// minute.
+    pub async fn connect(&self, locks: &LockManager) {
+        let all_reply =
+            async || (locks.health().await).is_ok_and(|health| health.findings.is_empty());
+        timing::until_async("all masters reply", all_reply).await;
+        calls::connect(locks).await;
     }
 
     /// A manager that connects through the proxies.

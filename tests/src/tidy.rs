@@ -16,6 +16,17 @@ pub fn left_behind(raw: &Raw) -> Vec<String> {
     keys
 }
 
+/// Waits until no keys of locks are left on the server. To show that they were removed and didn't expire, use a
+/// [`patient`](crate::calls::patient) manager.
+pub async fn gone(server: &RedisServer) {
+    gone_within(server, timing::timeout()).await;
+}
+
+/// How long to wait for what expires after `lease`, or after two presence timeouts. Much less than a [`timing::long_lease`] is added.
+fn expiry(lease: Duration) -> Duration {
+    lease.max(timing::presence() * 2) + timing::timeout() / 4
+}
+
 /// Waits until no keys of locks are left on the server, for at most `limit`.
 pub async fn gone_within(server: &RedisServer, limit: Duration) {
     let raw = server.raw();
@@ -35,15 +46,11 @@ pub async fn gone_within(server: &RedisServer, limit: Duration) {
 
 /// The checks at the end of a test:
 ///
-/// - No lock, ticket or queue is left after one lease or two presence timeouts, whichever is longer, plus a second.
+/// - No lock, ticket or queue is left after one lease or two presence timeouts, whichever is longer.
 /// - All other keys expire.
 /// - The lock's code didn't panic, and logged exactly `warnings` warnings about this server or `id`.
 pub async fn end(server: &RedisServer, id: &str, lease: Duration, warnings: usize) {
-    gone_within(
-        server,
-        lease.max(timing::presence() * 2) + timing::millis(1_000),
-    )
-    .await;
+    gone_within(server, expiry(lease)).await;
     let raw = server.raw();
     let mut keys = raw.keys("lib_*");
     keys.retain(|key| !key.ends_with(MARKER));
@@ -55,7 +62,7 @@ pub async fn end(server: &RedisServer, id: &str, lease: Duration, warnings: usiz
             "{key} stays too long"
         );
     }
-    gone_within(server, timing::moment()).await;
+    gone_within(server, expiry(lease)).await;
     end_of_process(&[id, &server.address()], warnings);
 }
 
@@ -67,7 +74,7 @@ pub async fn end_of_environment(
     lease: Duration,
     warnings: usize,
 ) {
-    let limit = lease.max(timing::presence() * 2) + timing::millis(1_000);
+    let limit = expiry(lease);
     let start = std::time::Instant::now();
     let ours = |raw: &Raw| raw.keys(&format!("lib_*:{environment}:*"));
     for raw in servers {
@@ -99,6 +106,11 @@ pub async fn end_of_environment(
 #[track_caller]
 pub fn end_of_process(words: &[&str], warnings: usize) {
     assert_eq!(logs::panics(), Vec::<String>::new());
+    // the watchdog's thread may log after the call has returned
+    let start = std::time::Instant::now();
+    while logs::warnings_about(words).len() < warnings && start.elapsed() < timing::timeout() {
+        timing::block(Duration::from_millis(1));
+    }
     let seen = logs::warnings_about(words);
     assert_eq!(seen.len(), warnings, "warnings: {seen:#?}");
 }

@@ -45,10 +45,10 @@ pub fn lease() -> Duration {
     millis(1_000)
 }
 
-/// A lease that is longer than its test. If such a lock is gone, it was released and hasn't expired.
+/// A lease that is longer than its test. If such a lock is gone, it was released and hasn't expired. A quorum allows a minute at most.
 #[must_use]
 pub fn long_lease() -> Duration {
-    millis(30_000)
+    millis(30_000).min(Duration::from_secs(60))
 }
 
 /// The lease of holders that get killed.

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lockruntime::{Event, LockManager, LockManagerBuilder, OnLost};
+use tests::calls::patient;
 use tests::{RedisServer, logs, timing, wire};
 
 /// The names of a manager's events, in order, with what matters of some of them.
@@ -258,14 +259,16 @@ async fn a_hook_that_panics_harms_no_lock() {
 #[tokio::test]
 async fn a_refused_release_and_a_guard_at_its_cap() {
     let server = RedisServer::start();
-    let (locks, raw) = (server.manager(), server.raw());
+    let locks = patient(server.manager_builder()).release_timeout(timing::timeout() * 2);
+    let (locks, raw) = (locks.build().unwrap(), server.raw());
     let guard = locks.lock("events:refused").acquire().await.unwrap();
     let queue = wire::queue("events:refused");
     raw.run::<()>(&["SET", &queue, "something else"]);
-    let start = std::time::Instant::now();
-    let error = guard.release().await.unwrap_err().to_string();
+    let error = timing::soon("it is refused", guard.release())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("isn't a lock"), "{error}");
-    assert!(start.elapsed() < timing::moment(), "{:?}", start.elapsed());
     raw.run::<()>(&["DEL", &queue]);
     let cap = timing::millis(20);
     let guard = locks

@@ -138,12 +138,10 @@ fn balanced(expression: &str) {
     assert!(open.is_empty(), "{expression}");
 }
 
-/// As Prometheus itself reads them. In the long run only: it needs `promtool`.
+/// As Prometheus itself reads them.
 #[test]
+#[ignore = "needs promtool; ./tests/run --long runs it"]
 fn prometheus_takes_rules_and_queries() {
-    if !timing::is_long() {
-        return;
-    }
     let ops = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/ops");
     promtool(ops, &["test", "rules", "prometheus-alerts.test.yml"]);
     let dashboard: serde_json::Value = serde_json::from_str(DASHBOARD).unwrap();

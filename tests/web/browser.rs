@@ -85,10 +85,8 @@ async fn load(locks: LockManager) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --long runs it"]
 async fn real_locks_appear_move_and_vanish() {
-    if !timing::is_long() {
-        return;
-    }
     let server = RedisServer::start();
     let router = Dashboard::new(server.manager()).into_router();
     let plain = serve(router.clone()).await;

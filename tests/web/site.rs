@@ -27,11 +27,12 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    /// Uses the default heartbeat, presence timeout and lease. They are far longer than [`timing::moment`], so they can't cause a change
-    /// that a test sees within that time.
+    /// No lock or ticket of its manager expires while a test waits.
     pub(crate) fn new() -> Self {
         let redis = RedisServer::start();
-        let locks = LockManager::from_url(&redis.url()).expect("the kit's URL is valid");
+        let locks = tests::calls::patient(LockManager::builder().url(&redis.url()))
+            .build()
+            .expect("the kit's URL is valid");
         Self { redis, locks }
     }
 }

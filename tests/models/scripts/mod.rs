@@ -70,7 +70,7 @@ impl<'a> Pair<'a> {
             .times(|times| (times.drops, times.queue_expires) = (DROPS, true));
         let mut messages = listener.as_pubsub();
         messages.psubscribe(real::ALL_CHANNELS).unwrap();
-        messages.set_read_timeout(Some(timing::lease())).unwrap();
+        messages.set_read_timeout(Some(timing::timeout())).unwrap();
         Self {
             model: Server::new(&c),
             real: Real::new(raw),

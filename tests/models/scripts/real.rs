@@ -33,8 +33,8 @@ const WITHDRAW: &str = script!("prelude", "handoff", "withdraw");
 const RENEW: &str = script!("renew");
 const RENEW_MANY: &str = script!("renew_many");
 
-/// One tick in ms. A run takes much less than half of it.
-const TICK: i64 = 20_000;
+/// One tick in ms. A run takes much less than half of it, on any machine.
+const TICK: i64 = 300_000;
 const CALLER: &str = "host:1:2:";
 const REST: &str = ",\"key\":\"boleto\",\"version\":1}";
 pub(super) const ALL_CHANNELS: &str = "handoffs:*";

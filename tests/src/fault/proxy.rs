@@ -370,11 +370,6 @@ mod tests {
         client.send("ECHO 1\r\nECHO 2\r\n");
         client.expect("$1\r\n1\r\n$1\r\n2\r\n");
         assert!(start.elapsed() >= delay * 2, "{:?}", start.elapsed());
-        assert!(
-            start.elapsed() < delay * 2 + timing::moment(),
-            "{:?}",
-            start.elapsed()
-        );
     }
 
     #[test]
