@@ -180,9 +180,9 @@ mod tests {
         assert_eq!(parse("1ms", Use::Wait), Ok(1));
     }
 
-    /// B92: each wrong length says what to write.
+    /// Each wrong length says what to write.
     #[test]
-    fn b92_wrong_leases_name_the_fix() {
+    fn wrong_leases_name_the_fix() {
         for (text, fix) in [
             ("0s", "the shortest lease is \"100ms\""),
             ("1ms", "the shortest lease is \"100ms\""),

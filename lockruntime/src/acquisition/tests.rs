@@ -443,7 +443,7 @@ fn a_release_without_a_reply_is_sent_again_at_once() {
 
 /// After a transient error the call tries again while it has time. Any other error ends it.
 #[test]
-fn d03_only_final_errors_end_a_call_at_once() {
+fn only_final_errors_end_a_call_at_once() {
     for mode in [Mode::Queue, Mode::Reject, Mode::Skip] {
         for (kind, ends) in [
             (BackendErrorKind::NotReady, false),
@@ -517,7 +517,7 @@ fn a_caller_that_comes_after_its_wait_has_missed_the_lock() {
 
 /// A call gets a free lock even if its wait is shorter than the round trip.
 #[test]
-fn d04_a_wait_counts_from_the_first_reply() {
+fn a_wait_counts_from_the_first_reply() {
     let mut bench = Bench::new(spec(Mode::Queue, Some(5)));
     assert_eq!(bench.timer, Some(at(1_000)));
     bench.reply(held(9), 0, 301);
@@ -678,9 +678,9 @@ fn capped(max_hold: Option<u64>, min_hold: u64) -> CallSpec {
     }
 }
 
-/// D16: a function that has to stop may block while it is dropped.
+/// A function that has to stop may block while it is dropped.
 #[test]
-fn d16_the_lock_of_a_function_that_has_to_stop_is_renewed_until_it_is_gone() {
+fn the_lock_of_a_function_that_has_to_stop_is_renewed_until_it_is_gone() {
     for shuts_down in [false, true] {
         let mut bench = Bench::held(capped(Some(2_000), 0));
         let reason = if shuts_down {

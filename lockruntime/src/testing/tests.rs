@@ -14,7 +14,7 @@ use crate::error::{LockError, LossReason};
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[tokio::test(start_paused = true)]
-async fn b105_a_thousand_hours_pass_in_seconds() {
+async fn a_lock_is_kept_for_a_thousand_virtual_hours() {
     let ours = TestLocks::new();
     let theirs = ours.another_process();
     let hours = MINUTE * 60_000;

@@ -154,7 +154,7 @@ mod tests {
         let request = request(Sharing::Alone);
         let (owner, rest) = (request.ticket, written(&request));
         let record = format!("{{\"owner\":\"{owner}\",\"fencingToken\":1796000000000000{rest}");
-        assert_eq!(&record[43..59].len(), &16);
+        assert_eq!(&record[59..75], "1796000000000000");
         let left = Duration::from_secs(20);
         let read = Held {
             owner,
