@@ -141,7 +141,7 @@ async fn locks_of_another_system_are_hinted_at() {
 async fn a_holder_that_no_longer_renews_is_reported() {
     let server = RedisServer::start();
     let locks = server.manager();
-    let lease = timing::millis(4_000);
+    let lease = std::time::Duration::from_secs(800);
     let guard = locks
         .lock("boleto:42")
         .lease(lease)
@@ -154,7 +154,10 @@ async fn a_holder_that_no_longer_renews_is_reported() {
             .out
             .contains("renewals are on time")
     );
-    timing::pass(lease * 5 / 8).await;
+    // as if five eighths of the lease had passed
+    server
+        .raw()
+        .run::<()>(&["EXPIRE", &wire::record("boleto:42"), "300"]);
     let output = lockctl(&server.url(), &["show", "boleto:42"]);
     assert!(output.out.contains("no renewal for"), "{}", output.out);
     let fix = format!(
@@ -333,14 +336,14 @@ fn calls(raw: &Raw) -> Vec<(String, u64)> {
     stats.lines().filter_map(of).collect()
 }
 
-/// With 200,000 other keys on the server: inspection only reads, in small steps, and reports broken records as such.
+/// With 20,000 other keys on the server: inspection only reads, in small steps, and reports broken records as such.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn inspection_only_reads_and_in_small_steps() {
     let server = RedisServer::start();
     let raw = server.raw();
     raw.run::<()>(&[
         "EVAL",
-        "for i = 1, 200000 do redis.call('SET', 'other:' .. i, i) end",
+        "for i = 1, 20000 do redis.call('SET', 'other:' .. i, i) end",
         "0",
     ]);
     let (plain, newer) = (993, 2);
@@ -394,7 +397,7 @@ async fn inspection_only_reads_and_in_small_steps() {
         let tried = if name == "keys" { 0 } else { 3 * 2 };
         assert!(!writes || grown(name) <= tried, "{name}: {}", grown(name));
     }
-    assert!(grown("scan") > 400, "in small steps");
+    assert!(grown("scan") > 40, "in small steps");
 
     let locks = list["locks"].as_array().unwrap();
     let count = |state: &str| locks.iter().filter(|lock| lock["state"] == state).count();

@@ -251,7 +251,7 @@ async fn locks_work_with_long_round_trips() {
             proxy.delay(Duration::from_millis(trip / 2));
             let locks = as_users_have_it(&server.url_at(&proxy.address()));
             let key = &*format!("boleto:round-trip-{trip}");
-            let wait = Duration::from_millis(trip * 4);
+            let wait = timing::timeout();
             let lock = || locks.lock(key).lease(Duration::from_millis(lease));
             for _ in 0..2 {
                 let ran = lock().wait(wait).run(async { "ran" }).await;

@@ -23,6 +23,7 @@ fn manager(server: &RedisServer, user: &str, app: &str) -> LockManager {
     LockManager::builder()
         .url(&url)
         .lease(timing::lease())
+        .wait(timing::long_wait())
         .heartbeat(timing::heartbeat())
         .presence_timeout(timing::presence())
         .claim_timeout(timing::presence())

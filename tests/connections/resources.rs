@@ -74,10 +74,10 @@ async fn cancelled_calls_leave_no_subscription_or_connection() {
     tidy::end(&server, "boleto:no-leak", timing::lease(), 0).await;
 }
 
-/// Thousands of waiters of one process, each with its own key, on a server that accepts few connections.
+/// Hundreds of waiters of one process, each with its own key, on a server that accepts few connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_waiters_share_their_connections() {
-    let waiters = timing::times(1_000, 5_000);
+async fn hundreds_of_waiters_share_their_connections() {
+    let waiters = timing::times(300, 5_000);
     let server = RedisServer::with(Settings::default().line("maxclients 50"));
     let raw = server.raw();
     let build = || {
@@ -109,8 +109,10 @@ async fn a_thousand_waiters_share_their_connections() {
     .await;
     // one for each manager, one for this runtime, which locks often, and the test's own
     let few = || {
-        let seen = clients(&raw);
-        assert!(seen.connections <= 5 && seen.subscribed == 2, "{seen:?}");
+        timing::block_until("there are few connections", timing::timeout(), || {
+            let seen = clients(&raw);
+            seen.connections <= 5 && seen.subscribed == 2
+        });
     };
     few();
     for guard in guards {

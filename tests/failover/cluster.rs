@@ -55,7 +55,10 @@ async fn an_unreachable_master_does_not_delay_the_renewals_on_others() {
             guard.release().await.unwrap();
         }
     }
-    let again = locks.lock("boleto:one-unreachable").acquire();
+    let again = locks
+        .lock("boleto:one-unreachable")
+        .wait(timing::timeout())
+        .acquire();
     let again = timing::soon("it is back", again).await.unwrap();
     again.release().await.unwrap();
     timing::soon("it shuts down", locks.shutdown(timing::timeout())).await;

@@ -82,10 +82,10 @@ async fn a_grant_that_no_replica_has_is_undone() {
     guard.release().await.unwrap();
     cut_replicas(&topology, master);
     for mode in ["queue", "reject"] {
-        let request = locks.lock(KEY).lease(timing::long_lease());
+        let request = locks.lock(KEY);
         let outcome = match mode {
             "queue" => request.acquire().await,
-            _ => request.try_acquire().await,
+            _ => request.lease(timing::long_lease()).try_acquire().await,
         };
         let error = outcome.map(drop).unwrap_err();
         assert!(

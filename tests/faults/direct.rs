@@ -22,7 +22,10 @@ struct Threads(Arc<Mutex<Vec<String>>>);
 impl Threads {
     /// A manager with this hook.
     fn manager(&self, url: &str, direct: bool) -> LockManager {
-        self.builder(url, direct).build().unwrap()
+        self.builder(url, direct)
+            .wait(timing::long_wait())
+            .build()
+            .unwrap()
     }
 
     fn builder(&self, url: &str, direct: bool) -> LockManagerBuilder {
@@ -503,7 +506,7 @@ async fn turns_go_on_from_caller_to_caller() {
     for _ in 0..16 {
         let (locks, inside) = (locks.clone(), Arc::clone(&inside));
         callers.spawn(async move {
-            for _ in 0..100 {
+            for _ in 0..timing::times(30, 100) {
                 let body = async {
                     let token = lockruntime::current().unwrap().fencing_token().get();
                     let before = std::mem::replace(&mut *inside.lock().unwrap(), token);
@@ -550,13 +553,13 @@ async fn a_call_never_overtakes_an_earlier_release() {
     warm(&locks, &threads).await;
     let key = "boleto:direct-order";
     let lock = || locks.lock(key).lease(timing::long_lease());
-    for nth in 0..1_000 {
+    for nth in 0..timing::times(200, 1_000) {
         let guard = lock().try_acquire().await;
         drop(guard.unwrap_or_else(|error| panic!("dropped, at {nth}: {error}")));
     }
     // until callers use their own connections again
     warm(&locks, &threads).await;
-    for nth in 0..300 {
+    for nth in 0..timing::times(100, 300) {
         // dropped before its first request, between two, or with the lock
         let cancel_after = timing::micros(rand::rng().random_range(0..500));
         drop(tokio::time::timeout(cancel_after, lock().run(tokio::task::yield_now())).await);
@@ -564,7 +567,7 @@ async fn a_call_never_overtakes_an_earlier_release() {
         drop(guard.unwrap_or_else(|error| panic!("dropped midway, at {nth}: {error}")));
     }
     warm(&locks, &threads).await;
-    for nth in 0..300 {
+    for nth in 0..timing::times(100, 300) {
         let guard = lock().try_acquire().await;
         let guard = guard.unwrap_or_else(|error| panic!("cancelled, at {nth}: {error}"));
         // polled once, so the release is sent
@@ -573,7 +576,7 @@ async fn a_call_never_overtakes_an_earlier_release() {
             warm(&locks, &threads).await;
         }
     }
-    for nth in 0..300 {
+    for nth in 0..timing::times(100, 300) {
         let inside = Arc::new(Notify::new());
         let body = {
             let (locks, inside) = (locks.clone(), Arc::clone(&inside));
@@ -603,7 +606,7 @@ async fn an_acquire_never_overtakes_a_waiter_that_gave_up() {
     let (locks, joined) = joining(&server.url());
     let key = "boleto:direct-gave-up";
     let lock = || locks.lock(key).lease(timing::long_lease());
-    for nth in 0..300 {
+    for nth in 0..timing::times(100, 300) {
         let guard = lock().try_acquire().await;
         let guard = guard.unwrap_or_else(|error| panic!("at {nth}: {error}"));
         {

@@ -45,7 +45,7 @@ async fn next_waiter_enters_when_the_dead_holders_lease_ends() {
         "entered {:?} before the expiry",
         expiry - entered
     );
-    tidy::end(&server, "killed-holder", timing::crash_lease(), 0).await;
+    tidy::end(&server, "boleto:killed-holder", timing::crash_lease(), 0).await;
 }
 
 /// A holder dies while one caller waits and another tries in a tight loop. The waiter gets the lock, even if the other caller's request is
@@ -78,7 +78,7 @@ async fn nobody_barges_in_when_a_dead_holders_lease_ends() {
     waiter.finish("waiter");
     assert_eq!(waiter.returned("waiter"), "");
     check::assert_exclusive(&register.events());
-    tidy::end(&server, "killed-barge", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:killed-barge", timing::lease(), 0).await;
 }
 
 /// The server pauses while the manager reconnects, so connecting looks like one long round trip. If the process asked for a presence of five
@@ -149,6 +149,7 @@ async fn dead_waiters_cost_one_presence_timeout_together() {
             holders[index].call("alive", &id, Api::Queue, Body::For(timing::short_body()));
             queued(number);
         }
+        let before = raw.calls("publish");
         holders[1].process().kill();
         holders[0].finish("holder");
         let (second, third) = (holders[2].entered("alive").1, holders[3].entered("alive").1);
@@ -159,7 +160,7 @@ async fn dead_waiters_cost_one_presence_timeout_together() {
         let events = register.events();
         check::assert_exclusive(&events);
         // each dead waiter that gets the lock costs a presence timeout
-        let handoffs = raw.calls("publish");
+        let handoffs = raw.calls("publish") - before;
         assert!(handoffs <= 4, "{handoffs} handoffs behind {dead} dead");
         assert!(second < third);
         drop(holders);

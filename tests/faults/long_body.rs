@@ -43,5 +43,5 @@ async fn a_body_of_many_leases_keeps_its_lock() {
         renewals > 0 && renewals as u128 <= due + 2,
         "{renewals} renewals in {held:?}"
     );
-    tidy::end(&server, "long-body", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:long-body", timing::lease(), 0).await;
 }

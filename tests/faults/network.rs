@@ -8,6 +8,7 @@ use tests::fault::Proxy;
 use tests::history::What;
 use tests::process::{Body, Setup};
 use tests::register::Register;
+use tests::server::manager_builder;
 use tests::wire::{Verb, executed};
 use tests::{RedisServer, check, logs, tidy, timing, wire};
 
@@ -54,7 +55,7 @@ async fn cut_off(id: &str, cut: impl FnOnce(&Proxy)) {
 
 #[tokio::test]
 async fn refused_for_longer_than_a_lease() {
-    cut_off("refused", Proxy::refuse).await;
+    cut_off("refused-for-long", Proxy::refuse).await;
 }
 
 #[tokio::test]
@@ -112,7 +113,11 @@ async fn hold_for(lease_ms: u64, length: Duration, inside: &AtomicU64) -> Result
 async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
-    let managers: [LockManager; 2] = [0, 1].map(|_| server.manager_at(&proxy.address()));
+    let managers: [LockManager; 2] = [0, 1].map(|_| {
+        manager_builder(&server.url_at(&proxy.address()))
+            .build()
+            .unwrap()
+    });
     let monitor = server.monitor();
     // both are connected
     for manager in &managers {

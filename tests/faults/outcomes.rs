@@ -254,7 +254,7 @@ async fn errors_and_panics_are_passed_on_unchanged() {
             tidy::gone(&server).await;
         }
     }
-    tidy::end(&server, "passed-on", timing::lease(), 0).await;
+    tidy::end(&server, ":passed-on", timing::lease(), 0).await;
 }
 
 async fn call(

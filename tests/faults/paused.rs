@@ -54,5 +54,5 @@ async fn a_stopped_holder_does_nothing_when_it_wakes_up() {
         held >= timing::lease(),
         "the next holder kept its lock throughout"
     );
-    tidy::end(&server, "paused", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:paused", timing::lease(), 0).await;
 }

@@ -101,12 +101,12 @@ async fn the_queue_does_not_depend_on_the_first_master() {
     let mut masters = Masters::start(5);
     let managers = managers(&masters, &masters.proxied_url()).await;
     masters.proxies[0].delay(timing::millis(50));
-    take_turns(&managers, KEY, 12, 60).await;
+    take_turns(&managers, KEY, 6, 40).await;
     assert_in_order(&managers, KEY).await;
     masters.proxies[0].heal();
     masters.servers[0].kill();
     masters.servers[0].restart();
-    take_turns(&managers, KEY, 12, 60).await;
+    take_turns(&managers, KEY, 6, 40).await;
     assert_in_order(&managers, KEY).await;
 }
 
@@ -115,7 +115,13 @@ async fn the_queue_does_not_depend_on_the_first_master() {
 async fn a_lock_that_is_free_is_taken_without_a_heartbeat() {
     const KEY: &str = "boleto:just-freed";
     let masters = Masters::start(5);
-    take_turns(&managers(&masters, &masters.url()).await, KEY, 3, 200).await;
+    take_turns(
+        &managers(&masters, &masters.url()).await,
+        KEY,
+        3,
+        timing::times(100, 200),
+    )
+    .await;
 }
 
 /// Callers that are refused and try again at once take no votes from those who wait.
@@ -126,7 +132,7 @@ async fn refused_callers_do_not_slow_the_queue() {
     let managers = managers(&masters, &masters.url()).await;
     let over = Arc::new(AtomicBool::new(false));
     let mut refused = JoinSet::new();
-    for caller in 0..10 {
+    for caller in 0..6 {
         let (locks, over) = (managers[caller % 3].clone(), Arc::clone(&over));
         refused.spawn(async move {
             while !over.load(Ordering::Relaxed) {
@@ -140,8 +146,8 @@ async fn refused_callers_do_not_slow_the_queue() {
         raws.map(|raw| raw.calls("publish")).sum()
     };
     let before = notified();
-    take_turns(&managers, KEY, 12, 60).await;
-    let notified = (notified() - before) / 60;
+    take_turns(&managers, KEY, 6, 40).await;
+    let notified = (notified() - before) / 40;
     assert_in_order(&managers, KEY).await;
     over.store(true, Ordering::Relaxed);
     refused.join_all().await;

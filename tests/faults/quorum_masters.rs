@@ -155,7 +155,7 @@ async fn a_held_lock_is_busy_with_a_master_down() {
     let busy = second.lock(KEY).try_acquire().await.unwrap_err();
     assert!(busy.is_busy(), "{busy:?}");
     masters.servers[2].kill();
-    for _ in 0..200 {
+    for _ in 0..timing::times(50, 200) {
         let busy = second.lock(KEY).try_acquire().await.unwrap_err();
         assert!(busy.is_busy(), "{busy:?}");
     }
@@ -220,6 +220,7 @@ async fn a_master_that_forgot_is_left_out() {
         assert_eq!(has_data, loads_old_data);
         let start = Instant::now();
         while start.elapsed() < timing::lease() {
+            timing::pass(timing::tick()).await;
             let error = second.lock(&key).try_acquire().await.unwrap_err();
             assert!(
                 matches!(error, LockError::Busy { .. } | LockError::NoQuorum { .. }),
@@ -302,6 +303,7 @@ async fn masters_that_forget_in_turn_are_no_new_quorum() {
         // with pauses, so that they don't look like a new quorum
         let start = Instant::now();
         while start.elapsed() < timing::millis(1_100) {
+            timing::pass(timing::tick()).await;
             let error = second.lock(KEY).try_acquire().await.unwrap_err();
             assert!(
                 matches!(error, LockError::Busy { .. } | LockError::NoQuorum { .. }),
@@ -422,6 +424,7 @@ async fn a_majority_decides_alone() {
     masters.servers[2].set_clock_ahead(timing::lease() * 10);
     let start = Instant::now();
     while start.elapsed() < timing::lease() {
+        timing::pass(timing::tick()).await;
         let busy = second.lock(KEY).try_acquire().await.unwrap_err();
         assert!(busy.is_busy(), "{busy:?}");
     }

@@ -231,7 +231,7 @@ async fn ended_calls_are_first_on_all_masters() {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_waiters_get_the_lock_whatever_the_queues_are() {
     const WAITERS: usize = 4;
-    for seed in 0..timing::times(4, 12) as u64 {
+    for seed in 0..timing::times(3, 12) as u64 {
         let mut random = StdRng::seed_from_u64(seed);
         let queues = Queues::with_waiters(WAITERS).await;
         if random.random() {

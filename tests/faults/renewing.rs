@@ -106,12 +106,12 @@ async fn one_process_keeps_a_thousand_locks() {
     tidy::end(&server, "boleto:a-thousand-", lease, 0).await;
 }
 
-/// Thousands of functions end in the millisecond of a renewal, whose reply is late or lost with the connection. Each call returns its value
+/// A thousand functions end in the millisecond of a renewal, whose reply is late or lost with the connection. Each call returns its value
 /// or `Lost`, never both, and nothing panics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_function_that_ends_during_a_renewal_returns_its_value_or_a_loss() {
     const TASKS: usize = 200;
-    let rounds = if timing::is_long() { 50 } else { 10 };
+    let rounds = timing::times(5, 50);
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let manager = server.manager_at(&proxy.address());

@@ -44,5 +44,5 @@ async fn one_run_a_tick_whatever_the_clocks_say() {
         assert!(later.at - earlier.at + Duration::from_millis(2) >= least);
         assert!(later.token > earlier.token && later.what == What::Entered);
     }
-    tidy::end(&server, "schedule", least, 0).await;
+    tidy::end(&server, "boleto:schedule", least, 0).await;
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lockruntime::{LockError, distributed_lock};
-use tests::calls::variant;
+use tests::calls::{connect, variant};
 use tests::wire::Verb;
 use tests::{RedisServer, tidy, timing, wire};
 use tokio::sync::oneshot;
@@ -41,6 +41,7 @@ async fn by_pattern((name, ran): (&str, Arc<AtomicU64>)) -> Answer {
 async fn an_empty_value_is_refused_before_any_command() {
     let server = RedisServer::start();
     let (manager, monitor) = (server.manager(), server.monitor());
+    connect(&manager).await;
     let ran = Arc::new(AtomicU64::new(0));
     let payment = |tenant| Payment {
         tenant,
@@ -97,7 +98,8 @@ async fn long_in_turn(name: &str) -> Answer<String> {
 async fn long_keys_that_differ_at_their_end_are_different_locks() {
     let server = RedisServer::start();
     let manager = server.manager();
-    for length in [513, 100 * 1_024, 10 * 1_024 * 1_024] {
+    connect(&manager).await;
+    for length in [513, timing::times(100 * 1_024, 10 * 1_024 * 1_024)] {
         let name = "x".repeat(length);
         let other = format!("{name}y");
         let calls = async {
@@ -181,6 +183,7 @@ async fn computed(length: Duration) -> Answer<()> {
 async fn the_server_gets_the_lease_and_no_request_with_a_wrong_one() {
     let server = RedisServer::start();
     let (manager, monitor, raw) = (server.manager(), server.monitor(), server.raw());
+    connect(&manager).await;
     let lease_left = || raw.left(&wire::record("boleto:lease-units")).unwrap();
     let leases = async {
         [

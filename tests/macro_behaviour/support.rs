@@ -1,17 +1,26 @@
 //! A memory manager and a runtime for one test.
 
 use std::future::Future;
+use std::pin::Pin;
 
 use lockruntime::LockManager;
 
 /// Runs a test on one thread, under a manager of its own.
 pub(crate) fn alone<F: Future>(test: impl FnOnce(LockManager) -> F) -> F::Output {
     let locks = LockManager::memory();
+    let mut output = None;
+    let test = test(locks.clone());
+    run(&locks, Box::pin(async { output = Some(test.await) }));
+    output.unwrap()
+}
+
+/// Not generic, or the runtime's code would be compiled once for each test.
+fn run(locks: &LockManager, test: Pin<Box<dyn Future<Output = ()> + '_>>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
-    runtime.block_on(locks.scope(test(locks.clone())))
+    runtime.block_on(locks.scope(test));
 }
 
 /// For the first line of a body: it runs under its lock.

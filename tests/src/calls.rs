@@ -45,6 +45,7 @@ pub fn patient(builder: LockManagerBuilder) -> LockManagerBuilder {
     let longest = Duration::from_secs(60);
     builder
         .lease(timing::long_lease())
+        .wait(timing::long_wait())
         .heartbeat(longest / 4)
         .presence_timeout(longest)
         .claim_timeout(longest)

@@ -65,6 +65,7 @@ impl Masters {
     #[must_use]
     pub fn manager(&self) -> LockManager {
         manager_builder(&self.url())
+            .wait(timing::long_wait())
             .build()
             .expect("the kit's URLs are valid")
     }
@@ -82,6 +83,7 @@ impl Masters {
     #[must_use]
     pub fn fragile_manager(&self) -> LockManager {
         manager_builder(&self.proxied_url())
+            .wait(timing::long_wait())
             .build()
             .expect("the kit's URLs are valid")
     }

@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::panic::Location;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -66,18 +67,25 @@ impl Default for Rival {
 /// Runs a case on one thread, with its own manager. One of its functions must call [`refused`].
 #[track_caller]
 pub fn case<F: Future>(case: F) -> F::Output {
+    let mut output = None;
+    run(Box::pin(async { output = Some(case.await) }));
+    output.expect("the case has ended")
+}
+
+/// Not generic, or the runtime's code would be compiled once for each of hundreds of cases.
+#[track_caller]
+fn run(case: Pin<Box<dyn Future<Output = ()> + '_>>) {
     let rival = Rival::new();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .expect("a runtime");
     let scoped = rival.locks.scope(rival.clone().scope(case));
-    let output = runtime.block_on(scoped);
+    runtime.block_on(scoped);
     assert!(
         rival.refusals() > 0,
         "no body let its rival try, so nothing is shown"
     );
-    output
 }
 
 /// For functions that build their own runtime: the default rival. Its manager is the process's default.

@@ -106,6 +106,12 @@ pub fn timeout() -> Duration {
     millis(20_000)
 }
 
+/// A `wait` that is longer than its test. Without a `wait`, a call fails if a busy machine is slow to connect, or to reply for a lease.
+#[must_use]
+pub fn long_wait() -> Duration {
+    timeout() * 2
+}
+
 /// How often to repeat something: a few times in a short run, `long` times in a long run.
 #[must_use]
 pub fn times(short: usize, long: usize) -> usize {

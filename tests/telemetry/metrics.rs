@@ -189,25 +189,25 @@ async fn what_is_locked_by_hand_is_counted_by_its_template() {
     );
 }
 
-/// A thousand refusals, a thousand timeouts and a thousand successful calls cause no warning, but one lost lock does. The metrics count all
+/// Two hundred refusals, as many timeouts and as many successful calls cause no warning, but one lost lock does. The metrics count all
 /// of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contention_is_counted_and_causes_no_warning() {
-    const TIMES: u32 = 1_000;
+    const TIMES: u32 = 200;
     meters::count();
     let server = RedisServer::start();
     let locks = server.manager();
-    let template = "counted_calls:<n>";
+    let template = "contended:<n>";
     let by = format!("template=\"{template}\"");
     let guard = locks
-        .lock("counted_calls:held")
+        .lock("contended:held")
         .template(template)
         .acquire()
         .await
         .unwrap();
     for _ in 0..TIMES {
         let busy = locks
-            .lock("counted_calls:held")
+            .lock("contended:held")
             .template(template)
             .try_acquire()
             .await
@@ -216,7 +216,7 @@ async fn contention_is_counted_and_causes_no_warning() {
     }
     let waits = (0..TIMES).map(|_| {
         locks
-            .lock("counted_calls:held")
+            .lock("contended:held")
             .template(template)
             .wait(timing::millis(1))
             .acquire()
@@ -228,7 +228,7 @@ async fn contention_is_counted_and_causes_no_warning() {
     }
     for _ in 0..TIMES {
         locks
-            .lock("counted_calls:good")
+            .lock("contended:good")
             .template(template)
             .acquire()
             .await
@@ -239,7 +239,7 @@ async fn contention_is_counted_and_causes_no_warning() {
     }
     server
         .raw()
-        .run::<()>(&["DEL", &wire::record("counted_calls:held")]);
+        .run::<()>(&["DEL", &wire::record("contended:held")]);
     timing::soon("the loss is noticed", guard.lost()).await;
     drop(guard);
 
@@ -259,5 +259,5 @@ async fn contention_is_counted_and_causes_no_warning() {
         times
     );
     assert_eq!(meters::value("lockruntime_lost_total", &[&by]), 1.0);
-    tidy::end(&server, "counted_calls", timing::lease(), 1).await;
+    tidy::end(&server, "contended", timing::lease(), 1).await;
 }

@@ -148,12 +148,12 @@ impl RedisServer {
         lock_url(&self.settings.credentials(), address)
     }
 
-    /// A builder of lock managers with the tests' timings.
+    /// A builder of lock managers with the tests' timings, whose calls wait for a slow server.
     pub fn manager_builder(&self) -> LockManagerBuilder {
-        manager_builder(&self.url())
+        manager_builder(&self.url()).wait(timing::long_wait())
     }
 
-    /// A lock manager with the tests' timings.
+    /// A lock manager with the tests' timings, whose calls wait for a slow server.
     #[must_use]
     pub fn manager(&self) -> LockManager {
         self.manager_builder()
@@ -165,6 +165,7 @@ impl RedisServer {
     #[must_use]
     pub fn manager_at(&self, address: &str) -> LockManager {
         manager_builder(&self.url_at(address))
+            .wait(timing::long_wait())
             .build()
             .expect("the kit's URL is valid")
     }

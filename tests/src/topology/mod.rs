@@ -66,7 +66,10 @@ pub trait Topology: Send + Sync + Sized {
 
     /// A lock manager with the tests' timings.
     fn manager(&self) -> LockManager {
-        self.builder().build().expect("the kit's URLs are valid")
+        self.builder()
+            .wait(crate::timing::long_wait())
+            .build()
+            .expect("the kit's URLs are valid")
     }
 }
 
