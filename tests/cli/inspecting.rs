@@ -154,10 +154,15 @@ async fn a_holder_that_no_longer_renews_is_reported() {
             .out
             .contains("renewals are on time")
     );
-    // as if five eighths of the lease had passed
-    server
-        .raw()
-        .run::<()>(&["EXPIRE", &wire::record("boleto:42"), "300"]);
+    // as if five eighths of the lease had passed; a token is the server's time in microseconds
+    let (raw, key, token) = (
+        server.raw(),
+        wire::record("boleto:42"),
+        guard.fencing_token().get(),
+    );
+    let record: String = raw.run(&["GET", &key]);
+    let record = record.replace(&token.to_string(), &(token - 500_000_000).to_string());
+    raw.run::<()>(&["SET", &key, &record, "EX", "300"]);
     let output = lockctl(&server.url(), &["show", "boleto:42"]);
     assert!(output.out.contains("no renewal for"), "{}", output.out);
     let fix = format!(

@@ -86,12 +86,13 @@ fn odd_names() -> Vec<String> {
 
 /// Acquires, renews and inspects a lock, and hands it off to three waiters.
 async fn lifecycle(locks: LockManager, key: String) {
-    let lease = timing::short_lease();
+    let lease = timing::lease();
     let guard = locks.lock(&key).lease(lease).acquire().await.unwrap();
     let seen = locks.snapshot(&key).await.unwrap().held.unwrap();
     assert_eq!(seen.token, guard.fencing_token());
     timing::pass(lease * 3 / 2).await;
     assert!(guard.is_held(), "{key:?}");
+    guard.extend(timing::long_lease()).await.unwrap();
     let mut waiters = JoinSet::new();
     for number in 1..=3 {
         waiters.spawn({
