@@ -2,13 +2,13 @@
 
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::{self, BoxFuture, FutureExt};
 use lockruntime::{HeldLock, LockError, LockManager, distributed_lock};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -212,6 +212,18 @@ async fn by_permit(key: u64, lease: Duration, call: Call) -> Result<(), CallErro
     call.body(lockruntime::current()).await
 }
 
+#[distributed_lock(key = "<others>:<number>", lease = "1s", mode = "reject")]
+async fn bystander(others: &str, number: u8) -> Result<(), LockError> {
+    Ok(())
+}
+
+/// Starts a call in the midst of three that nobody judges. With one Redis, its first request then goes to the server in a group.
+async fn among<T>(others: &str, call: impl Future<Output = T>) -> T {
+    let before = future::join(bystander(others, 1), bystander(others, 2));
+    let all = future::join(before, bystander(others, 3)).then(|_| future::pending::<T>());
+    future::select(pin!(all), pin!(call)).await.factor_first().0
+}
+
 /// The key and sharing of a call, chosen at random.
 fn aim(random: &mut StdRng, shares: bool) -> (u64, Share) {
     match random.random_range(0..10) {
@@ -264,7 +276,9 @@ impl Shared {
             }),
         );
         let locked = self.locked;
-        let mut running = tokio::spawn(async move {
+        let in_crowd = locked && random.random_ratio(1, 4);
+        let others = format!("chaos-crowd:{}-{name}", self.process);
+        let own = async move {
             let (key, lease) = (call.key, call.lease);
             match api_choice {
                 _ if !locked => call.body(None).await,
@@ -276,6 +290,13 @@ impl Shared {
                     None => in_turn(key, lease, call).await,
                 },
                 _ => or_not_at_all(key, lease, call).await,
+            }
+        };
+        let mut running = tokio::spawn(async move {
+            if in_crowd {
+                among(&others, own).await
+            } else {
+                own.await
             }
         });
         let in_time = if behaviour == Behaviour::Cancel {
@@ -358,7 +379,10 @@ impl Call {
         let straggles = stores && self.behaviour != Behaviour::Blocking;
         let mut straggler = Straggler(held_lock.filter(|_| straggles).map(|held_lock| {
             let (witness, key, id) = (witness.clone(), key.clone(), id.clone());
-            let write = async move { _ = witness.put(&key, token, &id, value + 1).await };
+            let write = async move {
+                timing::pass(self.lease).await;
+                witness.put(&key, token, &id, value + 1).await;
+            };
             (held_lock, write.boxed())
         }));
         let stay = async {
@@ -401,8 +425,8 @@ impl Call {
     }
 }
 
-/// A write that is sent although its function was stopped by a lost lock, like one that was already on its way. The store has to refuse it
-/// if the next holder was there first.
+/// A write that is sent although its function was stopped by a lost lock, like one that the network has held up for a lease. The store has
+/// to refuse it if the next holder was there first.
 struct Straggler(Option<(HeldLock, BoxFuture<'static, ()>)>);
 
 impl Drop for Straggler {
