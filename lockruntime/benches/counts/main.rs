@@ -24,7 +24,9 @@ const CALLS: u32 = 2_000;
 const SIDES: [&str; 5] = ["raw commands", "guard", "attribute", SOCKET, "in memory"];
 /// The attribute, with the same key for all tasks.
 const CONTENDED: &str = "16 waiters";
-/// The attribute over a Unix socket. Like TLS, that uses the connection of the `redis` crate instead of our own.
+/// The attribute, with a key for each task.
+const LOADED: &str = "64 tasks";
+/// The attribute over a Unix socket.
 const SOCKET: &str = "Unix socket";
 
 #[distributed_lock(key = "boleto:<id>", lease = "30s", manager = manager)]
@@ -54,7 +56,7 @@ impl Caller {
         match side {
             "raw commands" => Self::Raw(Floor::connect(address).await),
             "guard" => Self::Guard(manager()),
-            "attribute" | CONTENDED | SOCKET => Self::Attribute(manager()),
+            "attribute" | CONTENDED | LOADED | SOCKET => Self::Attribute(manager()),
             _ => Self::Attribute(LockManager::memory()),
         }
     }
@@ -102,7 +104,12 @@ fn main() {
             numbers.push((format!("instructions, {side}, {tasks}"), count));
         }
     }
-    for (side, tasks) in [("raw commands", 1), ("attribute", 1), (CONTENDED, 16)] {
+    for (side, tasks) in [
+        ("raw commands", 1),
+        ("attribute", 1),
+        (LOADED, 64),
+        (CONTENDED, 16),
+    ] {
         let count = instructions::of_server(side, tasks);
         numbers.push((format!("instructions of the server, {side}"), count));
     }

@@ -33,8 +33,7 @@ pub(crate) async fn annotated<T>(
 
 /// A manager with default settings.
 pub(crate) fn manager(address: &str) -> LockManager {
-    LockManager::from_url(&format!("redis://{address}"))
-        .expect("the test server's address is valid")
+    LockManager::from_url(&work::url(address)).expect("the test server's address is valid")
 }
 
 impl Contender {
@@ -46,10 +45,10 @@ impl Contender {
         }
     }
 
-    /// Connects all contenders to the server at `address` (`127.0.0.1:port`).
-    pub(crate) async fn all(address: &str) -> Vec<Self> {
+    /// Connects the raw commands to `plain` (`127.0.0.1:port`), and the others to `address`.
+    pub(crate) async fn all(plain: &str, address: &str) -> Vec<Self> {
         vec![
-            Self::Floor(Floor::connect(address).await),
+            Self::Floor(Floor::connect(plain).await),
             Self::Guard(manager(address)),
             Self::Attribute(manager(address)),
         ]

@@ -44,22 +44,27 @@ pub(crate) fn run(bench: &mut Bench) {
         (one, "instructions, raw commands, 1", None),
         (one, "instructions, guard, 1", None),
         (one, "instructions, attribute, 1", limit(46e3, 46e3)),
-        (one, "instructions, Unix socket, 1", limit(46e3, 50e3)),
+        (one, "instructions, Unix socket, 1", limit(46e3, 46e3)),
         (one, "instructions, in memory, 1", limit(17e3, 17e3)),
         (many, "instructions, raw commands, 64", None),
         (many, "instructions, guard, 64", None),
         (many, "instructions, attribute, 64", limit(38e3, 38e3)),
-        (many, "instructions, Unix socket, 64", limit(38e3, 43e3)),
+        (many, "instructions, Unix socket, 64", limit(38e3, 38e3)),
         (server, "instructions of the server, raw commands", None),
         (
             server,
             "instructions of the server, attribute",
-            limit(100e3, 115e3),
+            limit(105e3, 108e3),
+        ),
+        (
+            server,
+            "instructions of the server, 64 tasks",
+            limit(68e3, 72e3),
         ),
         (
             server,
             "instructions of the server, 16 waiters",
-            limit(370e3, 370e3),
+            limit(300e3, 310e3),
         ),
     ] {
         let (count, side) = (

@@ -1,7 +1,6 @@
 //! Controls a child process that runs jobs: the peers' program, or another instance of this one.
 
 use std::io::{BufRead, BufReader, Write};
-use std::path::Path;
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
@@ -16,12 +15,8 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(crate) fn start(program: &Path, arguments: &[&str]) -> Self {
-        let mut command = Command::new(program);
-        command
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
+    pub(crate) fn start(mut command: Command) -> Self {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = Child::start(command).expect("the program was just built");
         let jobs = child.pipes().stdin.take().expect("it is piped");
         let answers = child.pipes().stdout.take().expect("it is piped");
@@ -35,7 +30,9 @@ impl Driver {
     /// Starts another instance of this program.
     pub(crate) fn ourselves(arguments: &[&str]) -> Self {
         let program = std::env::current_exe().expect("the program has a path");
-        Self::start(&program, arguments)
+        let mut command = Command::new(program);
+        command.args(arguments);
+        Self::start(command)
     }
 
     pub(crate) fn send(&mut self, job: &Job) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::seq::SliceRandom;
+use tests::RedisServer;
 use tokio::runtime::Runtime;
 
 use crate::contender::Contender;
@@ -24,7 +25,31 @@ pub(crate) struct Field {
 
 impl Field {
     pub(crate) fn new(runtime: &Arc<Runtime>, address: &str, peers: Option<&Peers>) -> Self {
-        let here = runtime.block_on(Contender::all(address));
+        let here = runtime.block_on(Contender::all(address, address));
+        Self::of(runtime, here, address, peers.map(Peers::start))
+    }
+
+    /// All contenders use TLS, except for the raw commands.
+    pub(crate) fn over_tls(
+        runtime: &Arc<Runtime>,
+        server: &RedisServer,
+        peers: Option<&Peers>,
+    ) -> Self {
+        let (address, certificates) = server.tls();
+        let (url, ca) = (format!("rediss://{address}"), certificates.file("ca.pem"));
+        let here = runtime.block_on(Contender::all(
+            &server.address(),
+            &format!("{url}?tls_ca={ca}"),
+        ));
+        Self::of(runtime, here, &url, peers.map(|peers| peers.trusting(&ca)))
+    }
+
+    fn of(
+        runtime: &Arc<Runtime>,
+        here: Vec<Contender>,
+        address: &str,
+        peers: Option<Driver>,
+    ) -> Self {
         let here: Vec<_> = here.into_iter().map(Arc::new).collect();
         let mut names: Vec<_> = here.iter().map(|contender| contender.name()).collect();
         if peers.is_some() {
@@ -34,7 +59,7 @@ impl Field {
             runtime: Arc::clone(runtime),
             address: address.to_owned(),
             here,
-            peers: peers.map(Peers::start),
+            peers,
             names,
         }
     }

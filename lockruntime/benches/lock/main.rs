@@ -41,8 +41,9 @@ use report::Report;
 /// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
 
-const SECTIONS: [Section; 14] = [
+const SECTIONS: [Section; 15] = [
     Section("uncontended", true, uncontended::run),
+    Section("tls", true, uncontended::over_tls),
     Section("handoff", true, handoff::run),
     Section("processes", true, processes::run),
     Section("commands", true, commands::run),

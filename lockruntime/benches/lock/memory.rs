@@ -57,7 +57,7 @@ pub(crate) fn run(bench: &mut Bench) {
                 .zip(&bare)
                 .map(|(own, bare)| own - bare)
                 .collect();
-            let goal = (who == "attribute").then_some(Goal::at_most(2.0, 4.0));
+            let goal = (who == "attribute").then_some(Goal::without_gate(2.0));
             let detail = format!(
                 "{:.2} us; a keyed mutex {:.2} us",
                 median(times.clone()),

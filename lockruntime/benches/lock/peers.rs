@@ -38,6 +38,13 @@ impl Peers {
     }
 
     pub(crate) fn start(&self) -> Driver {
-        Driver::start(&self.0, &[])
+        Driver::start(Command::new(&self.0))
+    }
+
+    /// Like [`start`](Self::start), with the authority of this file for TLS.
+    pub(crate) fn trusting(&self, ca: &str) -> Driver {
+        let mut command = Command::new(&self.0);
+        command.env("SSL_CERT_FILE", ca);
+        Driver::start(command)
     }
 }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use tests::RedisServer;
 use tests::fault::Proxy;
+use tests::server::{ClientCertificate, Settings};
 
 use crate::bench::Bench;
 use crate::field::{FLOOR, Field, Windows, number};
@@ -11,28 +12,60 @@ use crate::report::Goal;
 use crate::statistics::median;
 use crate::work::{Answer, Work};
 
-const TASKS: usize = 64;
+/// For each number of tasks: its name, and the goals against async-redis-lock and rslock.
+fn loads() -> [(usize, &'static str, [Option<Goal>; 2]); 3] {
+    let at_least = |goal, gate| Some(Goal::at_least(goal, gate));
+    [
+        (1, "one task", [at_least(1.0, 0.95), None]),
+        (64, "64 tasks", [at_least(1.0, 0.9), at_least(0.95, 0.8)]),
+        (256, "256 tasks", [at_least(1.0, 0.95), at_least(1.0, 0.9)]),
+    ]
+}
+
+pub(crate) fn over_tls(bench: &mut Bench) {
+    let server = RedisServer::with(Settings::default().tls(ClientCertificate::Unasked));
+    let mut field = Field::over_tls(&bench.runtime, &server, bench.peers.as_ref());
+    compare(bench, &mut field, "over TLS", 21);
+}
+
+/// Adds the rows of each load.
+fn compare(bench: &mut Bench, field: &mut Field, section: &str, rounds: usize) {
+    for (tasks, load, goals) in loads() {
+        let (work, what) = match tasks {
+            1 => (Work::Alone, format!("{section}, {load}, p50")),
+            _ => (Work::Many, format!("{section}, {load}, own keys")),
+        };
+        let speed = |answer: &Answer| {
+            if tasks == 1 {
+                one(answer)
+            } else {
+                number("a second")(answer)
+            }
+        };
+        // many short windows, because the speed of a shared machine changes within seconds
+        let job = field.job(work, "bench-own", tasks, bench.length(120));
+        let windows = field.windows(bench.windows(rounds), |name| {
+            plain(name).then(|| job.clone())
+        });
+        rows(bench, &what, &windows, speed, None);
+        for (peer, goal) in ["async-redis-lock", "rslock"].into_iter().zip(goals) {
+            against(
+                bench,
+                (&format!("{section}, {load}"), peer),
+                &windows,
+                speed,
+                goal,
+            );
+        }
+    }
+}
 
 pub(crate) fn run(bench: &mut Bench) {
     let server = RedisServer::start();
-    // many short windows, because the speed of a shared machine changes within seconds
-    let rounds = bench.windows(41);
-    let length = bench.length(120);
-
     let mut field = Field::new(&bench.runtime, &server.address(), bench.peers.as_ref());
-    let alone = field.job(Work::Alone, "bench-alone", 1, length);
-    let windows = field.windows(rounds, |name| plain(name).then(|| alone.clone()));
-    rows(bench, "uncontended, one task, p50", &windows, one, None);
-    against_peer(bench, "one task", &windows, one, Goal::at_least(1.0, 0.95));
+    compare(bench, &mut field, "uncontended", 31);
 
-    let mut field = Field::new(&bench.runtime, &server.address(), bench.peers.as_ref());
-    let many = field.job(Work::Many, "bench-own", TASKS, length);
-    let windows = field.windows(rounds, |name| plain(name).then(|| many.clone()));
-    let what = "64 tasks, own keys, pairs a second";
-    rows(bench, what, &windows, number("a second"), None);
-    let goal = Goal::at_least(0.9, 0.5);
-    against_peer(bench, "64 tasks", &windows, number("a second"), goal);
-    let long = field.job(Work::Many, "bench-own", TASKS, bench.length(3_000));
+    let long = field.job(Work::Many, "bench-own", 64, bench.length(3_000));
     let (before, start) = (processor_time(&server), Instant::now());
     field.window("attribute", long);
     let busy = (processor_time(&server) - before) / start.elapsed().as_secs_f64();
@@ -43,8 +76,8 @@ pub(crate) fn run(bench: &mut Bench) {
     // tokio's timers count in milliseconds, so a round trip takes about 3.5 ms
     proxy.delay(Duration::from_micros(500));
     let mut field = Field::new(&bench.runtime, &proxy.address(), bench.peers.as_ref());
-    let far = field.job(Work::Alone, "bench-alone", 1, length);
-    let windows = field.windows(rounds, |name| plain(name).then(|| far.clone()));
+    let far = field.job(Work::Alone, "bench-alone", 1, bench.length(120));
+    let windows = field.windows(bench.windows(21), |name| plain(name).then(|| far.clone()));
     let what = "one task through a slow proxy";
     rows(bench, what, &windows, one, Some(Goal::at_least(0.98, 0.95)));
 }
@@ -56,19 +89,24 @@ fn processor_time(server: &RedisServer) -> f64 {
     seconds("used_cpu_sys") + seconds("used_cpu_user")
 }
 
-/// Adds the attribute's speed relative to async-redis-lock, the peer that also renews its locks.
-fn against_peer(
+/// Adds the attribute's speed relative to a peer in the same round.
+fn against(
     bench: &mut Bench,
-    what: &str,
+    (what, peer): (&str, &str),
     windows: &Windows,
     speed: impl Fn(&Answer) -> f64,
-    goal: Goal,
+    goal: Option<Goal>,
 ) {
-    let [own, peer] = ["attribute", "async-redis-lock"].map(|name| windows.of(name, &speed));
-    if !peer.is_empty() {
-        let ratio = median(own.iter().zip(peer).map(|(own, peer)| own / peer).collect());
-        let what = format!("{what}, against async-redis-lock");
-        (bench.report).row(&what, "attribute", ratio, "x", String::new(), Some(goal));
+    let [own, theirs] = ["attribute", peer].map(|name| windows.of(name, &speed));
+    if !theirs.is_empty() {
+        let ratio = median(
+            own.iter()
+                .zip(theirs)
+                .map(|(own, theirs)| own / theirs)
+                .collect(),
+        );
+        let what = format!("{what}, against {peer}");
+        (bench.report).row(&what, "attribute", ratio, "x", String::new(), goal);
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) struct Job {
     /// The contender.
     pub(crate) who: String,
     pub(crate) work: Work,
-    /// `127.0.0.1:port` of the server, or of a proxy in front of it.
+    /// `127.0.0.1:port` of the server or of a proxy in front of it, or a URL. See [`url`].
     pub(crate) address: String,
     /// Without a colon, which the attribute would escape.
     pub(crate) key: String,
@@ -77,6 +77,16 @@ impl Answer {
             ..Self::default()
         }
     }
+}
+
+/// The URL for a job's address.
+pub(crate) fn url(address: &str) -> String {
+    let scheme = if address.contains("://") {
+        ""
+    } else {
+        "redis://"
+    };
+    format!("{scheme}{address}")
 }
 
 /// Nanoseconds since 1970: a clock that all processes share.

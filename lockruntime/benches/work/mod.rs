@@ -12,7 +12,7 @@ mod turns;
 use std::sync::Arc;
 
 pub(crate) use endings::{GuardLock, Plan, run as end};
-pub(crate) use job::{Answer, Ending, Entry, Job, Work, now};
+pub(crate) use job::{Answer, Ending, Entry, Job, Work, now, url};
 pub(crate) use samples::{Samples, count, micros};
 pub(crate) use serve::{Program, serve};
 

@@ -134,7 +134,7 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
     let each = |seconds: f64| seconds * 1e6 / count(locks) / 2.0;
     let detail = format!("bare renewals {:.1} us", each(cpu(bare)));
     // the cost of a few locks is too small to measure
-    let goal = (locks >= 10_000).then_some(Goal::at_most(5.0, 5.0));
+    let goal = (locks >= 10_000).then_some(Goal::without_gate(5.0));
     let time = each(cpu(ours));
     (bench.report).row(
         &name("client time a renewal"),

@@ -10,7 +10,7 @@ use super::table::{Scale, figure};
 /// The rows that the charts show. The table has all rows.
 const SHOWN: [&str; 7] = [
     "uncontended, one task, p50",
-    "64 tasks, own keys, pairs a second",
+    "uncontended, 256 tasks, own keys",
     "one task through a slow proxy",
     "burst of 16",
     "handoff, 16 waiters, p50",

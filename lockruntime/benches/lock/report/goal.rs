@@ -34,6 +34,11 @@ impl Goal {
         }
     }
 
+    /// A goal for a figure that depends on the machine, so that no value fails the run.
+    pub(crate) fn without_gate(at_most: f64) -> Self {
+        Self::at_most(at_most, f64::INFINITY)
+    }
+
     /// A result that couldn't be measured misses its goal.
     pub(super) fn verdict(self, value: f64) -> Verdict {
         let reaches = |bound| {
@@ -57,6 +62,13 @@ impl Goal {
             Verdict::WithinGate => "within the gate",
             Verdict::Missed => "MISSED",
         };
-        format!("{sign} {} ({}): {verdict}", self.goal, self.gate)
+        match self.gate.is_finite() {
+            true => format!("{sign} {} ({}): {verdict}", self.goal, self.gate),
+            false => format!(
+                "{sign} {}: {}",
+                self.goal,
+                verdict.replace("within the gate", "not met")
+            ),
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ::async_redis_lock::{Lock, Locker, Options};
 
-use crate::work::GuardLock;
+use crate::work::{GuardLock, url};
 
 pub(crate) struct AsyncRedisLock {
     locker: Locker,
@@ -14,7 +14,7 @@ pub(crate) struct AsyncRedisLock {
 
 impl AsyncRedisLock {
     pub(crate) async fn new(address: &str, lease: Duration, pause: Option<Duration>) -> Self {
-        let locker = Locker::from_redis_url(&format!("redis://{address}")).await;
+        let locker = Locker::from_redis_url(&url(address)).await;
         let mut options = Options::new().ttl(lease).extend(lease / 3);
         if let Some(pause) = pause {
             options = options.retry(pause).timeout(None);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rslock::{LockGuard, LockManager};
 
-use crate::work::GuardLock;
+use crate::work::{GuardLock, url};
 
 pub(crate) struct RsLock {
     manager: LockManager,
@@ -13,7 +13,7 @@ pub(crate) struct RsLock {
 
 impl RsLock {
     pub(crate) fn new(address: &str, lease: Duration, pause: Option<Duration>) -> Self {
-        let mut manager = LockManager::new(vec![format!("redis://{address}")]);
+        let mut manager = LockManager::new(vec![url(address)]);
         if let Some(pause) = pause {
             manager.set_retry(1_000_000, pause);
         }
