@@ -90,14 +90,14 @@ async fn health_and_doctor_try_each_step_of_a_lock() {
     let server = RedisServer::start();
     for (step, old, new) in [
         ("acquire", "'KEEPTTL', 'GET'", "'KEEPTTL', 'GOT'"),
-        ("queue", "redis.call('HSET'", "redis.call('HSAT'"),
+        ("queue", "call('HSET'", "call('HSAT'"),
         (
             "heartbeat",
             "local replies = { now }",
             "local replies = { n.w }",
         ),
         ("renew", "'10', '74'", "'10', '73'"),
-        ("release", "off(ARGV[1], held)", "of_(ARGV[1], held)"),
+        ("release", "'ZCARD', KEYS[2]", "'ZCART', KEYS[2]"),
     ] {
         // or the server would know the hashes
         server.raw().run::<()>(&["SCRIPT", "FLUSH"]);

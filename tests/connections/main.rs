@@ -10,6 +10,7 @@ mod client;
 mod credentials;
 mod deployments;
 mod forks;
+mod groups;
 mod health;
 mod hosted;
 mod names;

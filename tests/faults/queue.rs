@@ -170,7 +170,12 @@ async fn a_long_queue_makes_no_script_longer() {
     const TICKETS: usize = 1_000;
     let server = RedisServer::start();
     let (raw, monitor) = (server.raw(), server.monitor());
-    let manager = |server: &RedisServer| patient(server.manager_builder()).build().unwrap();
+    // without groups, whose script runs up to 32 requests
+    let manager = |server: &RedisServer| {
+        patient(server.manager_builder().direct(false))
+            .build()
+            .unwrap()
+    };
     let (crowd, near) = (manager(&server), manager(&server));
     let guard = near.lock("boleto:long-queue").acquire().await.unwrap();
     let queue = wire::queue("boleto:long-queue");

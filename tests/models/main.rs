@@ -15,6 +15,9 @@ mod left_out;
 mod marks;
 mod quorum;
 mod rules;
+#[path = "../../lockruntime/src/backend/redis/script_texts.rs"]
+#[expect(dead_code, reason = "the model has no quorum and no lists")]
+mod script_texts;
 mod scripts;
 mod server;
 mod world;

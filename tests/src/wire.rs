@@ -57,6 +57,8 @@ pub enum Verb {
     Withdraw,
     /// Reads.
     Snapshot,
+    /// Several acquire requests and releases.
+    Group,
 }
 
 impl Verb {
@@ -84,7 +86,9 @@ impl Verb {
     #[must_use]
     pub fn of_arguments(arguments: &[String]) -> Option<Self> {
         let keys: usize = arguments.get(1)?.parse().ok()?;
-        if !arguments.get(2)?.starts_with("lib_lock:") {
+        // a script of one line finds out what the server allows
+        if !arguments.get(2)?.starts_with("lib_lock:") || arguments.first()?.starts_with("return ")
+        {
             return None;
         }
         let records = arguments.iter().skip(2).take(keys);
@@ -93,6 +97,12 @@ impl Verb {
             // the length, and the owner of each
             (_, own) if many && own.len() == keys + 1 => Some(Self::Renew),
             (1, [_, _]) => Some(Self::Renew),
+            // its name, and how many acquire requests it has
+            (_, [name, count, ticket, ..])
+                if name.len() < 16 && count.len() < 3 && begins_with_ticket(ticket) =>
+            {
+                Some(Self::Group)
+            }
             // only a renewal needs three of a shared lock's keys
             (3, [_ticket, _token, _lease]) => Some(Self::Renew),
             (_, [most]) if !begins_with_ticket(most) => Some(Self::Snapshot),
@@ -112,13 +122,20 @@ fn begins_with_ticket(text: &str) -> bool {
     digits.count() >= 32
 }
 
+/// The sorted set and the member, if a script adds a ticket to one.
+fn added(seen: &Seen) -> Option<(&str, &str)> {
+    match &seen.words[..] {
+        _ if !seen.by_script || seen.name() != "zadd" => None,
+        [_, set, _, member] => Some((set, member)),
+        [_, set, option, _, member] if option == "NX" => Some((set, member)),
+        _ => None,
+    }
+}
+
 /// The ticket that a command puts into a queue, and the id of the process that it belongs to.
 #[must_use]
 pub fn queues(seen: &Seen) -> Option<(String, u32)> {
-    let (true, [_, _, _, member]) = (seen.by_script && seen.name() == "zadd", &seen.words[..])
-    else {
-        return None;
-    };
+    let (_, member) = added(seen)?;
     let mut parts = member.rsplit(':');
     let ticket = parts.next()?.to_owned();
     Some((ticket, parts.next()?.parse().ok()?))
@@ -136,10 +153,10 @@ pub fn arrivals(seen: &[Seen]) -> Vec<(String, String)> {
     for command in seen.iter().filter(|command| command.by_script) {
         let arrival = match (command.name(), command.words.get(1..).unwrap_or_default()) {
             // a ticket joins the queue, or the holders of a shared lock
-            ("zadd", [queue, _, member]) => queue
-                .strip_prefix(queues)
-                .and_then(|key| key.trim_end_matches(":h").strip_suffix('}'))
-                .zip(member.rsplit(':').next()),
+            ("zadd", _) => added(command).and_then(|(queue, member)| {
+                let key = queue.strip_prefix(queues)?.trim_end_matches(":h");
+                key.strip_suffix('}').zip(member.rsplit(':').next())
+            }),
             // ignore the record of a shared lock, which has no owner
             ("set", [key, value, ..]) if !value.contains(NOBODY) => key.strip_prefix(&records).zip(
                 value

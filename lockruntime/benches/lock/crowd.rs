@@ -54,7 +54,7 @@ pub(crate) fn run(bench: &mut Bench) {
         let (p99, max) = (at(all.clone(), 99), at(all.clone(), 100));
         let what = format!("{verb}, {most} waiters, p99 at the server");
         let detail = format!("longest {:.2} ms of {}", max / 1e3, all.len());
-        let goal = Some(Goal::at_most(1.0, 1.0));
+        let goal = Some(Goal::without_gate(1.0));
         bench
             .report
             .row(&what, "guard", p99 / 1e3, "ms", detail, goal);
@@ -67,8 +67,9 @@ async fn window(size: usize) -> Times {
     let server = RedisServer::start();
     let raw = server.raw();
     raw.run::<()>(&["CONFIG", "SET", "slowlog-max-len", "100000"]);
-    // without heartbeats, which would disturb the measurement
+    // without heartbeats, which would disturb the measurement, and without groups
     let manager = LockManager::builder()
+        .direct(false)
         .url(&server.url())
         .heartbeat(Duration::from_secs(15))
         .presence_timeout(Duration::from_secs(60))

@@ -30,7 +30,8 @@ const GROWS_AFTER: usize = 8;
 /// The number of windows for one kind of request.
 const PARTS: usize = 16;
 /// How many requests may bypass the window at the same time. They don't count in it, because the thread repeats them if they get no reply.
-const DIRECT: usize = 128;
+/// There can be more than in the window, because they go to the server in groups.
+const DIRECT: usize = 512;
 
 /// A window for each part of the storage, so that a part that doesn't reply can't hold up the others.
 pub(super) struct Windows {

@@ -8,35 +8,9 @@ use tests::{RedisServer, timing, wire};
 
 use super::server::{Acquired, End, Server};
 use super::{ALL, TICKETS};
-use crate::scripts::script;
+use crate::script_texts::{ACQUIRE_ONCE, RELEASE_ONCE, RESULT, WITHDRAW_ONCE};
 use crate::server::Ticket;
 
-// as `lockruntime/src/backend/redis/script.rs` puts them together
-const ACQUIRE: &str = concat!(
-    script!("once/marks", "once/acquire"),
-    "local function acquire()\n",
-    script!(
-        "acquire_fast",
-        "request",
-        "prelude",
-        "queue",
-        "join",
-        "acquire",
-        "handoff",
-        "acquire_unheld"
-    ),
-    "end\n",
-    script!("once/mark")
-);
-const RELEASE: &str = script!("once/marks", "prelude", "handoff", "once/store", "release");
-const WITHDRAW: &str = script!(
-    "once/marks",
-    "once/unmark",
-    "prelude",
-    "handoff",
-    "withdraw"
-);
-const RESULT: &str = script!("once/marks", "prelude", "once/result");
 /// In ms. Nothing expires during a run.
 const HOUR: &str = "3600000";
 
@@ -89,7 +63,11 @@ fn acquire(raw: &Raw, ticket: &str) -> Acquired {
         ",\"key\":\"marks\",\"once\":true}",
         "9999999999999 1000 reject   host:1:2:",
     );
-    let reply = eval(raw, ACQUIRE, &[ticket, rest, HOUR, others, HOUR, ""]);
+    let reply = eval(
+        raw,
+        ACQUIRE_ONCE[0],
+        &[ticket, rest, HOUR, others, HOUR, ""],
+    );
     match reply.as_sequence().unwrap() {
         [Value::BulkString(word), ..] if word == b"DONE" => Acquired::Done,
         [Value::BulkString(word), ..] if word == b"BUSY" => Acquired::Busy,
@@ -143,7 +121,7 @@ fn the_scripts_of_once_do_what_the_model_does() {
                     let result = if end == End::Succeeded { " \n1" } else { "" };
                     eval(
                         &raw,
-                        RELEASE,
+                        RELEASE_ONCE[0],
                         &[
                             &id(me),
                             &format!("{end:?}").to_lowercase(),
@@ -155,7 +133,7 @@ fn the_scripts_of_once_do_what_the_model_does() {
                     model.release(&ALL, me + 1, end);
                 }
                 Request::Withdraw(me) => {
-                    eval(&raw, WITHDRAW, &[&id(me), "host:1:2:"]);
+                    eval(&raw, WITHDRAW_ONCE[0], &[&id(me), "host:1:2:"]);
                     model.withdraw(&ALL, me + 1, true);
                 }
                 Request::LeaseEnds => {

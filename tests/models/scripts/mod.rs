@@ -10,7 +10,6 @@ use tests::{RedisServer, timing};
 
 use crate::rules::{Config, NONE};
 use crate::server::{Acquire, Acquired, HeartbeatReply, Number, Process, Released, Server, Ticket};
-pub(crate) use real::script;
 use real::{Real, Stored};
 
 /// Stands for the ticket that has the lock.

@@ -1,37 +1,16 @@
 //! The real scripts on a real server. No time passes: a tick is subtracted from what the keys and presences have left, so each run is exact.
 
+use std::cell::Cell;
+
 use redis::Value;
 use tests::server::Raw;
 use tests::wire;
 
 use crate::rules::Config;
+use crate::script_texts::{ACQUIRE, GROUP, HEARTBEAT, RELEASE, RENEW, RENEW_MANY, WITHDRAW};
 use crate::server::{
     Acquire, Acquired, Handoff, HeartbeatReply, Number, Process, Released, Ticket,
 };
-
-macro_rules! script {
-    ($($part:literal),*) => {
-        concat!($(include_str!(concat!("../../../lockruntime/src/backend/redis/scripts/", $part, ".lua"))),*)
-    };
-}
-pub(crate) use script;
-
-// as `lockruntime/src/backend/redis/script.rs` puts them together
-const ACQUIRE: &str = script!(
-    "acquire_fast",
-    "request",
-    "prelude",
-    "queue",
-    "join",
-    "acquire",
-    "handoff",
-    "acquire_unheld"
-);
-const HEARTBEAT: &str = script!("prelude", "queue", "handoff", "heartbeat");
-const RELEASE: &str = script!("release_fast", "prelude", "handoff", "release");
-const WITHDRAW: &str = script!("prelude", "handoff", "withdraw");
-const RENEW: &str = script!("renew");
-const RENEW_MANY: &str = script!("renew_many");
 
 /// One tick in ms. A run takes much less than half of it, on any machine.
 const TICK: i64 = 300_000;
@@ -54,6 +33,8 @@ pub(super) struct Real<'a> {
     keys: [String; 5],
     /// The server's numbers, by the model's.
     numbers: Vec<u64>,
+    /// Counts acquire requests and releases, which take the ways of [`Real::send`] in turn.
+    sent: Cell<usize>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -84,6 +65,7 @@ impl<'a> Real<'a> {
             raw,
             keys: [wire::record("models"), queue, waiting, number, presence],
             numbers: vec![0],
+            sent: Cell::new(0),
         }
     }
 
@@ -101,12 +83,12 @@ impl<'a> Real<'a> {
         let most = request.max_waiters.map(|most| most.to_string());
         let most = most.unwrap_or_default();
         let others = format!("{last} {presence} {mode} {most} {channel} {CALLER}");
-        self.eval(ACQUIRE, 5, &[&ticket, REST, &lease, &others])
+        self.send(false, &[&ticket, REST, &lease, &others])
     }
 
     pub(super) fn heartbeat(&self, process: Process, presence: u8) -> Parts {
         let presence = ms(presence).to_string();
-        self.eval(HEARTBEAT, 5, &[&process_id(process), &presence])
+        self.eval(HEARTBEAT[0], 5, &[&process_id(process), &presence])
     }
 
     pub(super) fn renew(
@@ -123,7 +105,7 @@ impl<'a> Real<'a> {
         let parts = if many {
             self.eval(RENEW_MANY, 1, &[&lease, &held])
         } else {
-            self.eval(RENEW, 1, &[&held, &lease])
+            self.eval(RENEW[0], 1, &[&held, &lease])
         };
         let reply: i64 = parts[0].parse().unwrap();
         assert_eq!(reply.unsigned_abs(), token, "the reply names its token");
@@ -133,14 +115,15 @@ impl<'a> Real<'a> {
     pub(super) fn release(&self, c: &Config, ticket: Ticket, keep: Option<u8>) -> Parts {
         let id = id(c, ticket);
         let keep = keep.map(|keep| ms(keep).to_string());
-        let mut arguments = vec![id.as_str()];
-        arguments.extend(keep.as_deref());
-        self.eval(RELEASE, 5, &arguments)
+        match keep {
+            Some(keep) => self.eval(RELEASE[0], 5, &[&id, &keep]),
+            None => self.send(true, &[&id]),
+        }
     }
 
     pub(super) fn withdraw(&self, c: &Config, ticket: Ticket) -> Parts {
         let (id, name) = (id(c, ticket), name(c, ticket));
-        let mut parts = self.eval(WITHDRAW, 5, &[&id, &name]);
+        let mut parts = self.eval(WITHDRAW[0], 5, &[&id, &name]);
         // the server's time
         parts.remove(0);
         parts
@@ -293,11 +276,73 @@ impl<'a> Real<'a> {
         Number::try_from(place).unwrap()
     }
 
+    /// Sends an acquire request or a release: with all keys, with those of a free lock, or in a group.
+    fn send(&self, is_release: bool, arguments: &[&str]) -> Parts {
+        let [record, queue, _, number, _] = &self.keys;
+        let (script, keys) = match is_release {
+            true => (RELEASE[0], vec![&**record, queue]),
+            false => (ACQUIRE[0], vec![&**record, queue, number]),
+        };
+        match self.sent.replace(self.sent.get() + 1) % 3 {
+            0 => self.eval(script, 5, arguments),
+            1 => self.eval_with(script, &keys, arguments),
+            _ => self.in_group(is_release, &keys, arguments),
+        }
+    }
+
+    /// Sends a request between the acquire request and the release of another lock, and checks that both succeed.
+    fn in_group(&self, is_release: bool, keys: &[&str], arguments: &[&str]) -> Parts {
+        let (record, queue, ticket) = (
+            wire::record("beside"),
+            wire::queue("beside"),
+            "b".repeat(32),
+        );
+        let (number, details) = (
+            format!("{queue}:n"),
+            format!("{} 1 reject   {CALLER}", self.now() + TICK),
+        );
+        let keys = [&[&*record, &queue, &number], keys, &[&record, &queue]].concat();
+        let acquires = if is_release { "1" } else { "2" };
+        let all = [
+            &["7", acquires, &ticket, REST, "60000", &details],
+            arguments,
+            &[&ticket],
+        ]
+        .concat();
+        let parts = self.eval_with(GROUP, &keys, &all);
+        assert_eq!(
+            self.raw.run::<u8>(&["DEL", &record, &number]),
+            1,
+            "{parts:?}"
+        );
+        let [name, micros, own @ ..] = &parts[..] else {
+            panic!("a group brought {parts:?}");
+        };
+        assert_eq!(name, "7");
+        // the other lock's requests have replies of their own if ours isn't the usual case
+        let own = own
+            .strip_suffix(&["2".to_owned(), "FREE".to_owned()])
+            .unwrap_or(own);
+        let own = if own.first().is_some_and(|place| place == "0") {
+            &own[2..]
+        } else {
+            own
+        };
+        match own {
+            [] if is_release => vec!["FREE".to_owned()],
+            [] => ["HELD", "", micros].map(str::to_owned).into(),
+            [_place, reply @ ..] => reply.into(),
+        }
+    }
+
     fn eval(&self, script: &str, keys: usize, arguments: &[&str]) -> Parts {
-        let count = keys.to_string();
-        let mut command = vec!["EVAL", script, &count];
-        command.extend(self.keys.iter().take(keys).map(String::as_str));
-        command.extend(arguments);
+        let keys: Vec<_> = self.keys.iter().take(keys).map(String::as_str).collect();
+        self.eval_with(script, &keys, arguments)
+    }
+
+    fn eval_with(&self, script: &str, keys: &[&str], arguments: &[&str]) -> Parts {
+        let count = keys.len().to_string();
+        let command = [&["EVAL", script, &count], keys, arguments].concat();
         let mut parts = Vec::new();
         flatten(&self.raw.run::<Value>(&command), &mut parts);
         parts

@@ -54,13 +54,13 @@ fn goes_with(one: &RenewRequest, other: &RenewRequest) -> bool {
 
 impl RedisShared {
     /// Whether one call may have the keys of several locks.
-    fn takes_batches(&self) -> bool {
+    pub(super) fn takes_batches(&self) -> bool {
         let single = self.topology.single();
         single.is_some_and(|server| !server.is_sharded.load(Ordering::Relaxed))
     }
 
     /// Takes the error of a call for several locks. Returns whether the server refuses all such calls.
-    fn refuses_batches(&self, kind: BackendErrorKind) -> bool {
+    pub(super) fn refuses_batches(&self, kind: BackendErrorKind) -> bool {
         let server = self.topology.single();
         let server = server.filter(|_| kind == BackendErrorKind::Unsupported);
         server

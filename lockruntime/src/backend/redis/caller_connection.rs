@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use redis::{Cmd, RedisError, Value};
 
-use super::connect::{Connection, Endpoint, RuntimeConnections, Supervisor, is_same};
+use super::connect::{Connection, Member, Outcome, RuntimeConnections, Supervisor, is_same};
 use super::recent::RecentRelease;
+use super::script::{ARGUMENTS, SIZE, Script};
 use super::{RedisShared, arguments, keys, reply, server_error};
 use crate::backend::{
-    AcquireReply, AcquireRequest, BackendError, CallerConnection, CallerConnections,
+    AcquireReply, AcquireRequest, Acquired, BackendError, CallerConnection, CallerConnections,
     FindConnection, Pending, ReleaseRequest, Released,
 };
 use crate::clock::{self, millis_up};
+use crate::token::FencingToken;
 
 struct RedisCallerConnections {
     shared: Arc<RedisShared>,
@@ -26,24 +28,32 @@ struct RedisCallerConnection {
     main: Weak<Connection>,
 }
 
+/// The reply to a request that was sent alone or in a group.
+enum Reply {
+    /// See [`Outcome::Usual`].
+    Usual(u64),
+    Value(Value),
+}
+
 /// The one server that has all keys.
 struct Server(Arc<RedisShared>);
 
-impl AsRef<Endpoint> for Server {
-    fn as_ref(&self) -> &Endpoint {
-        let endpoint = self.0.endpoint();
-        endpoint.expect("callers have connections only if there is one server")
+impl AsRef<Supervisor> for Server {
+    fn as_ref(&self) -> &Supervisor {
+        let supervisor = self.0.topology.single();
+        supervisor.expect("callers have connections only if there is one server")
     }
 }
 
 impl RedisShared {
-    fn endpoint(&self) -> Option<&Endpoint> {
-        self.topology.single()?.endpoint()
-    }
-
     /// `None` for a cluster, or if replicas must confirm grants.
     pub(super) fn caller_connections(self: &Arc<Self>) -> Option<CallerConnections> {
-        let one = self.replicas.is_none() && self.endpoint().is_some();
+        let one = self.replicas.is_none()
+            && self
+                .topology
+                .single()
+                .and_then(Supervisor::endpoint)
+                .is_some();
         one.then(|| {
             CallerConnections(Arc::new(RedisCallerConnections {
                 shared: Arc::clone(self),
@@ -85,6 +95,51 @@ impl RedisCallerConnection {
         None
     }
 
+    /// How many keys a request names: `few` if the server allows that.
+    fn keys(&self, few: usize) -> usize {
+        if self.connection.takes_few_keys {
+            few
+        } else {
+            keys::ALONE
+        }
+    }
+
+    /// Sends a request with this many keys: in a group if several callers wait, or else alone.
+    async fn send(
+        &self,
+        script: &Script,
+        keys: usize,
+        write: impl Fn(&mut Cmd),
+    ) -> Option<Result<Reply, BackendError>> {
+        let connection = &*self.connection;
+        if keys >= keys::ALONE || !connection.is_crowded() || !self.shared.takes_batches() {
+            return Some(match script.call(connection, false, keys, write).await {
+                Ok(value) => Ok(Reply::Value(value)),
+                Err(error) => Err(self.failed(error)?),
+            });
+        }
+        let joined = {
+            let mut words = Cmd::with_capacity(ARGUMENTS, SIZE);
+            write(&mut words);
+            connection.join(&Member {
+                script: &self.shared.scripts.group,
+                is_release: keys == keys::TO_RELEASE,
+                words: &words,
+                keys,
+            })
+        };
+        match joined.await {
+            Outcome::Usual(micros) => return Some(Ok(Reply::Usual(micros))),
+            Outcome::Own(value) => return Some(Ok(Reply::Value(value))),
+            Outcome::Again => {}
+            Outcome::Failed(error) => {
+                _ = self.shared.refuses_batches(server_error::kind_of(&error))
+            }
+            Outcome::Unreadable => drop(connection.unreadable_reply()),
+        }
+        None
+    }
+
     /// Whether the watchdog still has the connection that this one was compared with. Otherwise it may use another server by now.
     fn is_current(&self) -> bool {
         let main = self.shared.topology.single().and_then(Supervisor::current);
@@ -100,21 +155,25 @@ impl CallerConnection for RedisCallerConnection {
     fn acquire(self: Arc<Self>, request: AcquireRequest, last: u64) -> Pending<AcquireReply> {
         Pending::Later(Box::pin(async move {
             let (script, connection) = (&self.shared.scripts.acquire.alone, &*self.connection);
+            let count = self.keys(keys::TO_ACQUIRE);
             let write = |command: &mut Cmd| {
-                keys::write(&request.record, keys::ALONE, command);
+                keys::write(&request.record, count, command);
                 arguments::acquire(&request, connection, last, command);
             };
-            let value = script.call(connection, false, keys::ALONE, write);
-            let value = match value.await {
-                Ok(value) => value,
-                Err(error) => return Some(AcquireReply::new(Err(self.failed(error)?), 0)),
+            let reply = match self.send(script, count, write).await? {
+                Ok(reply) => reply,
+                Err(error) => return Some(AcquireReply::new(Err(error), 0)),
             };
             if !self.is_current() {
                 return None;
             }
-            let Some((now, acquired)) = reply::acquired(&value, request.ticket, request.lease)
-            else {
-                return self.not_for_us(&value);
+            let (now, acquired) = match reply {
+                Reply::Usual(micros) => {
+                    let (token, lease) = (FencingToken::new(micros), request.lease);
+                    (micros / 1_000, Some(Acquired::Held { token, lease }))
+                }
+                Reply::Value(value) => reply::acquired(&value, request.ticket, request.lease)
+                    .or_else(|| self.not_for_us(&value))?,
             };
             // if the request came too late, the watchdog sends it again
             connection.clock.set(now, clock::now());
@@ -128,26 +187,27 @@ impl CallerConnection for RedisCallerConnection {
     ) -> Pending<Result<Released, BackendError>> {
         Pending::Later(Box::pin(async move {
             let scripts = &self.shared.scripts.release;
-            let (mut script, mut count) = (&scripts.alone, keys::ALONE);
-            let value = loop {
+            // a group has no room for the time to keep the lock
+            let count = request
+                .keep
+                .map_or(self.keys(keys::TO_RELEASE), |_| keys::ALONE);
+            let (mut script, mut count) = (&scripts.alone, count);
+            let released = loop {
                 let write = |command: &mut Cmd| {
                     keys::write(&request.record, count, command);
                     arguments::release(&request, command);
                 };
-                match script.call(&self.connection, false, count, write).await {
+                match self.send(script, count, write).await? {
                     // not by the watchdog, which assumes that the request before its own may have released the lock
-                    Ok(value) if count == keys::ALONE && reply::is_shared(&value) => {
+                    Ok(Reply::Value(value)) if count < keys::SHARED && reply::is_shared(&value) => {
                         (script, count) = (&scripts.shared, keys::SHARED);
                     }
-                    value => break value,
+                    Ok(Reply::Value(value)) => {
+                        break reply::released(&value).or_else(|| self.not_for_us(&value))?;
+                    }
+                    Ok(Reply::Usual(_)) => break Released::Free,
+                    Err(error) => return Some(Err(error)),
                 }
-            };
-            let released = match value {
-                Ok(value) => match reply::released(&value) {
-                    Some(released) => released,
-                    None => return self.not_for_us(&value),
-                },
-                Err(error) => return Some(Err(self.failed(error)?)),
             };
             // a server that is no longer the master can't hand the lock off
             if !self.is_current() {

@@ -5,6 +5,9 @@ use redis::{Cmd, RedisWrite};
 /// The number of keys of an exclusive lock, and of a shared one.
 pub(super) const ALONE: usize = 5;
 pub(super) const SHARED: usize = 7;
+/// The number of keys that it takes to acquire a free lock, and to release it. See `keys.lua`.
+pub(super) const TO_ACQUIRE: usize = 3;
+pub(super) const TO_RELEASE: usize = 2;
 /// The number of keys from [`of_holders`].
 pub(super) const HOLDERS: usize = 3;
 /// The suffixes of the keys: queue, waiting tickets, last number, presence, holders, records of the holders.
@@ -32,7 +35,7 @@ pub(super) fn shared(record: &str) -> [String; SHARED] {
     })
 }
 
-/// Adds the first `count` of these keys to a command.
+/// Adds keys to a command. `count` is [`ALONE`], [`SHARED`], [`TO_ACQUIRE`] or [`TO_RELEASE`].
 pub(super) fn write(record: &str, count: usize, command: &mut Cmd) {
     write_with(record, count, false, command);
 }
@@ -40,14 +43,19 @@ pub(super) fn write(record: &str, count: usize, command: &mut Cmd) {
 /// The same. With `once`, the keys of such a call follow the first five.
 pub(super) fn write_with(record: &str, count: usize, once: bool, command: &mut Cmd) {
     command.write_arg(record.as_bytes());
-    let (alone, holders) = SUFFIXES.split_at(ALONE - 1);
+    let (alone, holders) = match count {
+        TO_RELEASE => (&[""][..], &[][..]),
+        TO_ACQUIRE => (&["", ":n"][..], &[][..]),
+        _ => SUFFIXES.split_at(ALONE - 1),
+    };
     let once: &[&str] = if once { &ONCE_SUFFIXES } else { &[] };
     let mut key = String::with_capacity(record.len() + 20);
     for part in ["lib_mutex_queue:{", record, "}"] {
         key.push_str(part);
     }
     let queue = key.len();
-    for suffix in (alone.iter().chain(once)).chain(holders.iter().take(count - ALONE)) {
+    for suffix in (alone.iter().chain(once)).chain(holders.iter().take(count.saturating_sub(ALONE)))
+    {
         key.push_str(suffix);
         command.write_arg(key.as_bytes());
         key.truncate(queue);

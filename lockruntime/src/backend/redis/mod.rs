@@ -22,6 +22,7 @@ mod reply;
 mod rights;
 mod scan;
 mod script;
+mod script_texts;
 mod server_error;
 mod server_info;
 mod servers;
@@ -82,11 +83,11 @@ struct RedisShared {
 
 impl RedisBackend {
     /// `replicas`: how many must confirm a grant.
-    fn on(topology: Topology, replicas: Option<Replicas>) -> Self {
+    fn on(topology: Topology, replicas: Option<Replicas>, counter_life: Option<Duration>) -> Self {
         Self {
             shared: Arc::new(RedisShared {
                 topology,
-                scripts: Scripts::new(),
+                scripts: Scripts::new(counter_life),
                 replicas,
                 recent: Recent::default(),
                 large_results: Semaphore::new(once::LARGE_AT_ONCE as usize),
@@ -385,7 +386,9 @@ fn no_reply(connection: &Connection, limit: Duration) -> BackendError {
 fn clock_jumps(name: &str) -> BackendError {
     BackendError::new(
         BackendErrorKind::NotReady,
-        format!("the clock of Redis at {name} jumps; set it once and let it run"),
+        format!(
+            "requests keep reaching Redis at {name} too late by its clock; either this machine or the network is overloaded, or that clock jumps"
+        ),
     )
 }
 

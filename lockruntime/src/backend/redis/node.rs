@@ -8,6 +8,7 @@ use redis::{Cmd, RedisWrite, Value};
 use super::connect::Connection;
 use super::record;
 use super::script::{Script, Scripts};
+use super::script_texts as texts;
 use super::text::Text;
 use super::{CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, operating, reply, trial};
 use crate::backend::{AcquireRequest, Backend, BackendError, Renewed};
@@ -30,14 +31,6 @@ struct NodeScripts {
     release: Script,
     keep: Script,
     establish: Script,
-}
-
-macro_rules! script {
-    ($($part:literal),*) => {
-        Script::new(concat!(
-            $(include_str!(concat!("scripts/", $part, ".lua"))),*
-        ))
-    };
 }
 
 /// One node's reply to an acquire request.
@@ -68,17 +61,10 @@ impl RedisBackend {
             shared.scripts = Scripts::of_node();
         }
         let scripts = NodeScripts {
-            acquire: script!(
-                "request",
-                "prelude",
-                "queue",
-                "handoff",
-                "quorum/prelude",
-                "quorum/acquire"
-            ),
-            release: script!("prelude", "handoff", "quorum/prelude", "quorum/release"),
-            keep: script!("prelude", "handoff", "quorum/prelude", "quorum/keep"),
-            establish: script!("prelude", "handoff", "quorum/prelude", "quorum/establish"),
+            acquire: Script::new(texts::NODE_ACQUIRE),
+            release: Script::new(texts::NODE_RELEASE),
+            keep: Script::new(texts::NODE_KEEP),
+            establish: Script::new(texts::NODE_ESTABLISH),
         };
         Node {
             backend: Arc::new(self),

@@ -1,21 +1,27 @@
 //! Calls the Lua scripts. The first call on a connection sends the script's text, and later calls its hash. If the server no longer has the
 //! script, the text is sent again.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
 use redis::{Cmd, RedisError, ServerErrorKind, Value};
 
-use super::connect::Connection;
+use super::connect::{Connection, GroupScript};
+use super::script_texts as texts;
 
 /// One script and its hash.
 pub(super) struct Script {
-    text: &'static str,
+    text: Cow<'static, str>,
     hash: String,
     /// One of 64 bits, to remember that the server has the script. If two scripts share a bit, one of them may need an extra round trip.
     bit: u64,
 }
 
 impl Script {
-    pub(super) fn new(text: &'static str) -> Self {
-        let hash = redis::Script::new(text).get_hash().to_owned();
+    pub(super) fn new(text: impl Into<Cow<'static, str>>) -> Self {
+        let text = text.into();
+        let hash = redis::Script::new(&text).get_hash().to_owned();
         let bit = 1 << (hash.bytes().fold(0, u8::wrapping_add) % 64);
         Self { text, hash, bit }
     }
@@ -65,8 +71,8 @@ async fn send(connection: &Connection, asking: bool, command: &Cmd) -> Result<Va
 }
 
 /// The usual size of an acquire request in bytes, and its number of arguments.
-const SIZE: usize = 1_024;
-const ARGUMENTS: usize = 20;
+pub(super) const SIZE: usize = 1_024;
+pub(super) const ARGUMENTS: usize = 20;
 
 fn command(verb: &str, script: &[u8], keys: usize, write: impl Fn(&mut Cmd)) -> Cmd {
     let mut command = Cmd::with_capacity(ARGUMENTS, SIZE);
@@ -84,21 +90,6 @@ pub(super) struct Pair {
     pub(super) once: bool,
 }
 
-impl Pair {
-    fn new(alone: Script, shared: Script) -> Self {
-        Self {
-            alone,
-            shared,
-            once: false,
-        }
-    }
-
-    fn with_once(mut self) -> Self {
-        self.once = true;
-        self
-    }
-}
-
 pub(super) struct Scripts {
     pub(super) acquire: Pair,
     pub(super) heartbeat: Pair,
@@ -108,6 +99,7 @@ pub(super) struct Scripts {
     pub(super) renew_many: Script,
     pub(super) snapshot: Script,
     pub(super) list: Script,
+    pub(super) group: Arc<GroupScript>,
     /// For calls with `once`.
     pub(super) acquire_once: Pair,
     pub(super) release_once: Pair,
@@ -115,145 +107,63 @@ pub(super) struct Scripts {
     pub(super) result: Script,
 }
 
-macro_rules! text {
-    ($($part:literal),*) => {
-        concat!($(include_str!(concat!("scripts/", $part, ".lua"))),*)
-    };
-}
-
-macro_rules! script {
-    ($($part:literal),*) => {
-        Script::new(text!($($part),*))
-    };
-}
-
-/// An acquire script for calls with `once`. It becomes a function, because the mark depends on what it returns.
-macro_rules! marking {
-    ($($part:literal),*) => {
-        Script::new(concat!(
-            text!("once/marks", "once/acquire"),
-            "local function acquire()\n",
-            text!($($part),*),
-            "end\n",
-            text!("once/mark")
-        ))
-    };
-}
-
-/// A script for shared locks, together with the code that it shares with other scripts.
-macro_rules! shared {
-    ($name:literal) => {
-        script!("prelude", "queue", "handoff", "shared/prelude", $name)
-    };
-}
-
 impl Scripts {
-    pub(super) fn new() -> Self {
+    /// `counter_life`: how long a key's counter lasts, unless that is the default of `counter.lua`.
+    pub(super) fn new(counter_life: Option<Duration>) -> Self {
+        let counter = counter_life.map(counter_line);
+        let script = |text: &'static str| match &counter {
+            Some(counter) => Script::new(text.replacen(texts::COUNTER, counter, 1)),
+            None => Script::new(text),
+        };
+        let pair = |[alone, shared]: [&'static str; 2], once| Pair {
+            alone: script(alone),
+            shared: script(shared),
+            once,
+        };
+        let Script { text, hash, .. } = script(texts::GROUP);
         Self {
-            acquire: Pair::new(
-                script!(
-                    "acquire_fast",
-                    "request",
-                    "prelude",
-                    "queue",
-                    "join",
-                    "acquire",
-                    "handoff",
-                    "acquire_unheld"
-                ),
-                script!(
-                    "request",
-                    "prelude",
-                    "queue",
-                    "join",
-                    "handoff",
-                    "shared/prelude",
-                    "shared/acquire"
-                ),
-            ),
-            heartbeat: Pair::new(
-                script!("prelude", "queue", "handoff", "heartbeat"),
-                shared!("shared/heartbeat"),
-            ),
-            release: Pair::new(
-                script!("release_fast", "prelude", "handoff", "release"),
-                shared!("shared/release"),
-            ),
-            withdraw: Pair::new(
-                script!("prelude", "handoff", "withdraw"),
-                shared!("shared/withdraw"),
-            ),
-            renew: Pair::new(script!("renew"), shared!("shared/renew")),
-            renew_many: script!("renew_many"),
-            snapshot: script!("prelude", "snapshot"),
-            list: script!("prelude", "list"),
-            acquire_once: Pair::new(
-                marking!(
-                    "acquire_fast",
-                    "request",
-                    "prelude",
-                    "queue",
-                    "join",
-                    "acquire",
-                    "handoff",
-                    "acquire_unheld"
-                ),
-                marking!(
-                    "request",
-                    "prelude",
-                    "queue",
-                    "join",
-                    "handoff",
-                    "shared/prelude",
-                    "shared/acquire"
-                ),
-            )
-            .with_once(),
-            release_once: Pair::new(
-                script!("once/marks", "prelude", "handoff", "once/store", "release"),
-                script!(
-                    "once/marks",
-                    "prelude",
-                    "queue",
-                    "handoff",
-                    "shared/prelude",
-                    "once/store",
-                    "shared/release"
-                ),
-            )
-            .with_once(),
-            withdraw_once: Pair::new(
-                script!(
-                    "once/marks",
-                    "once/unmark",
-                    "prelude",
-                    "handoff",
-                    "withdraw"
-                ),
-                script!(
-                    "once/marks",
-                    "once/unmark",
-                    "prelude",
-                    "queue",
-                    "handoff",
-                    "shared/prelude",
-                    "shared/withdraw"
-                ),
-            )
-            .with_once(),
-            result: script!("once/marks", "prelude", "once/result"),
+            acquire: pair(texts::ACQUIRE, false),
+            heartbeat: pair(texts::HEARTBEAT, false),
+            release: pair(texts::RELEASE, false),
+            withdraw: pair(texts::WITHDRAW, false),
+            renew: pair(texts::RENEW, false),
+            renew_many: script(texts::RENEW_MANY),
+            snapshot: script(texts::SNAPSHOT),
+            list: script(texts::LIST),
+            group: Arc::new(GroupScript { text, hash }),
+            acquire_once: pair(texts::ACQUIRE_ONCE, true),
+            release_once: pair(texts::RELEASE_ONCE, true),
+            withdraw_once: pair(texts::WITHDRAW_ONCE, true),
+            result: script(texts::RESULT),
         }
     }
 
-    /// A script for a node of a quorum. Such a node doesn't give the lock to the next ticket, but sends it a message to try.
+    /// The scripts of a node of a quorum. Such a node doesn't give the lock to the next ticket, but sends it a message to try.
     #[cfg(feature = "quorum")]
     pub(super) fn of_node() -> Self {
-        Self {
-            heartbeat: Pair::new(
-                script!("prelude", "queue", "handoff", "quorum/prelude", "heartbeat"),
-                shared!("shared/heartbeat"),
-            ),
-            ..Self::new()
-        }
+        let mut scripts = Self::new(None);
+        scripts.heartbeat.alone = Script::new(texts::NODE_HEARTBEAT);
+        scripts
+    }
+}
+
+/// `counter.lua` for this life. An epoch is at most 28 % of it, so a counter always outlasts its last use by the other 72 %.
+fn counter_line(life: Duration) -> String {
+    let digits_within_epoch = (life.as_micros() * 10 / 36).max(1).ilog10();
+    let (life, epoch) = (life.as_millis(), 16 - digits_within_epoch);
+    format!("local COUNTER_LIFE, EPOCH = '{life}', {epoch}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shorter_life_of_the_counter_has_shorter_epochs() {
+        let line = |seconds| counter_line(Duration::from_secs(seconds));
+        assert!(texts::COUNTER.ends_with(&line(3_600)));
+        assert!(line(3_599).ends_with("'3599000', 8\n"));
+        assert!(line(60).ends_with("'60000', 9\n"));
+        assert!(line(10).ends_with("'10000', 10\n"));
     }
 }

@@ -1,6 +1,7 @@
 //! Builds a backend from the servers in a URL.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use redis::{Client, ConnectionInfo, IntoConnectionInfo, ProtocolVersion, RedisError};
 use url::Url;
@@ -25,6 +26,8 @@ pub(crate) struct Servers {
     trust: Option<Trust>,
     /// How many replicas must confirm a grant before it counts.
     pub(crate) replicas: Option<usize>,
+    /// How long a key's counter lasts, unless that is the default.
+    pub(crate) counter_life: Option<Duration>,
     /// Whether to subscribe to handoff messages.
     pub(crate) subscribe: bool,
 }
@@ -46,6 +49,7 @@ impl Servers {
             #[cfg(feature = "tls")]
             trust: None,
             replicas: None,
+            counter_life: None,
             subscribe: true,
         })
     }
@@ -139,7 +143,11 @@ impl Servers {
     }
 
     fn backend(&self, topology: Topology) -> RedisBackend {
-        RedisBackend::on(topology, self.replicas.map(Replicas::new))
+        RedisBackend::on(
+            topology,
+            self.replicas.map(Replicas::new),
+            self.counter_life,
+        )
     }
 }
 
@@ -148,7 +156,11 @@ impl RedisBackend {
     pub(crate) fn from_client(client: &Client, credentials: Option<CredentialsSource>) -> Self {
         let server = client.get_connection_info().clone();
         let endpoint = Endpoint::new(server, credentials.map(Supplier::new));
-        Self::on(Topology::new(Source::Server(Box::new(endpoint))), None)
+        Self::on(
+            Topology::new(Source::Server(Box::new(endpoint))),
+            None,
+            None,
+        )
     }
 }
 

@@ -1,6 +1,7 @@
 //! The URLs of Redis in all its topologies, and the backends that they stand for.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use redis::ProtocolVersion;
 use url::Url;
@@ -47,6 +48,7 @@ struct Location {
     password_file: Option<String>,
     sentinel: Login,
     confirm_replicas: Option<usize>,
+    counter_life: Option<Duration>,
     settings: Settings,
 }
 
@@ -92,8 +94,9 @@ static OF_SEVERAL: [(&str, &str, Kind); 6] = [
 ];
 
 /// All query parameters. Each URL allows some of them.
-pub(crate) const PARAMETERS: [&str; 13] = [
+pub(crate) const PARAMETERS: [&str; 14] = [
     "confirm_replicas",
+    "counter_life",
     "db",
     "pass",
     "password_file",
@@ -123,6 +126,7 @@ impl Location {
             password_file: None,
             sentinel: Login::default(),
             confirm_replicas: None,
+            counter_life: None,
             settings,
         };
         let database = location.take(url.parameters.clone())?;
@@ -164,6 +168,10 @@ impl Location {
                 "db" if of_sentinels => database = Some(number(&value, "db")?),
                 "confirm_replicas" if *kind != Kind::Quorum => {
                     self.confirm_replicas = Some(number(&value, "confirm_replicas")?);
+                }
+                // a quorum relies on its counters while the masters' clocks differ
+                "counter_life" if *kind != Kind::Quorum => {
+                    self.counter_life = Some(counter_life(&value)?)
                 }
                 "tls_ca" => self.tls.ca = Some(value),
                 "tls_cert" => self.tls.certificate = Some(value),
@@ -232,6 +240,7 @@ impl Location {
 
     /// Creates the backend for these servers.
     fn of_servers(&self, mut servers: Servers) -> Result<Arc<dyn Backend>, ConfigError> {
+        servers.counter_life = self.counter_life;
         servers.subscribe = self.subscribe;
         servers.replicas = self.confirm_replicas.filter(|replicas| *replicas > 0);
         match &self.kind {
@@ -302,6 +311,14 @@ impl Location {
         let plain = plain.collect::<Result<Vec<_>, _>>()?;
         self.of_servers(self.servers(&plain)?.over_tls(tls, files)?)
     }
+}
+
+fn counter_life(value: &str) -> Result<Duration, ConfigError> {
+    let allowed = Duration::from_secs(10)..=Duration::from_secs(3_600);
+    let life = humantime::parse_duration(value).ok();
+    life.filter(|life| allowed.contains(life)).ok_or_else(|| {
+        ConfigError::new("the lock URL's counter_life is a time from 10s to 1h, such as 60s")
+    })
 }
 
 /// Removes the master's name from the path of sentinel URLs.
@@ -418,7 +435,7 @@ fn unknown(scheme: &str, kind: &Kind, name: &str, may_be_secret: bool) -> Config
         ]);
     }
     if *kind != Kind::Quorum {
-        known.push("confirm_replicas");
+        known.extend(["counter_life", "confirm_replicas"]);
     }
     lock_url::unknown_parameter(name, &known, may_be_secret)
 }
@@ -447,6 +464,16 @@ mod tests {
             ProtocolVersion::RESP3
         );
         assert!(wrong("redis://localhost?protocol=4").contains("2 or 3"));
+    }
+
+    #[test]
+    fn a_counter_lives_from_ten_seconds_to_an_hour() {
+        let life = parse("redis://a?counter_life=1m30s").unwrap().counter_life;
+        assert_eq!(life, Some(Duration::from_secs(90)));
+        for life in ["9s", "61m", "1M", "60", "soon"] {
+            assert!(wrong(&format!("redis://a?counter_life={life}")).contains("10s to 1h"));
+        }
+        assert!(wrong("redlock://a,b,c?counter_life=60s").contains("\"counter_life\""));
     }
 
     #[test]

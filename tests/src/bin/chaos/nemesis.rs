@@ -162,7 +162,13 @@ pub(crate) fn lane(
 }
 
 /// The scripts whose requests or replies get lost.
-const PREY: [Verb; 4] = [Verb::Acquire, Verb::Renew, Verb::Release, Verb::Withdraw];
+const PREY: [Verb; 5] = [
+    Verb::Group,
+    Verb::Acquire,
+    Verb::Renew,
+    Verb::Release,
+    Verb::Withdraw,
+];
 
 /// Causes a fault of a worker or its network. `None` if it didn't happen.
 #[expect(
@@ -235,7 +241,7 @@ pub(crate) fn disturb(worker: &mut Worker, planned: &Planned) -> Option<(u64, u6
             timing::block(planned.length * 2 / 3);
         }
         Kind::OneReplyLost | Kind::OneRequestLost => {
-            let prey = usize::try_from(planned.choice % 4)
+            let prey = usize::try_from(planned.choice % PREY.len() as u64)
                 .ok()
                 .and_then(|n| PREY.get(n));
             let (begin, half) = (Instant::now(), planned.length / 2);

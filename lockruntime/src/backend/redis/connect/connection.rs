@@ -12,6 +12,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, ErrorKind, RedisError, Value};
 use tokio::sync::Notify;
 
+use super::group::{Member, Outcome};
 use super::liveness::{LEAST_SILENCE, Liveness, SILENT_PAUSE, Silence};
 use super::server_clock::ServerClock;
 use super::strict_proxy::StrictProxy;
@@ -55,6 +56,8 @@ pub(in crate::backend::redis) struct Connection {
     pub(super) proxy: StrictProxy,
     /// Whether a new connection may get other credentials.
     pub(super) has_supplier: bool,
+    /// Whether scripts may use keys that a request doesn't name. Only known for the connection of a runtime.
+    pub(in crate::backend::redis) takes_few_keys: bool,
     /// What was found while connecting.
     pub(in crate::backend::redis) findings: Vec<Finding>,
     /// For a node of a quorum: the server's `run_id`, and when it started if it may have forgotten locks then, by its clock in milliseconds.
@@ -86,6 +89,7 @@ impl Connection {
             refused: Arc::default(),
             proxy: StrictProxy::new(None),
             has_supplier: false,
+            takes_few_keys: false,
             findings,
             run: (String::new(), 0),
         }
@@ -163,6 +167,36 @@ impl Connection {
             Transport::Plain(inner) => inner.send(command).await,
         };
         self.check(reply.and_then(Value::extract_error))
+    }
+
+    /// Whether so many callers wait that the next request should [`join`](Self::join) a group.
+    pub(in crate::backend::redis) fn is_crowded(&self) -> bool {
+        self.takes_few_keys
+            && matches!(&self.transport, Transport::Plain(inner) if inner.is_crowded())
+    }
+
+    /// Sends a request in a group. The future doesn't borrow the request.
+    pub(in crate::backend::redis) fn join<'a>(
+        &'a self,
+        member: &Member<'_>,
+    ) -> impl Future<Output = Outcome> + use<'a> {
+        let joined = match &self.transport {
+            Transport::Plain(inner) => Some(inner.join(member)),
+            Transport::Multiplexed(_) => None,
+        };
+        async move {
+            let Some(joined) = joined else {
+                return Outcome::Again;
+            };
+            let outcome = joined.await;
+            let reply = match &outcome {
+                Outcome::Failed(error) => Err(error.clone()),
+                Outcome::Usual(_) | Outcome::Own(_) | Outcome::Again | Outcome::Unreadable => {
+                    Ok(Value::Nil)
+                }
+            };
+            self.check(reply).map_or_else(Outcome::Failed, |_| outcome)
+        }
     }
 
     /// Sends a command for a key that the cluster is moving to this server.

@@ -12,13 +12,13 @@ use redis::{
     RedisConnectionInfo, RedisError,
 };
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, lookup_host};
 
 use super::failure::Failure;
 use super::framing::Limited;
 use super::login::{self, Login, Session};
-use super::plain_connection::PlainConnection;
+use super::plain_connection::{PlainConnection, Socket};
 use super::transport::Transport;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::server_error;
@@ -46,11 +46,6 @@ pub(super) fn without_timeouts() -> AsyncConnectionConfig {
         .set_connection_timeout(None)
         .set_response_timeout(None)
 }
-
-/// A socket of any kind.
-trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 /// One server, and how to connect to it.
 #[derive(Clone)]
@@ -172,20 +167,16 @@ impl Endpoint {
         self.login.open(open).await
     }
 
-    /// Connects and logs in on a runtime of the application, which may have no timer. Over plain TCP, without the client library.
+    /// Connects and logs in on a runtime of the application, which may have no timer. Without the client library, if possible.
     pub(super) async fn connect_directly(
         &self,
         config: AsyncConnectionConfig,
     ) -> Result<(Transport, Session), Failure> {
         let config = &config;
         let open = |settings| async move {
-            Ok(match self.server.addr() {
-                ConnectionAddr::Tcp(host, port) if !self.has_tls() => {
-                    Transport::Plain(catch_panic(plain(host, *port, &settings)).await?)
-                }
-                ConnectionAddr::Tcp(..) | ConnectionAddr::TcpTls { .. } | _ => {
-                    Transport::Multiplexed(self.multiplexed(settings, config.clone()).await?)
-                }
+            Ok(match catch_panic(self.socket()).await? {
+                Some(socket) => Transport::Plain(plain(socket, &settings).await?),
+                None => Transport::Multiplexed(self.multiplexed(settings, config.clone()).await?),
             })
         };
         self.login.open_now(open).await
@@ -196,7 +187,7 @@ impl Endpoint {
         let open = |settings: RedisConnectionInfo| {
             catch_panic(async move {
                 Ok(match self.socket().await? {
-                    Some(socket) => PubSub::new(&settings, socket).await?,
+                    Some(socket) => PubSub::new(&settings, Limited::new(socket)).await?,
                     None => self.client(settings)?.get_async_pubsub().await?,
                 })
             })
@@ -222,7 +213,7 @@ impl Endpoint {
     async fn login_failure(&self, settings: &RedisConnectionInfo) -> Option<Failure> {
         let auth = login::auth(settings)?.get_packed_command();
         let mut socket = match self.socket().await {
-            Ok(socket) => BufReader::new(socket?),
+            Ok(socket) => BufReader::new(Limited::new(socket?)),
             Err(failure) => return Some(failure),
         };
         // a server without room writes its error and closes, so the write may fail
@@ -246,7 +237,7 @@ impl Endpoint {
                 let connecting = client.get_multiplexed_async_connection_with_config(&config);
                 return Ok(connecting.await?);
             };
-            let opened = MultiplexedConnection::new_with_config(&settings, socket, config).await;
+            let opened = MultiplexedConnection::new_with_config(&settings, Limited::new(socket), config).await;
             let (connection, driver) = opened.map_err(|error| self.handshake_failure(error))?;
             #[expect(
                 clippy::disallowed_methods,
@@ -271,7 +262,7 @@ impl Endpoint {
     }
 
     /// `None` if only the client library can connect: an application's own client has TLS.
-    async fn socket(&self) -> Result<Option<Limited<Box<dyn Socket>>>, Failure> {
+    async fn socket(&self) -> Result<Option<Box<dyn Socket>>, Failure> {
         let socket: Box<dyn Socket> = match self.server.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let stream = tcp(host, *port).await?;
@@ -280,7 +271,7 @@ impl Endpoint {
                     let failure =
                         |error| tls::refusal(&error).map_or_else(|| error.into(), Failure::Tls);
                     let stream = tls.secure(stream).await.map_err(failure)?;
-                    return Ok(Some(Limited::new(Box::new(stream))));
+                    return Ok(Some(Box::new(stream)));
                 }
                 Box::new(stream)
             }
@@ -288,7 +279,7 @@ impl Endpoint {
             ConnectionAddr::Unix(path) => Box::new(tokio::net::UnixStream::connect(path).await?),
             ConnectionAddr::TcpTls { .. } | _ => return Ok(None),
         };
-        Ok(Some(Limited::new(socket)))
+        Ok(Some(socket))
     }
 
     fn client(&self, settings: RedisConnectionInfo) -> Result<Client, RedisError> {
@@ -312,11 +303,10 @@ async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
 }
 
 async fn plain(
-    host: &str,
-    port: u16,
+    socket: Box<dyn Socket>,
     settings: &RedisConnectionInfo,
 ) -> Result<PlainConnection, Failure> {
-    let connection = PlainConnection::new(tcp(host, port).await?);
+    let connection = PlainConnection::new(socket);
     if let Some(auth) = login::auth(settings) {
         connection.send(&auth).await?.extract_error()?;
     }

@@ -9,6 +9,7 @@ mod connection;
 mod endpoint;
 mod failure;
 mod framing;
+mod group;
 pub(super) mod health_check;
 mod liveness;
 mod login;
@@ -34,6 +35,7 @@ pub(super) use cluster::Cluster;
 pub(super) use connection::Connection;
 pub(super) use endpoint::Endpoint;
 pub(super) use framing::BadReply;
+pub(super) use group::{GroupScript, Member, Outcome};
 pub(super) use route::Route;
 pub(super) use runtime_connections::{RuntimeConnections, is_same};
 #[cfg(feature = "sentinel")]

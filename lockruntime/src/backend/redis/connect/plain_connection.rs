@@ -1,5 +1,5 @@
-//! A connection over plain TCP for the requests of one tokio runtime. It does less than the client library's connection, and saves a tenth
-//! of the time of a lock that is free.
+//! A connection for the requests of one tokio runtime. It does less than the client library's connection, and saves a tenth of the time of
+//! a lock that is free. If several callers wait, their requests go to the server as one [group](super::group).
 //!
 //! ```text
 //! caller ── request ──► output ── by the caller, or by the driver if many wait ──► server
@@ -10,22 +10,22 @@
 //! 2. Only the driver, a task of its own, receives. A caller that isn't polled holds up nobody.
 //! 3. If a caller is dropped, its place in `waiting` remains, and the reply is ignored.
 //! 4. When the driver ends, or is dropped with its runtime, all callers get an error.
+//! 5. The open group is sent before any other request, when it is full, and at the driver's next turn. There is no timer.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::future;
 use redis::{Cmd, RedisError, Value};
-use tokio::io::{AsyncReadExt, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
 
 use super::framing::Framing;
+use super::group::{Member, OpenGroup, Outcome, SentGroup};
 use crate::mutex::lock;
 
 /// Room for the replies that usually arrive together.
@@ -34,28 +34,44 @@ const INPUT: usize = 4_096;
 const SENDERS: usize = 8;
 /// A caller also sends if this many bytes are waiting, so that the server has work while other callers still write their requests.
 const BATCH: usize = 4_096;
+/// If this many callers wait, the next ones form a group.
+const CROWD: usize = 2;
+
+/// TCP, TLS, or a Unix socket.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 pub(super) struct PlainConnection(Arc<Mutex<Pipeline>>);
 
+#[derive(Default)]
 struct Pipeline {
-    /// `None` when the connection is closed.
-    writer: Option<OwnedWriteHalf>,
+    /// `None` when the connection is closed. Dropping it doesn't shut the socket down, which a forked process shares with another one.
+    writer: Option<WriteHalf<Box<dyn Socket>>>,
     /// Requests that aren't sent yet.
     output: Vec<u8>,
-    /// The callers that wait for replies.
-    waiting: VecDeque<oneshot::Sender<Result<Value, RedisError>>>,
+    /// TLS may have kept a part of what was written.
+    needs_flush: bool,
+    group: OpenGroup,
+    /// Who waits for each reply.
+    waiting: VecDeque<Waiting>,
+    /// How many callers wait, also in `group`.
+    callers: usize,
     driver: Option<Waker>,
+}
+
+enum Waiting {
+    One(oneshot::Sender<Result<Value, RedisError>>),
+    Group(SentGroup),
 }
 
 impl PlainConnection {
     /// Starts the driver on the current runtime.
-    pub(super) fn new(stream: TcpStream) -> Self {
-        let (reader, writer) = stream.into_split();
+    pub(super) fn new(socket: Box<dyn Socket>) -> Self {
+        let (reader, writer) = tokio::io::split(socket);
         let pipeline = Arc::new(Mutex::new(Pipeline {
             writer: Some(writer),
-            output: Vec::new(),
-            waiting: VecDeque::new(),
-            driver: None,
+            ..Pipeline::default()
         }));
         let driver = Driver(Arc::clone(&pipeline));
         #[expect(
@@ -69,23 +85,50 @@ impl PlainConnection {
     /// Sends a command, and waits for its reply. An error of the server is a [`Value::ServerError`].
     pub(super) async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
         let (reply, received) = oneshot::channel();
-        let driver = {
-            let mut pipeline = lock(&self.0);
-            if pipeline.writer.is_none() {
-                return Err(closed());
-            }
+        self.add(|pipeline| {
+            pipeline.close_group();
             command.write_packed_command(&mut pipeline.output);
-            pipeline.waiting.push_back(reply);
-            if pipeline.waiting.len() <= SENDERS || pipeline.output.len() >= BATCH {
-                pipeline.write_now();
+            pipeline.waiting.push_back(Waiting::One(reply));
+            pipeline.callers <= SENDERS || pipeline.output.len() >= BATCH
+        });
+        received.await.unwrap_or_else(|_| Err(closed()))
+    }
+
+    /// Whether the next request should join a group.
+    pub(super) fn is_crowded(&self) -> bool {
+        lock(&self.0).callers >= CROWD
+    }
+
+    /// Adds a request to the open group. The future doesn't borrow the request.
+    pub(super) fn join(&self, member: &Member<'_>) -> impl Future<Output = Outcome> + use<> {
+        let (reply, received) = oneshot::channel();
+        self.add(|pipeline| {
+            pipeline.group.add(member, reply);
+            let is_full = pipeline.group.is_full();
+            if is_full {
+                pipeline.close_group();
             }
-            let unsent = !pipeline.output.is_empty();
-            unsent.then(|| pipeline.driver.take()).flatten()
-        };
-        if let Some(driver) = driver {
+            is_full
+        });
+        async { received.await.unwrap_or_else(|_| Outcome::Failed(closed())) }
+    }
+
+    /// Adds one caller with `add`, which returns whether to send at once. Drops `add` if the connection is closed.
+    fn add(&self, add: impl FnOnce(&mut Pipeline) -> bool) {
+        let mut pipeline = lock(&self.0);
+        if pipeline.writer.is_none() {
+            return;
+        }
+        pipeline.callers += 1;
+        if add(&mut pipeline) {
+            // the driver sends the rest, and finds the errors
+            let _ = pipeline.poll_write(&mut Context::from_waker(Waker::noop()));
+        }
+        let driver = pipeline.has_unsent().then(|| pipeline.driver.take());
+        drop(pipeline);
+        if let Some(driver) = driver.flatten() {
             driver.wake();
         }
-        received.await.unwrap_or_else(|_| Err(closed()))
     }
 }
 
@@ -101,30 +144,42 @@ fn closed() -> RedisError {
 
 /// Ends the driver, and the callers that wait.
 fn close(pipeline: &Mutex<Pipeline>) {
-    let (writer, waiting, driver) = {
-        let mut pipeline = lock(pipeline);
-        let waiting = std::mem::take(&mut pipeline.waiting);
-        (pipeline.writer.take(), waiting, pipeline.driver.take())
-    };
-    if let Some(writer) = writer {
-        // don't shut the socket down: in a forked process, it belongs to the other process
-        writer.forget();
-    }
-    // not under the lock, because this wakes the callers
-    drop(waiting);
-    if let Some(driver) = driver {
+    let mut closed = std::mem::take(&mut *lock(pipeline));
+    // not under the lock, and neither is dropping the rest, because both wake tasks
+    if let Some(driver) = closed.driver.take() {
         driver.wake();
     }
 }
 
 impl Pipeline {
-    /// Sends what the socket takes at once. The driver sends the rest, and finds the errors.
-    fn write_now(&mut self) {
-        if let Some(writer) = &self.writer
-            && let Ok(sent) = writer.try_write(&self.output)
-        {
-            self.output.drain(..sent);
+    fn has_unsent(&self) -> bool {
+        !self.output.is_empty() || self.needs_flush || self.group.len() > 0
+    }
+
+    /// Invariant 5.
+    fn close_group(&mut self) {
+        if let Some(group) = self.group.close(&mut self.output) {
+            self.waiting.push_back(Waiting::Group(group));
         }
+    }
+
+    /// Sends what the socket takes. `None` if the connection is broken or closed.
+    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<Option<()>> {
+        let Some(writer) = &mut self.writer else {
+            return Poll::Ready(None);
+        };
+        while !self.output.is_empty() {
+            let Ok(sent @ 1..) = ready!(Pin::new(&mut *writer).poll_write(context, &self.output))
+            else {
+                return Poll::Ready(None);
+            };
+            self.output.drain(..sent);
+            self.needs_flush = true;
+        }
+        if self.needs_flush {
+            self.needs_flush = ready!(Pin::new(writer).poll_flush(context)).is_err();
+        }
+        Poll::Ready((!self.needs_flush).then_some(()))
     }
 }
 
@@ -138,7 +193,7 @@ impl Drop for Driver {
 
 impl Driver {
     /// Sends and receives until the connection breaks or is closed.
-    async fn run(self, mut reader: OwnedReadHalf) {
+    async fn run(self, mut reader: ReadHalf<Box<dyn Socket>>) {
         let receiving = pin!(async {
             let mut input = Vec::with_capacity(INPUT);
             let mut framing = Framing::default();
@@ -156,30 +211,18 @@ impl Driver {
     /// Sends all requests that callers have left. Completes when the connection is closed.
     fn poll_send(&self, has_yielded: &mut bool, context: &mut Context<'_>) -> Poll<()> {
         let mut pipeline = lock(&self.0);
-        let Pipeline {
-            writer: Some(writer),
-            output,
-            driver,
-            ..
-        } = &mut *pipeline
-        else {
-            return Poll::Ready(());
-        };
         // tokio runs a task right after the task that woke it. Waking itself puts the driver behind the other callers that are ready.
-        if !output.is_empty() && !std::mem::replace(has_yielded, true) {
+        if pipeline.has_unsent() && !std::mem::replace(has_yielded, true) {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
         *has_yielded = false;
-        *driver = Some(context.waker().clone());
-        while !output.is_empty() {
-            match Pin::new(&mut *writer).poll_write(context, output) {
-                Poll::Ready(Ok(sent)) if sent > 0 => drop(output.drain(..sent)),
-                Poll::Ready(_) => return Poll::Ready(()),
-                Poll::Pending => break,
-            }
+        pipeline.driver = Some(context.waker().clone());
+        pipeline.close_group();
+        match pipeline.poll_write(context) {
+            Poll::Ready(None) => Poll::Ready(()),
+            Poll::Ready(Some(())) | Poll::Pending => Poll::Pending,
         }
-        Poll::Pending
     }
 
     /// Gives all complete replies to their callers. The last `new` bytes of `input` have just arrived. `None` if the input isn't what a
@@ -190,13 +233,30 @@ impl Driver {
             && let Some(length) = framing.advance(input.get(end..)?).ok()?
         {
             end += length;
-            let caller = lock(&self.0).waiting.pop_front()?;
-            // fails if the caller has gone
-            drop(caller.send(read_reply(input.get(start..end)?)));
+            let reply = input.get(start..end)?;
+            match self.next_waiting(reply)? {
+                // fails if the caller has gone
+                Waiting::One(caller) => drop(caller.send(read_reply(reply))),
+                Waiting::Group(group) => group.deliver(read_reply(reply)),
+            }
             start = end;
         }
         input.drain(..start);
         Some(())
+    }
+
+    /// Who waits for this reply (invariant 1).
+    fn next_waiting(&self, reply: &[u8]) -> Option<Waiting> {
+        let mut pipeline = lock(&self.0);
+        let waiting = pipeline.waiting.pop_front()?;
+        pipeline.callers -= match &waiting {
+            Waiting::One(_) => 1,
+            Waiting::Group(group) => group.len(),
+        };
+        if reply.starts_with(b"-NOSCRIPT") {
+            pipeline.group.server_has_script = false;
+        }
+        Some(waiting)
     }
 }
 

@@ -34,7 +34,8 @@ use super::endpoint::{self, Endpoint};
 use super::failure::Failure;
 use super::liveness::Liveness;
 use super::login::Session;
-use crate::backend::redis::server_error;
+use super::supervisor::Supervisor;
+use crate::backend::redis::{keys, server_error};
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
@@ -104,7 +105,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
         make: fn(&S, Arc<Connection>, Weak<Connection>) -> D,
     ) -> Option<D>
     where
-        S: AsRef<Endpoint> + Send + Sync + 'static,
+        S: AsRef<Supervisor> + Send + Sync + 'static,
     {
         // a test's virtual clock only knows the watchdog's calls; over a slow network a thread less saves nothing
         if clock::is_virtual() || self.disabled.load(Ordering::Relaxed) || main.is_far() {
@@ -199,7 +200,7 @@ impl<D: Clone + Send + Sync + 'static> KeepOpen<D> {
         server: S,
         make: fn(&S, Arc<Connection>, Weak<Connection>) -> D,
     ) where
-        S: AsRef<Endpoint> + Send + Sync + 'static,
+        S: AsRef<Supervisor> + Send + Sync + 'static,
     {
         let end = Arc::clone(&self.end);
         let this = &self;
@@ -311,9 +312,10 @@ fn config(endpoint: &Endpoint, liveness: &Arc<Liveness>) -> AsyncConnectionConfi
 
 /// Connects to the server of `main`.
 async fn connect(
-    endpoint: &Endpoint,
+    server: &Supervisor,
     main: &Weak<Connection>,
 ) -> Result<(Connection, Arc<Liveness>, Session), Failed> {
+    let endpoint = server.endpoint().ok_or(Failed::Always)?;
     match main.upgrade().and_then(|main| main.proxy.known()) {
         Some(false) => {}
         // invariant 1 needs INFO
@@ -324,15 +326,33 @@ async fn connect(
     let (transport, session) = (endpoint.connect_directly(config(endpoint, &liveness))).await?;
     // only now, so that a replaced connection isn't kept open meanwhile
     let main = main.upgrade().ok_or(Failed::Later)?;
-    let connection = main.open_sibling(transport, Arc::clone(&liveness));
+    let mut connection = main.open_sibling(transport, Arc::clone(&liveness));
     let mut info = redis::cmd("INFO");
     info.arg("server");
+    let run_ids = future::try_join(run_id(&main, &info), run_id(&connection, &info));
+    let (run_ids, takes_few_keys) =
+        future::join(run_ids, takes_few_keys(server, &connection)).await;
+    connection.takes_few_keys = takes_few_keys;
     // invariant 1
-    match future::try_join(run_id(&main, &info), run_id(&connection, &info)).await? {
+    match run_ids? {
         (Some(one), Some(other)) if one == other => Ok((connection, liveness, session)),
         (Some(_), Some(_)) => Err(Failed::Later),
         _ => Err(Failed::Always),
     }
+}
+
+/// Whether a script may use a key of its lock that the request doesn't name. Redis and Valkey allow that, Dragonfly doesn't.
+async fn takes_few_keys(server: &Supervisor, connection: &Connection) -> bool {
+    let Some(record) = server.unused_record("keys") else {
+        return false;
+    };
+    let [record, unnamed, ..] = keys::of(&record);
+    let mut command = redis::cmd("EVAL");
+    command.arg("return redis.call('EXISTS', ARGV[1])").arg(1);
+    connection
+        .send(command.arg(record).arg(unnamed))
+        .await
+        .is_ok()
 }
 
 /// The server's `run_id`. `None` if the server doesn't report one, or the user may not call `INFO`.

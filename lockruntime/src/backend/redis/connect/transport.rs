@@ -4,7 +4,7 @@ use redis::aio::MultiplexedConnection;
 
 use super::plain_connection::PlainConnection;
 
-/// The client library, or our own connection over plain TCP.
+/// The client library, or our own connection.
 pub(super) enum Transport {
     Multiplexed(MultiplexedConnection),
     Plain(PlainConnection),

@@ -6,14 +6,15 @@ local micros = time[1] .. time[2] -- Redis gives two strings, Dragonfly two numb
 if #micros ~= 16 then micros = time[1] .. string.sub('00000' .. time[2], -6) end
 -- the last argument begins with the last moment at which this may be executed
 if #micros == 16 and micros < ARGV[4] and redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then
-  local last = redis.call('SET', KEYS[4], micros, 'KEEPTTL', 'GET')
+  local counter = KEYS[4] or KEYS[3] -- see keys.lua
+  local last = redis.call('SET', counter, micros, 'KEEPTTL', 'GET')
   -- as next_number and keep_number in prelude.lua
-  local recent = last and #last == 16 and last < micros and last > string.sub(micros, 1, 7)
+  local recent = last and #last == 16 and last < micros and last > string.sub(micros, 1, EPOCH)
   if recent or not last or #last == 16 and last < micros and tonumber(last) then
-    if not recent then redis.call('PEXPIRE', KEYS[4], '3600000') end
+    if not recent then redis.call('PEXPIRE', counter, COUNTER_LIFE) end
     local record = '{"owner":"' .. ARGV[1] .. '","fencingToken":' .. micros .. ARGV[2]
     redis.call('SET', KEYS[1], record, 'PX', ARGV[3])
     return record
   end
-  redis.call('SET', KEYS[4], last, 'KEEPTTL')
+  redis.call('SET', counter, last, 'KEEPTTL')
 end

@@ -25,22 +25,22 @@ local function clock(known)
 end
 
 -- The next number. It is never used twice, even if the counter was lost, because it follows the clock.
-local recent -- the counter is behind the clock, and has the same first 7 digits: those change every 1,000 s
+local recent -- the counter is behind the clock, and in the same epoch: see counter.lua
 local function next_number()
   local last = redis.call('GET', N)
   local behind = last and #last == 16 and last < micros
-  recent = behind and last > string.sub(micros, 1, 7)
+  recent = behind and last > string.sub(micros, 1, EPOCH)
   if recent or not last then return micros end
   if not tonumber(last) then error('FOREIGN ' .. N .. ' holds something that is not ours') end
   return behind and micros or string.format('%016.0f', last + 1)
 end
 
--- Stores the counter. Its expiry is renewed at least every 1,000 s.
+-- Stores the counter. Its expiry is renewed once in each epoch.
 local function keep_number(number)
   if recent then
     redis.call('SET', N, number, 'KEEPTTL')
   else
-    redis.call('SET', N, number, 'PX', '3600000') -- after an hour, the clock is greater than the counter
+    redis.call('SET', N, number, 'PX', COUNTER_LIFE) -- after that, the clock is greater than the counter
   end
 end
 

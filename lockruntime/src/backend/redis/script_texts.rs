@@ -1,0 +1,145 @@
+//! Joins the files in `scripts/` to the scripts that the server gets. The tests of the model include this file too.
+
+macro_rules! parts {
+    ($($part:literal),*) => {
+        concat!($(include_str!(concat!("scripts/", $part, ".lua"))),*)
+    };
+}
+
+/// A whole script.
+macro_rules! script {
+    ($($part:literal),*) => {
+        parts!("counter", $($part),*)
+    };
+}
+
+/// A script for shared locks, after the parts that come before it.
+macro_rules! shared {
+    ([$($before:literal),*] $($part:literal),*) => {
+        script!($($before,)* "prelude", "queue", "handoff", "shared/prelude", $($part),*)
+    };
+}
+
+macro_rules! acquire {
+    () => {
+        parts!(
+            "acquire_fast",
+            "keys",
+            "join_fast",
+            "request",
+            "prelude",
+            "queue",
+            "join",
+            "acquire",
+            "handoff",
+            "acquire_unheld"
+        )
+    };
+    (shared) => {
+        parts!(
+            "request",
+            "prelude",
+            "queue",
+            "join",
+            "handoff",
+            "shared/prelude",
+            "shared/acquire"
+        )
+    };
+}
+
+macro_rules! release {
+    () => {
+        parts!(
+            "release_fast",
+            "keys",
+            "handoff_fast",
+            "prelude",
+            "handoff",
+            "release"
+        )
+    };
+}
+
+/// An acquire script for calls with `once`. It becomes a function, because the mark depends on what it returns.
+macro_rules! marking {
+    ($acquire:expr) => {
+        concat!(
+            script!("once/marks", "once/acquire"),
+            "local function acquire()\n",
+            $acquire,
+            "end\n",
+            parts!("once/mark")
+        )
+    };
+}
+
+/// The first lines of each script that uses the counter.
+pub(crate) const COUNTER: &str = parts!("counter");
+
+// For each request: the script for exclusive locks, and that for shared ones.
+pub(crate) const ACQUIRE: [&str; 2] = [
+    concat!(parts!("counter"), acquire!()),
+    concat!(parts!("counter"), acquire!(shared)),
+];
+pub(crate) const HEARTBEAT: [&str; 2] = [
+    script!("prelude", "queue", "handoff", "heartbeat"),
+    shared!([] "shared/heartbeat"),
+];
+pub(crate) const RELEASE: [&str; 2] = [
+    concat!(parts!("counter"), release!()),
+    shared!([] "shared/release"),
+];
+pub(crate) const WITHDRAW: [&str; 2] = [
+    script!("prelude", "handoff", "withdraw"),
+    shared!([] "shared/withdraw"),
+];
+pub(crate) const RENEW: [&str; 2] = [parts!("renew"), shared!([] "shared/renew")];
+
+// The same for calls with `once`.
+pub(crate) const ACQUIRE_ONCE: [&str; 2] = [marking!(acquire!()), marking!(acquire!(shared))];
+pub(crate) const RELEASE_ONCE: [&str; 2] = [
+    script!("once/marks", "prelude", "handoff", "once/store", "release"),
+    shared!(["once/marks"] "once/store", "shared/release"),
+];
+pub(crate) const WITHDRAW_ONCE: [&str; 2] = [
+    script!(
+        "once/marks",
+        "once/unmark",
+        "prelude",
+        "handoff",
+        "withdraw"
+    ),
+    shared!(["once/marks", "once/unmark"] "shared/withdraw"),
+];
+pub(crate) const RESULT: &str = script!("once/marks", "prelude", "once/result");
+
+pub(crate) const RENEW_MANY: &str = parts!("renew_many");
+pub(crate) const SNAPSHOT: &str = script!("prelude", "snapshot");
+pub(crate) const LIST: &str = script!("prelude", "list");
+pub(crate) const GROUP: &str = concat!(
+    parts!("counter"),
+    "local function acquire(KEYS, ARGV)\n",
+    acquire!(),
+    "end\nlocal function release(KEYS, ARGV)\n",
+    release!(),
+    "end\n",
+    parts!("group")
+);
+
+// For a node of a quorum.
+pub(crate) const NODE_ACQUIRE: &str = script!(
+    "request",
+    "prelude",
+    "queue",
+    "handoff",
+    "quorum/prelude",
+    "quorum/acquire"
+);
+pub(crate) const NODE_HEARTBEAT: &str =
+    script!("prelude", "queue", "handoff", "quorum/prelude", "heartbeat");
+pub(crate) const NODE_RELEASE: &str =
+    script!("prelude", "handoff", "quorum/prelude", "quorum/release");
+pub(crate) const NODE_KEEP: &str = script!("prelude", "handoff", "quorum/prelude", "quorum/keep");
+pub(crate) const NODE_ESTABLISH: &str =
+    script!("prelude", "handoff", "quorum/prelude", "quorum/establish");
