@@ -1,7 +1,8 @@
 //! Masters of a quorum that are slow, dead or empty, and callers that don't wait for their turn.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use lockruntime::LockManager;
@@ -33,25 +34,34 @@ async fn a_new_quorum_needs_a_majority_only() {
     }
 }
 
-/// Callers that want the same lock again and again, a moment after they had it, until it was had `turns` times. If each turn needed a
-/// heartbeat, that would take too long.
+/// The heartbeat of [`managers`]: far longer than a handoff takes on any machine.
+const HEARTBEAT: Duration = Duration::from_secs(4);
+
+/// Callers that want the same lock again and again, a moment after they had it, until it was had `turns` times. Hardly any of them needs a
+/// heartbeat to notice its turn.
 async fn take_turns(managers: &[LockManager], key: &'static str, callers: usize, turns: usize) {
-    let taken = Arc::new(AtomicUsize::new(0));
-    let mut calls = JoinSet::new();
-    for locks in managers.iter().cycle().take(callers) {
-        let (locks, taken) = (locks.clone(), Arc::clone(&taken));
-        calls.spawn(async move {
-            while taken.fetch_add(1, Ordering::Relaxed) < turns {
-                locks
-                    .lock(key)
-                    .run(timing::pass(timing::millis(2)))
-                    .await
-                    .unwrap();
-                timing::pass(timing::millis(3)).await;
-            }
-        });
-    }
-    timing::soon("all had their turns", calls.join_all()).await;
+    let (begun, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let left = Mutex::new(Instant::now());
+    let turn = async || {
+        let was_missed = left.lock().unwrap().elapsed() > HEARTBEAT / 2;
+        missed.fetch_add(was_missed.into(), Ordering::Relaxed);
+        timing::pass(timing::millis(2)).await;
+        *left.lock().unwrap() = Instant::now();
+    };
+    let caller = async |locks: &LockManager| {
+        while begun.fetch_add(1, Ordering::Relaxed) < turns {
+            timing::soon("its turn", locks.lock(key).run(turn()))
+                .await
+                .unwrap();
+            timing::pass(timing::millis(3)).await;
+        }
+    };
+    join_all(managers.iter().cycle().take(callers).map(caller)).await;
+    let missed = missed.into_inner();
+    assert!(
+        missed <= turns / 10,
+        "{missed} of {turns} turns needed a heartbeat"
+    );
 }
 
 /// Callers that begin to wait one after the other get the lock in that order.
@@ -82,7 +92,7 @@ async fn assert_in_order(managers: &[LockManager], key: &'static str) {
 /// Managers for which what is only noticed by a heartbeat takes long.
 async fn managers(masters: &Masters, url: &str) -> [LockManager; 3] {
     let managers = [(); 3].map(|()| {
-        let builder = patient(manager_builder(url)).heartbeat(timing::timeout() / 16);
+        let builder = patient(manager_builder(url)).heartbeat(HEARTBEAT);
         builder
             .presence_timeout(timing::presence())
             .build()
