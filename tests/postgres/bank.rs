@@ -24,13 +24,14 @@ macro_rules! everywhere {
             everywhere!(@ $name, read_committed, "read_committed", false);
             everywhere!(@ $name, repeatable_read, "repeatable_read", false);
             everywhere!(@ $name, serializable, "serializable", false);
-            everywhere!(@ $name, pooled_read_committed, "read_committed", true);
-            everywhere!(@ $name, pooled_repeatable_read, "repeatable_read", true);
+            everywhere!(@ $name, #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_read_committed, "read_committed", true);
+            everywhere!(@ $name, #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_repeatable_read, "repeatable_read", true);
             everywhere!(@ $name, pooled_serializable, "serializable", true);
         }
     )*};
-    (@ $name:ident, $test:ident, $database:literal, $pooled:literal) => {
+    (@ $name:ident, $(#[$long:meta])? $test:ident, $database:literal, $pooled:literal) => {
         #[tokio::test]
+        $(#[$long])?
         async fn $test() {
             let bank = crate::bank::Bank::at($database, $pooled);
             // spawned, which shows that the calls are `Send`
