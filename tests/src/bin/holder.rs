@@ -29,6 +29,8 @@ async fn main() {
     let manager = LockManager::builder()
         .url(&setup.url)
         .lease(setup.lease)
+        // without it, a first call gives up if connecting takes a second
+        .wait(timing::timeout() * 10)
         .heartbeat(setup.heartbeat)
         .presence_timeout(setup.presence)
         .claim_timeout(setup.presence)
