@@ -8,9 +8,10 @@ use std::{env, fs};
 fn a_crate_that_denies_every_warning_has_none() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let crate_here = here.join("macro_lints/crate");
-    let target = here.join("../target/tests/lints");
+    // where and as `macro_ui` builds, so that the two share the procedural macros and their parser
+    let target = here.join("../target/tests/trybuild");
     // a copy: the lockfile and what cargo writes don't belong into the sources
-    let copy = target.join("crate");
+    let copy = here.join("../target/tests/lints");
     fs::create_dir_all(copy.join("src")).expect("a folder");
     let manifest = fs::read_to_string(crate_here.join("Cargo.toml")).expect("a manifest");
     let runtime = here
@@ -30,6 +31,7 @@ fn a_crate_that_denies_every_warning_has_none() {
         .args([
             "clippy",
             "--offline",
+            "--target=host-tuple",
             "--quiet",
             "--message-format",
             "short",
@@ -38,6 +40,7 @@ fn a_crate_that_denies_every_warning_has_none() {
         .arg(&target)
         .arg("--manifest-path")
         .arg(copy.join("Cargo.toml"))
+        .env("CARGO_INCREMENTAL", "0")
         .env_remove("RUSTFLAGS")
         .env_remove("CARGO_ENCODED_RUSTFLAGS")
         .output()
