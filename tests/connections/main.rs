@@ -13,6 +13,7 @@ mod forks;
 mod groups;
 mod health;
 mod hosted;
+mod lifetime;
 mod names;
 mod proxies;
 mod quorum;
