@@ -197,7 +197,7 @@ async fn a_script_declares_all_its_keys_and_they_are_in_one_slot() {
     end(&cluster, "boleto:one-slot", 0).await;
 }
 
-/// Scripts only use the keys in `KEYS`, on every topology.
+/// Scripts only use the keys in `KEYS`. `keys.lua` completes them if a request names fewer, which it never does on a cluster.
 #[test]
 fn no_script_knows_the_name_of_a_key() {
     let folder = concat!(
@@ -231,7 +231,9 @@ fn no_script_knows_the_name_of_a_key() {
                 if !["TIME", "PUBLISH"].contains(&command) {
                     calls += 1;
                     assert!(
-                        touched.len() == 1 || touched.starts_with("KEYS[") || touched == "key",
+                        touched.len() == 1
+                            || touched.starts_with("KEYS[")
+                            || ["key", "counter", "unpack"].contains(&&*touched),
                         "{path:?}: {command} {touched}"
                     );
                 }
