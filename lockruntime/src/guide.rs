@@ -23,6 +23,7 @@
 //! - [`cluster`]: a Redis Cluster.
 //! - [`quorum`]: a majority of independent masters.
 //! - [`managed`]: Redis as a managed service.
+//! - [`postgres`]: locks in PostgreSQL.
 //!
 //! # More uses
 //!
@@ -73,6 +74,7 @@ pages! {
     cluster: "storage/cluster",
     quorum: "storage/quorum",
     managed: "guide/managed",
+    postgres: "storage/postgres",
     sharing: "sharing",
     leader: "guide/leader",
     shutdown: "guide/shutdown",

@@ -84,7 +84,7 @@ mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod timing;
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "postgres", feature = "tls"))]
 mod tls;
 mod token;
 #[cfg(feature = "sqlx-0_9")]
@@ -119,6 +119,6 @@ pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockReque
 pub use options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use redact::Redact;
 pub use telemetry::{Event, Subject};
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "postgres", feature = "tls"))]
 pub use tls::TlsSettings;
 pub use token::{FencingToken, OwnerToken};

@@ -121,6 +121,8 @@ mod capability;
 mod listing;
 pub mod memory;
 mod notifier;
+#[cfg(feature = "postgres")]
+pub mod postgres;
 #[cfg(feature = "redis")]
 pub mod redis;
 mod reply;

@@ -48,7 +48,8 @@ pub(super) struct Arguments {
 #[derive(Args, Debug)]
 pub(super) struct StorageArguments {
     /// The storage: redis://user:password@host:6379/0, rediss://…,
-    /// redis+sentinel://host,host/master, redis+cluster://host,host, redlock://host,host,host
+    /// redis+sentinel://host,host/master, redis+cluster://host,host, redlock://host,host,host,
+    /// postgres://user:password@host:5432/database
     #[arg(long, env = "LOCK_URL", hide_env_values = true, global = true)]
     pub(super) url: Option<String>,
     /// The system that the locks belong to [default: the URL's ?app=, or LOCK_APP, or `app`]

@@ -4,20 +4,22 @@ use std::sync::Arc;
 
 use crate::backend::Backend;
 use crate::backend::memory::MemoryBackend;
+#[cfg(feature = "postgres")]
+use crate::backend::postgres::PostgresBackend;
 #[cfg(feature = "redis")]
 use crate::backend::redis::{RedisBackend, url as redis_url};
 use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
 use crate::lock_url::{self, LockUrl};
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "postgres", feature = "tls"))]
 use crate::tls::TlsSettings;
 
 const EXAMPLES: &str = "memory://, redis://host:6379, rediss://host:6379, redis+unix:///path/redis.sock, \
-                        redis+sentinel://host:26379,host:26379,host:26379/mymaster, redis+cluster://host:6379,host:6379 or \
-                        redlock://host:6379,host:6379,host:6379";
+                        redis+sentinel://host:26379,host:26379,host:26379/mymaster, redis+cluster://host:6379,host:6379, \
+                        redlock://host:6379,host:6379,host:6379 or postgres://user@host:5432/database";
 
 /// Commands that people copy together with a URL.
-const COMMANDS: [&str; 2] = ["redis-cli -u ", "valkey-cli -u "];
+const COMMANDS: [&str; 3] = ["redis-cli -u ", "valkey-cli -u ", "psql "];
 
 /// Texts that aren't URLs: a part that shows it, and the error.
 const OTHER_FORMS: [(&str, &str); 2] = [
@@ -54,7 +56,7 @@ pub(super) struct Storage {
     pub(super) url_of: Option<&'static str>,
     pub(super) credentials: Option<CredentialsSource>,
     pub(super) sentinel_credentials: Option<CredentialsSource>,
-    #[cfg(feature = "tls")]
+    #[cfg(any(feature = "postgres", feature = "tls"))]
     pub(super) tls: Option<TlsSettings>,
     pub(super) confirm_replicas: Option<usize>,
 }
@@ -93,6 +95,7 @@ impl Storage {
             }
             "redis" | "rediss" | "redis+unix" | "redis+sentinel" | "rediss+sentinel"
             | "redis+cluster" | "rediss+cluster" | "redlock" | "rediss+redlock" => self.redis(url),
+            "postgres" | "postgresql" => self.postgres(url),
             scheme => Err(ConfigError::new(format!(
                 "{scheme}:// is not a lock URL; write {EXAMPLES}"
             ))),
@@ -101,6 +104,10 @@ impl Storage {
 
     #[cfg(feature = "redis")]
     fn redis(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
+        #[cfg(all(feature = "postgres", not(feature = "tls")))]
+        if self.tls.is_some() {
+            return Err(lock_url::without("rediss", "tls"));
+        }
         let settings = redis_url::Settings {
             credentials: self.credentials,
             sentinel_credentials: self.sentinel_credentials,
@@ -121,6 +128,22 @@ impl Storage {
         Err(lock_url::without(&url.scheme, feature))
     }
 
+    #[cfg(feature = "postgres")]
+    fn postgres(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
+        if self.sentinel_credentials.is_some() || self.confirm_replicas.is_some() {
+            return Err(ConfigError::new(
+                "sentinel_credentials and confirm_replicas are for Redis; PostgreSQL confirms locks with synchronous_standby_names",
+            ));
+        }
+        let backend = PostgresBackend::from_url(url, self.credentials.as_ref(), self.tls.as_ref())?;
+        Ok(Arc::new(backend))
+    }
+
+    #[cfg(not(feature = "postgres"))]
+    fn postgres(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
+        Err(lock_url::without(&url.scheme, "postgres"))
+    }
+
     /// The application's own backend, or that of its client.
     fn given(&mut self) -> Result<Option<Arc<dyn Backend>>, ConfigError> {
         #[cfg(feature = "redis")]
@@ -136,10 +159,10 @@ impl Storage {
 
     /// For a backend that would ignore them.
     fn refuse_settings_of_servers(&self) -> Result<(), ConfigError> {
-        #[cfg(feature = "tls")]
+        #[cfg(any(feature = "postgres", feature = "tls"))]
         if self.tls.is_some() {
             return Err(ConfigError::new(
-                "certificates for TLS need a rediss:// URL",
+                "certificates for TLS need a rediss:// URL, or a postgres:// URL",
             ));
         }
         match self.confirm_replicas {

@@ -8,7 +8,7 @@ use super::variable::{set, variable};
 use crate::backend::Backend;
 use crate::credentials::{Credentials, CredentialsSource};
 use crate::error::ConfigError;
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "postgres", feature = "tls"))]
 use crate::tls::TlsSettings;
 
 impl LockManagerBuilder {
@@ -33,7 +33,8 @@ impl LockManagerBuilder {
     ///
     /// The manager calls `supply` for its first connection, when half of the time of [`Credentials::valid_for`] has passed, and when a
     /// server refuses the credentials. Without `valid_for`, it calls `supply` for each new connection, at most once a second. All servers
-    /// get the same credentials. Connections that are open log in again when the credentials change, so held locks aren't affected.
+    /// get the same credentials. Held locks aren't affected when the credentials change: open connections to Redis log in again, and
+    /// those to PostgreSQL stay logged in.
     ///
     /// ```
     /// use std::time::Duration;
@@ -79,8 +80,8 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Certificates for a `rediss://` URL, instead of the files that the URL can name.
-    #[cfg(feature = "tls")]
+    /// Certificates for a `rediss://` or `postgres://` URL, instead of the files that the URL can name.
+    #[cfg(any(feature = "postgres", feature = "tls"))]
     pub fn tls(mut self, tls: TlsSettings) -> Self {
         self.storage.tls = Some(tls);
         self

@@ -2,9 +2,11 @@
 //!
 //! The library never changes your database by itself. Apply the migrations in one of these ways:
 //!
-//! - Call `transaction::migrate` when your service starts (feature `sqlx-0_9`).
+//! - Call `backend::postgres::migrate` (feature `postgres`) or `transaction::migrate` (feature `sqlx-0_9`) when your service starts.
 //! - Run `lockctl schema | psql --single-transaction "$DATABASE_URL"`.
 //! - Copy each of [`MIGRATIONS`] into your own migrations. `lockctl schema 1` prints the first.
+//!
+//! `transaction` needs migration 1, and the storage `postgres://` both.
 //!
 //! Everything is in the schema `lockruntime`. A migration only adds, and a function that changes gets a new name. So an older version of
 //! your service runs on a newer schema, and you can apply a migration twice.
@@ -22,11 +24,24 @@ pub struct Migration {
 }
 
 /// All migrations, in the order in which they must be applied.
-pub const MIGRATIONS: &[Migration] = &[Migration {
-    number: 1,
-    name: "commits",
-    sql: include_str!("0001_commits.sql"),
-}];
+pub const MIGRATIONS: &[Migration] = &[
+    Migration {
+        number: 1,
+        name: "commits",
+        sql: include_str!("0001_commits.sql"),
+    },
+    Migration {
+        number: 2,
+        name: "locks",
+        sql: include_str!("0002_locks.sql"),
+    },
+];
+
+/// Waits until no other transaction migrates. The lock's number is "lockrunt" in ASCII, and must never change.
+pub(crate) const TAKE_TURN: &str = "SELECT pg_advisory_xact_lock(x'6c6f636b72756e74'::bigint)";
+/// Returns a row if a migration was ever applied.
+pub(crate) const ANY_APPLIED: &str = "SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'lockruntime' AND tablename = 'migrations'";
+pub(crate) const APPLIED: &str = "SELECT number FROM lockruntime.migrations";
 
 #[cfg(test)]
 mod tests {
@@ -35,7 +50,10 @@ mod tests {
     use super::*;
 
     /// Databases have these, and don't apply them again. To change the schema, add a migration, and its hash here.
-    const PINNED: [&str; 1] = ["683d6aff2f69fb267980315d631df9c7cd9d97285085afeae068b21064c176a2"];
+    const PINNED: [&str; 2] = [
+        "683d6aff2f69fb267980315d631df9c7cd9d97285085afeae068b21064c176a2",
+        "2aebcb0fad9eff96d7a030122fecf3b36d69244ab206a6aa4189027d5050f824",
+    ];
 
     #[test]
     fn a_migration_never_changes() {
@@ -48,6 +66,7 @@ mod tests {
     fn migrations_count_from_one_and_record_themselves() {
         for (step, number) in MIGRATIONS.iter().zip(1..) {
             assert_eq!(step.number, number);
+            assert!(step.sql.is_ascii(), "a database may have any encoding");
             let record = format!(
                 "INSERT INTO lockruntime.migrations (number, name) VALUES ({number}, '{}') ON CONFLICT DO NOTHING;",
                 step.name

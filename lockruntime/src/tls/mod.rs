@@ -5,9 +5,9 @@ mod trust;
 use std::fmt;
 
 use crate::error::ConfigError;
-pub(crate) use trust::{Tls, Trust, refusal};
+pub(crate) use trust::{Scrutiny, Tls, Trust, refusal};
 
-/// Certificates for `rediss://` as PEM text, for [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls). You can also name files in
+/// Certificates for `rediss://` and `postgres://` as PEM text, for [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls). You can also name files in
 /// the URL: `rediss://host:6380?tls_ca=/etc/ca.pem&tls_cert=/etc/client.pem&tls_key=/etc/client.key`. The manager reads these
 /// files again for each new connection, so use them for certificates that are renewed.
 ///
@@ -16,6 +16,8 @@ pub(crate) use trust::{Tls, Trust, refusal};
 /// The server's certificate and host name are always checked, with one exception. If the server has a self-signed certificate (for example,
 /// from `openssl req -x509`), use that certificate itself as `ca` or `tls_ca`. Then the host name isn't checked. `Debug` doesn't show the
 /// private key.
+///
+/// In a `postgres://` URL, an `sslmode` other than `verify-full` checks less.
 ///
 /// The servers of a cluster, and those that sentinels name, can have a certificate for their own address or for a host name in the URL.
 ///
@@ -66,6 +68,8 @@ pub(crate) struct TlsFiles {
     pub(crate) ca: Option<String>,
     /// Certificate and key.
     pub(crate) client: Option<(String, String)>,
+    /// The URL's parameters for the three, for errors.
+    pub(crate) names: [&'static str; 3],
 }
 
 impl TlsFiles {
@@ -83,12 +87,12 @@ impl TlsFiles {
                 ))
             })
         };
-        let mut settings = TlsSettings::new();
+        let (mut settings, [of_ca, of_certificate, of_key]) = (TlsSettings::new(), self.names);
         if let Some(path) = &self.ca {
-            settings = settings.ca(file("tls_ca", path)?);
+            settings = settings.ca(file(of_ca, path)?);
         }
         if let Some((certificate, key)) = &self.client {
-            settings = settings.client(file("tls_cert", certificate)?, file("tls_key", key)?);
+            settings = settings.client(file(of_certificate, certificate)?, file(of_key, key)?);
         }
         Ok(settings)
     }

@@ -24,6 +24,17 @@ use super::{TlsFiles, TlsSettings};
 use crate::error::ConfigError;
 use crate::mutex::lock;
 
+/// What is checked of a server's certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scrutiny {
+    /// The connection is encrypted, but the server may be anybody.
+    Nothing,
+    /// A trusted authority has signed the certificate.
+    Authority,
+    /// It is also for the server's name.
+    Name,
+}
+
 /// The trusted certificates and our own, for any server.
 #[derive(Clone)]
 pub(crate) struct Trust {
@@ -52,17 +63,22 @@ pub(crate) struct Tls {
 }
 
 impl Loaded {
-    fn new(settings: TlsSettings) -> Result<Self, ConfigError> {
+    fn new(scrutiny: Scrutiny, settings: TlsSettings) -> Result<Self, ConfigError> {
         let unusable = |error: &dyn std::fmt::Display| {
             ConfigError::new(format!("TLS can't be set up: {error}"))
         };
         let provider = Arc::new(crypto::ring::default_provider());
-        let (roots, given) = roots(&settings)?;
-        let authorities =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-                .build()
-                .map_err(|error| unusable(&error))?;
+        let (mut authorities, mut given) = (None, Vec::new());
+        if scrutiny != Scrutiny::Nothing {
+            let roots;
+            (roots, given) = self::roots(&settings)?;
+            let builder =
+                WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
+            authorities = Some(builder.build().map_err(|error| unusable(&error))?);
+        }
         let verifier = Arc::new(Verifier {
+            scrutiny,
+            algorithms: provider.signature_verification_algorithms,
             authorities,
             given,
             others: Vec::new(),
@@ -106,9 +122,21 @@ impl Trust {
     ) -> Result<Self, ConfigError> {
         let names = hosts.filter_map(|host| name_of(host).ok());
         Ok(Self {
-            loaded: Arc::new(Mutex::new(Loaded::new(settings)?)),
-            files: files.map(Arc::new),
             names: names.filter(is_host_name).collect(),
+            ..Self::with(Scrutiny::Name, settings, files)?
+        })
+    }
+
+    /// For servers that nobody announces.
+    pub(crate) fn with(
+        scrutiny: Scrutiny,
+        settings: TlsSettings,
+        files: Option<TlsFiles>,
+    ) -> Result<Self, ConfigError> {
+        Ok(Self {
+            loaded: Arc::new(Mutex::new(Loaded::new(scrutiny, settings)?)),
+            files: files.map(Arc::new),
+            names: Arc::new([]),
         })
     }
 
@@ -127,9 +155,13 @@ impl Trust {
             let loaded = Arc::clone(&self.loaded);
             let read = move || {
                 let settings = files.read().ok()?;
-                let before = Arc::clone(&lock(&loaded).settings);
+                let Loaded {
+                    settings: before,
+                    verifier,
+                    ..
+                } = lock(&loaded).clone();
                 if (&settings.ca, &settings.client) != (&before.ca, &before.client) {
-                    let new = Loaded::new(settings).ok()?;
+                    let new = Loaded::new(verifier.scrutiny, settings).ok()?;
                     *lock(&loaded) = new;
                 }
                 Some(())
@@ -202,7 +234,10 @@ pub(crate) fn refusal(error: &io::Error) -> Option<String> {
 /// server certificates. If the user trusts exactly this certificate, neither matters: the handshake proves that the server has its key.
 #[derive(Clone, Debug)]
 struct Verifier {
-    authorities: Arc<WebPkiServerVerifier>,
+    scrutiny: Scrutiny,
+    algorithms: crypto::WebPkiSupportedAlgorithms,
+    /// `None` with [`Scrutiny::Nothing`].
+    authorities: Option<Arc<WebPkiServerVerifier>>,
     /// The certificates in `tls_ca`.
     given: Vec<CertificateDer<'static>>,
     /// See [`Tls::others`].
@@ -218,8 +253,11 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        let Some(authorities) = &self.authorities else {
+            return Ok(ServerCertVerified::assertion());
+        };
         let verify = |name: &ServerName<'_>| {
-            (self.authorities).verify_server_cert(server, intermediates, name, ocsp, now)
+            authorities.verify_server_cert(server, intermediates, name, ocsp, now)
         };
         let verified = verify(name).or_else(|error| {
             let mut others = self.others.iter();
@@ -233,6 +271,10 @@ impl ServerCertVerifier for Verifier {
                 | CertificateError::NotValidYet
                 | CertificateError::NotValidYetContext { .. },
             )) => verified,
+            // rustls checks the name last
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if self.scrutiny == Scrutiny::Authority => Ok(ServerCertVerified::assertion()),
             Err(_) if self.given.contains(server) => Ok(ServerCertVerified::assertion()),
             _ => verified,
         }
@@ -244,7 +286,7 @@ impl ServerCertVerifier for Verifier {
         server: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        (self.authorities).verify_tls12_signature(message, server, signature)
+        crypto::verify_tls12_signature(message, server, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -253,11 +295,11 @@ impl ServerCertVerifier for Verifier {
         server: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        (self.authorities).verify_tls13_signature(message, server, signature)
+        crypto::verify_tls13_signature(message, server, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.authorities.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
@@ -283,8 +325,8 @@ fn roots(
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             if roots.is_empty() {
                 return Err(ConfigError::new(
-                    "this machine has no trusted certificates; give the server's own with tls_ca=/path/ca.pem, or install \
-                     ca-certificates",
+                    "this machine has no trusted certificates; give the server's own with tls_ca=/path/ca.pem (sslrootcert for \
+                     PostgreSQL), or install ca-certificates",
                 ));
             }
         }

@@ -5,12 +5,12 @@ use sqlx::{Connection, PgPool, Row, raw_sql};
 use super::connection::Borrowed;
 use super::{AsDatabase, failure};
 use crate::error::BackendError;
-use crate::schema::MIGRATIONS;
+use crate::schema::{ANY_APPLIED, APPLIED, MIGRATIONS, TAKE_TURN};
 
 /// Applies those of the [migrations](crate::schema) that the database lacks, in one transaction. Returns how many it has applied.
 ///
-/// All replicas of a service can call this at the same time: they take turns. If the schema is up to date or newer, the function changes
-/// nothing, and the pool's role only needs the right to read `lockruntime.migrations`.
+/// All replicas of a service can call this at the same time: they take turns. If the database has all that `transaction` needs,
+/// the pool's role only needs the right to read `lockruntime.migrations`. A role that may not apply the other migrations skips them.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -32,9 +32,8 @@ pub async fn migrate(pool: &impl AsDatabase) -> Result<usize, BackendError> {
     applied.map_err(|error| failure::of_migration(&pool, error))
 }
 
-/// Waits for the turn, and asks whether a migration was ever applied. The lock's number is "lockrunt" in ASCII, and must never change.
-const TURN: &str = "SELECT pg_advisory_xact_lock(x'6c6f636b72756e74'::bigint); \
-    SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'lockruntime' AND tablename = 'migrations'";
+/// The last migration that `transaction` needs.
+const NEEDED: i32 = 1;
 
 async fn apply(pool: &PgPool) -> sqlx::Result<usize> {
     let mut connection = Borrowed::from(pool).await?;
@@ -42,17 +41,22 @@ async fn apply(pool: &PgPool) -> sqlx::Result<usize> {
     let begin = "BEGIN ISOLATION LEVEL READ COMMITTED";
     let mut tx = connection.get().begin_with(begin).await?;
     let mut present = Vec::new();
-    // the first row is the lock's
-    if raw_sql(TURN).fetch_all(&mut *tx).await?.len() > 1 {
-        let numbers = raw_sql("SELECT number FROM lockruntime.migrations");
-        for row in numbers.fetch_all(&mut *tx).await? {
+    raw_sql(TAKE_TURN).execute(&mut *tx).await?;
+    if !raw_sql(ANY_APPLIED).fetch_all(&mut *tx).await?.is_empty() {
+        for row in raw_sql(APPLIED).fetch_all(&mut *tx).await? {
             present.push(row.try_get::<i32, _>(0)?);
         }
     }
     let mut applied = 0;
     for migration in MIGRATIONS {
         if !present.contains(&migration.number.into()) {
-            raw_sql(migration.sql).execute(&mut *tx).await?;
+            match raw_sql(migration.sql).execute(&mut *tx).await {
+                // the connection is closed, which rolls back
+                Err(error) if present.contains(&NEEDED) && failure::code(&error) == "42501" => {
+                    return Ok(0);
+                }
+                done => _ = done?,
+            }
             applied += 1;
         }
     }

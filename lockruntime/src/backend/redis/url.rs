@@ -414,6 +414,7 @@ impl TlsParameters {
         Ok(TlsFiles {
             ca: self.ca.clone(),
             client: self.certificate.clone().zip(self.key.clone()),
+            names: ["tls_ca", "tls_cert", "tls_key"],
         })
     }
 }

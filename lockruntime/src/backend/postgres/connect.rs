@@ -1,0 +1,279 @@
+//! Finds the primary among the URL's hosts, with the credentials of the moment, and checks that it can hold locks.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio_postgres::Config;
+
+use super::connection::Connection;
+use super::failure::{USE_PRIMARY, at};
+use super::login::{Refusal, Server};
+use super::tls;
+use super::url::Location;
+use super::value::Value;
+use crate::clock;
+use crate::credentials::{CredentialsSource, NoCredentials, Supplied, Supplier};
+use crate::error::{BackendError, BackendErrorKind as Kind, ConfigError};
+use crate::health::Finding;
+use crate::mutex::lock;
+use crate::tls::TlsSettings;
+
+const GREETING: &str = "
+    SELECT current_user::text AS role, current_setting('server_version_num')::bigint AS version,
+           current_setting('transaction_read_only')::boolean AS read_only, current_setting('transaction_isolation') AS isolation";
+const STILL_WORKING: &str = "
+    SELECT EXISTS (SELECT FROM pg_stat_activity WHERE state = 'active' AND starts_with(query, $1)
+                   AND wait_event_type IS DISTINCT FROM 'Client' AND query_start < now() - interval '1 second') AS working";
+const READ_COMMITTED: &str = r"-c default_transaction_isolation=read\ committed";
+
+/// What a connection is for.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'a> {
+    /// `replaces`: the comment in the statements of the connection before it.
+    Requests {
+        replaces: Option<&'a str>,
+    },
+    Other,
+}
+
+pub(super) struct Connector {
+    servers: Vec<Server>,
+    name: String,
+    login: Config,
+    supplier: Option<Arc<Supplier>>,
+    timeout: Duration,
+    /// The server's default isolation level is wrong, and a parameter of the login corrects it. Poolers refuse that parameter.
+    sets_isolation: AtomicBool,
+    /// The address and the user of the latest connection.
+    current: Mutex<(String, Option<String>)>,
+}
+
+impl Connector {
+    pub(super) fn new(
+        location: &Location,
+        function: Option<&CredentialsSource>,
+        certificates: Option<&TlsSettings>,
+    ) -> Result<Self, ConfigError> {
+        let is_fixed = location.login.get_password().is_some();
+        let file = ("password_file", location.password_file.as_deref());
+        let source = CredentialsSource::only(is_fixed, file, function)?;
+        let (mode, trust) = tls::trust(&location.tls, certificates)?;
+        let hosts = location.hosts.iter().cloned();
+        let servers = hosts.map(|host| Server::new(host, mode, trust.as_ref()));
+        let servers: Vec<_> = servers.collect::<Result<_, _>>()?;
+        Ok(Self {
+            name: Vec::from_iter(servers.iter().map(Server::address)).join(","),
+            servers,
+            login: location.login.clone(),
+            supplier: source.map(Supplier::new),
+            timeout: location.connect_timeout,
+            sets_isolation: AtomicBool::new(false),
+            current: Mutex::default(),
+        })
+    }
+
+    /// The addresses, without user and password.
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn has_one_host(&self) -> bool {
+        self.servers.len() == 1
+    }
+
+    /// The next connection tries the current host last.
+    pub(super) fn prefer_next_host(&self) {
+        let current = &mut lock(&self.current).0;
+        let addresses = self.servers.iter().map(Server::address);
+        *current = addresses
+            .skip_while(|address| address != current)
+            .nth(1)
+            .unwrap_or_default();
+    }
+
+    /// Whether no later connection has found another primary, or has logged in as another user.
+    pub(super) fn is_current(&self, connection: &Connection) -> bool {
+        let (address, user) = &*lock(&self.current);
+        *address == connection.peer.address && *user == connection.user
+    }
+
+    /// Whether the credentials name another user by now. A new password doesn't affect an open connection, but an old user may be dropped.
+    pub(super) fn has_other_user(&self, connection: &Connection) -> bool {
+        let latest = self
+            .supplier
+            .as_ref()
+            .and_then(|supplier| supplier.latest());
+        latest.is_some_and(|latest| latest.credentials.user != connection.user)
+    }
+
+    pub(super) fn credentials_finding(&self) -> Option<Finding> {
+        self.supplier.as_ref()?.finding()
+    }
+
+    pub(super) async fn keep_credentials_fresh(&self) {
+        if let Some(supplier) = &self.supplier {
+            supplier.keep_fresh(&self.name).await;
+        }
+    }
+
+    /// Tries each host once, beginning with the one that worked last.
+    pub(super) async fn connect(&self, purpose: Purpose<'_>) -> Result<Connection, BackendError> {
+        let last = lock(&self.current).0.clone();
+        let first = self
+            .servers
+            .iter()
+            .position(|server| server.address() == last);
+        let (before, after) = self.servers.split_at(first.unwrap_or(0));
+        let mut errors = Vec::new();
+        for server in after.iter().chain(before) {
+            match self.with_credentials(server, purpose).await {
+                Ok(connection) => {
+                    *lock(&self.current) = (server.address(), connection.user.clone());
+                    return Ok(connection);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        // replicas and servers that are down are normal in a list of hosts
+        let kinds = errors.iter().map(BackendError::kind);
+        let kind = kinds.min_by_key(|kind| (*kind == Kind::ReadOnly, *kind == Kind::Unreachable));
+        let messages: Vec<_> = errors.iter().map(BackendError::to_string).collect();
+        Err(BackendError::new(
+            kind.unwrap_or(Kind::Unreachable),
+            messages.join("; "),
+        ))
+    }
+
+    async fn with_credentials(
+        &self,
+        server: &Server,
+        purpose: Purpose<'_>,
+    ) -> Result<Connection, BackendError> {
+        let Some(supplier) = &self.supplier else {
+            return self
+                .in_time(server, None, purpose)
+                .await
+                .map_err(|refusal| refusal.error);
+        };
+        let none = |NoCredentials(kind, reason)| server.error(kind, &reason);
+        let mut supplied = supplier.get().await.map_err(none)?;
+        let mut outcome = self.in_time(server, Some(&supplied), purpose).await;
+        if outcome.as_ref().is_err_and(|refusal| refusal.of_login) {
+            let newer = supplier.instead_of(&supplied).await.map_err(none)?;
+            if !newer.credentials.is_same(&supplied.credentials) {
+                supplied = newer;
+                outcome = self.in_time(server, Some(&supplied), purpose).await;
+            }
+        }
+        match outcome {
+            Ok(mut connection) => {
+                supplier.accepted();
+                connection.user.clone_from(&supplied.credentials.user);
+                Ok(connection)
+            }
+            Err(Refusal {
+                error,
+                of_login: true,
+                ..
+            }) => {
+                let NoCredentials(kind, reason) = supplier.refused(&error.to_string());
+                Err(BackendError::new(kind, reason))
+            }
+            Err(refusal) => Err(refusal.error),
+        }
+    }
+
+    async fn in_time(
+        &self,
+        server: &Server,
+        supplied: Option<&Supplied>,
+        purpose: Purpose<'_>,
+    ) -> Result<Connection, Refusal> {
+        let mut login = self.login.clone();
+        if let Some(Supplied { credentials, .. }) = supplied {
+            login.password(&credentials.password);
+            if let Some(user) = &credentials.user {
+                login.user(user);
+            }
+        }
+        let opened = clock::within(self.timeout, self.open(server, &login, purpose)).await;
+        opened.unwrap_or_else(|| {
+            let message = format!(
+                "there is no connection after {:?} (connect_timeout)",
+                self.timeout
+            );
+            Err(server.error(Kind::Unreachable, &message).into())
+        })
+    }
+
+    async fn open(
+        &self,
+        server: &Server,
+        login: &Config,
+        purpose: Purpose<'_>,
+    ) -> Result<Connection, Refusal> {
+        let Purpose::Requests { replaces } = purpose else {
+            return Ok(self.greet(server, login).await?.0);
+        };
+        let mut corrected = login.clone();
+        corrected.options(format!(
+            "{} {READ_COMMITTED}",
+            login.get_options().unwrap_or_default()
+        ));
+        let is_known = self.sets_isolation.load(Ordering::Relaxed);
+        let (mut connection, level) = self
+            .greet(server, if is_known { &corrected } else { login })
+            .await?;
+        if let Some(level) = level {
+            let advice = connection.peer.isolation_advice();
+            drop(connection);
+            connection = match self.greet(server, &corrected).await {
+                Ok((connection, None)) => connection,
+                Err(refusal) if refusal.error.kind().is_transient() => return Err(refusal),
+                Ok(_) | Err(_) => {
+                    let message = format!("the isolation level is {level}; {advice}");
+                    return Err(server.error(Kind::Unsupported, &message).into());
+                }
+            };
+            self.sets_isolation.store(true, Ordering::Relaxed);
+        }
+        // invariant 7
+        if let Some(tag) = replaces
+            && (connection
+                .row(STILL_WORKING, &[Value::text(tag)], self.timeout)
+                .await?)
+                .get("working")?
+        {
+            let message = "an earlier request still hangs; check the server's disk, its synchronous replicas, and pg_stat_activity";
+            return Err(server.error(Kind::NotReady, message).into());
+        }
+        Ok(connection)
+    }
+
+    /// A connection to a primary, and its isolation level if that is wrong.
+    async fn greet(
+        &self,
+        server: &Server,
+        login: &Config,
+    ) -> Result<(Connection, Option<String>), Refusal> {
+        let mut connection = server.log_in(login).await?;
+        let row = connection.row(GREETING, &[], self.timeout).await?;
+        let refuse = |kind, message: &str| Err(at(&server.address(), kind, message).into());
+        if row.number("version")? < 140_000 {
+            return refuse(
+                Kind::Unsupported,
+                "the server is too old; locks need PostgreSQL 14 or later",
+            );
+        } else if row.get("read_only")? {
+            return refuse(
+                Kind::ReadOnly,
+                &format!("the server is read-only; {USE_PRIMARY}"),
+            );
+        }
+        connection.peer.role = row.get("role")?;
+        let level: String = row.get("isolation")?;
+        let is_wrong = !matches!(&*level, "read committed" | "read uncommitted");
+        Ok((connection, is_wrong.then_some(level)))
+    }
+}

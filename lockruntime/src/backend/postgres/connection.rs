@@ -1,0 +1,164 @@
+//! One open connection. It has no task: whoever uses it also drives it.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{AsyncMessage, Client, Notification};
+
+use super::failure::{Failure, Peer};
+use super::value::{Row, Value, odd};
+use crate::clock;
+use crate::error::{BackendError, BackendErrorKind};
+
+pub(super) struct Connection {
+    /// Before the driver, which only says goodbye to the server when the client is gone.
+    client: Client,
+    driver: Driver,
+    pub(super) peer: Peer,
+    /// The user that the application's credentials named for it.
+    pub(super) user: Option<String>,
+}
+
+/// Reads and writes the socket.
+struct Driver {
+    messages: BoxStream<'static, Result<AsyncMessage, tokio_postgres::Error>>,
+    on_message: Box<dyn FnMut(&Notification) + Send>,
+    ended: bool,
+}
+
+impl Driver {
+    /// Ready when the connection has ended.
+    fn poll(&mut self, peer: &Peer, context: &mut Context<'_>) -> Poll<Failure> {
+        while !self.ended {
+            match std::task::ready!(self.messages.poll_next_unpin(context)) {
+                Some(Ok(AsyncMessage::Notification(message))) => (self.on_message)(&message),
+                Some(Ok(_)) => {}
+                Some(Err(error)) => {
+                    self.ended = true;
+                    let error = peer.failure(&error).error;
+                    return Poll::Ready(Failure {
+                        error,
+                        in_doubt: true,
+                    });
+                }
+                None => self.ended = true,
+            }
+        }
+        let error = peer.error(BackendErrorKind::Unreachable, "the connection has ended");
+        Poll::Ready(Failure {
+            error,
+            in_doubt: true,
+        })
+    }
+}
+
+impl Drop for Driver {
+    /// Says goodbye if that needs no waiting. Servers and poolers log a connection that ends without it.
+    fn drop(&mut self) {
+        if !self.ended {
+            drop(self.messages.next().now_or_never());
+        }
+    }
+}
+
+impl Connection {
+    pub(super) fn new<S, T>(
+        (client, mut driver): (Client, tokio_postgres::Connection<S, T>),
+        peer: Peer,
+    ) -> Self
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let driver = Driver {
+            messages: stream::poll_fn(move |context| driver.poll_message(context)).boxed(),
+            on_message: Box::new(|_| {}),
+            ended: false,
+        };
+        Self {
+            client,
+            driver,
+            peer,
+            user: None,
+        }
+    }
+
+    /// Sets what happens with the messages of `NOTIFY`.
+    pub(super) fn on_message(&mut self, receive: impl FnMut(&Notification) + Send + 'static) {
+        self.driver.on_message = Box::new(receive);
+    }
+
+    /// Waits for something else. Fails if the connection ends first.
+    pub(super) async fn idle<F: Future>(&mut self, until: F) -> Result<F::Output, Failure> {
+        drive(&mut self.driver, &self.peer, until).await
+    }
+
+    /// Runs one statement in one round trip, without a name (invariant 6). Returns after its commit.
+    pub(super) async fn send(
+        &mut self,
+        sql: &str,
+        arguments: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<Row>, Failure> {
+        let request = self.client.query_typed(sql, arguments);
+        match drive(&mut self.driver, &self.peer, request).await? {
+            Ok(rows) => Ok(rows.into_iter().map(Row).collect()),
+            Err(error) => Err(self.peer.failure(&error)),
+        }
+    }
+
+    pub(super) async fn query(&mut self, sql: &str, values: &[Value]) -> Result<Vec<Row>, Failure> {
+        let arguments: Vec<_> = (values.iter())
+            .map(|value| (value as &(dyn ToSql + Sync), value.types().0))
+            .collect();
+        self.send(sql, &arguments).await
+    }
+
+    /// Runs a statement that returns one row.
+    pub(super) async fn row(
+        &mut self,
+        sql: &str,
+        values: &[Value],
+        limit: Duration,
+    ) -> Result<Row, BackendError> {
+        let rows = clock::within(limit, self.query(sql, values)).await;
+        let mut rows = rows.ok_or_else(|| self.silence(limit))??;
+        rows.pop().ok_or_else(|| odd("row"))
+    }
+
+    /// Runs several statements.
+    pub(super) async fn script(&mut self, sql: &str) -> Result<(), Failure> {
+        let done = drive(&mut self.driver, &self.peer, self.client.batch_execute(sql)).await?;
+        done.map_err(|error| self.peer.failure(&error))
+    }
+
+    pub(super) fn silence(&self, time: Duration) -> BackendError {
+        let message = format!("there was no reply within {} ms", time.as_millis());
+        self.peer.error(BackendErrorKind::Timeout, &message)
+    }
+}
+
+async fn drive<F: Future>(
+    driver: &mut Driver,
+    peer: &Peer,
+    future: F,
+) -> Result<F::Output, Failure> {
+    let mut future = pin!(future);
+    poll_fn(|context| {
+        if let Poll::Ready(output) = future.as_mut().poll(context) {
+            return Poll::Ready(Ok(output));
+        }
+        let ended = driver.poll(peer, context);
+        // the driver may have read the reply, or the server's reason for ending the connection
+        match future.as_mut().poll(context) {
+            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            Poll::Pending => ended.map(Err),
+        }
+    })
+    .await
+}

@@ -1,0 +1,233 @@
+//! Locks in PostgreSQL. The [guide](crate::guide::postgres) says how to use them.
+//!
+//! # Algorithm
+//!
+//! Holders and waiting tickets are rows, so neither needs a connection of its own. The functions in migration 2 of the
+//! [`schema`](crate::schema) change these rows in the same steps as the [`memory`](super::memory) backend.
+//!
+//! ```text
+//!  request --> queue --> a free connection takes up to 64 requests of one kind --> one statement, which is one transaction:
+//!                                                                                    for each request: mutex, clock, change
+//!  listener <-- "send your request again" <------------------------------------------ commit: durable or lazy
+//! ```
+//!
+//! A key's *mutex* is an advisory lock that ends with the transaction. A *durable* commit waits for the disk, and for synchronous replicas.
+//! A *lazy* commit doesn't, so a crash can lose it.
+//!
+//! # Invariants
+//!
+//! 1. **One request per key at a time.** A request reads the clock and the rows only after it has the mutex. That needs `READ COMMITTED`.
+//!    So a withdrawal that is executed after an acquire request's time limit sees all that this request did.
+//! 2. **A reply that lets a function start or go on is durable**: a grant, a renewal, and a handoff within the process. So are results,
+//!    marks and `min_hold`. The log is written in order, so a durable commit also saves all lazy ones before it.
+//! 3. **What a crash loses only costs time.** A ticket that was lost joins the queue again. A lock whose release was lost stays until its
+//!    lease ends.
+//! 4. **A handoff message has no token.** The handoff is lazy. The ticket sends another acquire request, which makes it durable.
+//! 5. **No deadlocks.** A batch takes its mutexes in the order of the keys' hashes, and waits for them only as long as its requests last.
+//! 6. **No state in a session**, except the listener's. So a pooler may give each statement to another server process.
+//! 7. **A fixed number of connections.** One of them only serves renewals and heartbeats, unless it is the last. A silent connection is only replaced when the
+//!    server no longer works on its last statement, so a server whose commits hang doesn't fill up with them.
+//! 8. **Requests of one kind for one key keep their order**, because a key is on one connection at a time.
+//! 9. **No request depends on a sweep.** Each compares times itself.
+//!
+//! # Dropping
+//!
+//! A request that is dropped in the queue is never sent. One that was sent belongs to its connection, which reads the reply. The backend
+//! never cancels a statement: a cancelled commit would be visible before a synchronous replica has it.
+
+mod caller;
+mod connect;
+mod connection;
+mod failure;
+mod health;
+mod inspect;
+mod listener;
+mod login;
+mod migrate;
+mod pool;
+mod queue;
+mod requests;
+mod server_clock;
+mod sweep;
+mod tls;
+mod url;
+mod value;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join4;
+
+use super::{
+    AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, Capabilities,
+    HeartbeatReply, HeartbeatRequest, Inventory, Listing, Notifier, ReleaseRequest, Released,
+    RenewRequest, Renewed, Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
+};
+use crate::credentials::CredentialsSource;
+use crate::error::ConfigError;
+use crate::health::Health;
+use crate::lock_url::LockUrl;
+use crate::tls::TlsSettings;
+use connect::Connector;
+use listener::{Listener, Route};
+pub use migrate::migrate;
+use pool::Pool;
+use sweep::Sweeper;
+use url::{Listen, Location};
+
+/// The backend of `postgres://`.
+#[derive(Clone)]
+pub(crate) struct PostgresBackend(Arc<Parts>);
+
+struct Parts {
+    pool: Pool,
+    listener: Listener,
+    sweeper: Sweeper,
+}
+
+impl PostgresBackend {
+    /// Doesn't connect yet.
+    pub(crate) fn from_url(
+        url: &LockUrl,
+        credentials: Option<&CredentialsSource>,
+        certificates: Option<&TlsSettings>,
+    ) -> Result<Self, ConfigError> {
+        let location = Location::of(url)?;
+        let connector = |location: &Location| Connector::new(location, credentials, certificates);
+        let direct = |location: &Location| Ok(Route::Direct(Box::new(connector(location)?)));
+        let pool = Pool::new(connector(&location)?, location.connections);
+        let route = match location.listen.clone() {
+            Listen::Nowhere => Route::Nowhere,
+            Listen::LikeRequests => Route::LikeRequests,
+            Listen::At(hosts) => direct(&Location { hosts, ..location })?,
+            Listen::Url(location) => direct(&location)?,
+        };
+        Ok(Self(Arc::new(Parts {
+            pool,
+            listener: Listener::new(route),
+            sweeper: Sweeper::default(),
+        })))
+    }
+
+    fn with<T, F>(&self, call: impl FnOnce(Arc<Parts>) -> F) -> BoxFuture<T>
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        Box::pin(call(Arc::clone(&self.0)))
+    }
+}
+
+impl fmt::Debug for PostgresBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PostgresBackend")
+            .field(&self.name())
+            .finish()
+    }
+}
+
+impl Backend for PostgresBackend {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            across_processes: true,
+            fifo: true,
+            handoff_messages: self.0.listener.is_wanted(),
+            shares: true,
+            once: true,
+            marks: true,
+            ..Capabilities::new()
+        }
+    }
+
+    fn name(&self) -> String {
+        self.0.pool.connector().name().to_owned()
+    }
+
+    fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
+        let channel = listener::channel(channel);
+        self.with(async move |parts| {
+            let pool = &parts.pool;
+            join4(
+                pool.run(&notifier),
+                parts.listener.run(pool, &channel, &notifier),
+                parts.sweeper.run(pool),
+                pool.connector().keep_credentials_fresh(),
+            )
+            .await;
+        })
+    }
+
+    fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
+        self.with(async move |parts| {
+            let starts = parts.listener.starts();
+            let reply = requests::acquire(&parts.pool, &request).await;
+            match reply.outcome {
+                Ok(Acquired::Queued { number, .. }) => {
+                    parts.listener.queued(request.ticket, number, starts)
+                }
+                Ok(Acquired::Held { .. }) => parts.sweeper.start(),
+                _ => {}
+            }
+            reply
+        })
+    }
+
+    fn heartbeat(
+        &self,
+        batch: Vec<HeartbeatRequest>,
+        replies: Replies<HeartbeatReply>,
+    ) -> BoxFuture<()> {
+        self.with(async move |parts| {
+            let all = batch
+                .iter()
+                .map(|one| requests::heartbeat(&parts.pool, one));
+            requests::report_each(all.collect(), &replies).await;
+        })
+    }
+
+    fn renew(&self, batch: Vec<RenewRequest>, replies: Replies<Renewed>) -> BoxFuture<()> {
+        self.with(async move |parts| {
+            let all = batch.iter().map(|one| requests::renew(&parts.pool, one));
+            requests::report_each(all.collect(), &replies).await;
+        })
+    }
+
+    fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
+        self.with(async move |parts| requests::release(&parts.pool, &request).await)
+    }
+
+    fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
+        self.with(async move |parts| requests::withdraw(&parts.pool, &request).await)
+    }
+
+    fn health(&self) -> BoxFuture<Result<Health, BackendError>> {
+        self.with(async move |parts| health::health(&parts.pool, &parts.listener).await)
+    }
+
+    fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
+        self.with(async move |parts| inspect::list(&parts.pool, &listing).await)
+    }
+
+    fn server_info(&self, _: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {
+        self.with(async move |parts| Ok(vec![health::checks(&parts.pool, &parts.listener).await]))
+    }
+
+    fn result(
+        &self,
+        record: &str,
+        forget: bool,
+    ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        let id = value::id(record);
+        self.with(async move |parts| inspect::result(&parts.pool, id, forget).await)
+    }
+
+    fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        let id = value::id(record);
+        self.with(async move |parts| inspect::mark(&parts.pool, id).await)
+    }
+
+    fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
+        let id = value::id(record);
+        self.with(async move |parts| inspect::snapshot(&parts.pool, id).await)
+    }
+}

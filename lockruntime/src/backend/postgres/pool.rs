@@ -1,0 +1,454 @@
+//! The connections for requests. Each takes the next batch from the queue when it is free, and reconnects when it breaks.
+//!
+//! The pool is *up* while it has a connection. While it is down, only the first connection tries to connect, and requests get its error.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio_postgres::types::{ToSql, Type};
+
+use super::connect::{Connector, Purpose};
+use super::connection::Connection;
+use super::failure::{self, Failure};
+use super::queue::{Job, Kind, Queue};
+use super::server_clock::ServerClock;
+use super::value::{Id, Row, Value, odd};
+use crate::backend::Notifier;
+use crate::backoff::Backoff;
+use crate::clock::{self, Moment};
+use crate::error::{BackendError, BackendErrorKind};
+use crate::mutex::lock;
+use crate::token::ProcessId;
+
+/// An idle connection is checked this often. That also keeps firewalls from forgetting it.
+pub(super) const IDLE_CHECKS: Duration = Duration::from_secs(20);
+/// How long a connection may stay silent after its requests have timed out.
+const SILENCE: Duration = Duration::from_secs(1);
+/// The slowest network that large results still get through, in bytes per millisecond.
+const SLOWEST: u64 = 250;
+/// How long the requests of operators may take.
+const PATIENCE: Duration = Duration::from_secs(5);
+const CLOCK: &str = "SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint AS now";
+
+pub(super) struct Pool {
+    connector: Connector,
+    /// Without the one that is reserved for renewals and heartbeats.
+    size: usize,
+    queue: Mutex<Queue>,
+    /// Wakes the idle connections.
+    work: Notify,
+    state: watch::Sender<State>,
+    clock: Mutex<ServerClock>,
+}
+
+#[derive(Default)]
+struct State {
+    open: usize,
+    /// Why the last attempt to connect failed, and since when attempts fail, while the pool is down.
+    outage: Option<(BackendError, Moment)>,
+    /// How many connections were lost so far, and how many of those the manager knows of.
+    losses: u64,
+    reported_losses: Option<u64>,
+}
+
+/// How long it may take to transfer this many bytes.
+pub(super) fn transfer_time(bytes: u64) -> Duration {
+    Duration::from_millis(bytes / SLOWEST)
+}
+
+impl Pool {
+    pub(super) fn new(connector: Connector, size: usize) -> Self {
+        Self {
+            connector,
+            size,
+            queue: Mutex::default(),
+            work: Notify::new(),
+            state: watch::Sender::default(),
+            clock: Mutex::default(),
+        }
+    }
+
+    pub(super) fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    pub(super) fn error(&self, kind: BackendErrorKind, message: &str) -> BackendError {
+        failure::at(self.connector.name(), kind, message)
+    }
+
+    async fn until(&self, condition: impl FnMut(&State) -> bool) {
+        // can't fail while the sender is borrowed
+        drop(self.state.subscribe().wait_for(condition).await);
+    }
+
+    pub(super) async fn up(&self) {
+        self.until(|state| state.open > 0).await;
+    }
+
+    /// Completes when the next connection is lost.
+    pub(super) fn next_loss(&self) -> impl Future<Output = ()> {
+        let before = self.state.borrow().losses;
+        self.until(move |state| state.losses > before)
+    }
+
+    /// Waits until there is a connection, or an attempt to connect has failed.
+    pub(super) async fn ready(&self) -> Result<(), BackendError> {
+        if self.state.borrow().open == 0 {
+            self.until(|state| state.open > 0 || state.outage.is_some())
+                .await;
+        }
+        let state = self.state.borrow();
+        (state.outage.as_ref()).map_or(Ok(()), |(error, _)| Err(error.again()))
+    }
+
+    /// What the server's clock shows at least after this time, in microseconds. Known once the pool was [`ready`](Self::ready).
+    pub(super) fn server_time_after(&self, time: Duration) -> u64 {
+        lock(&self.clock).at(clock::now() + time)
+    }
+
+    async fn submit(
+        &self,
+        kind: Kind,
+        id: Id,
+        values: Vec<Value>,
+        timeout: Duration,
+    ) -> Result<Vec<Row>, Failure> {
+        let ((reply, replied), sent) = (oneshot::channel(), Arc::<AtomicBool>::default());
+        let queued = clock::now();
+        lock(&self.queue).push(Job {
+            kind,
+            id,
+            values,
+            queued,
+            deadline: queued + timeout,
+            sent: Arc::clone(&sent),
+            reply,
+        });
+        self.work.notify_waiters();
+        if let Some(Ok(reply)) = clock::within(timeout, replied).await {
+            return reply;
+        }
+        let message = format!("there was no reply within {} ms", timeout.as_millis());
+        Err(Failure {
+            error: self.error(BackendErrorKind::Timeout, &message),
+            in_doubt: sent.load(Ordering::Relaxed),
+        })
+    }
+
+    /// Sends a request as part of a batch. `values` are its function's arguments after the id.
+    pub(super) async fn request(
+        &self,
+        kind: Kind,
+        id: Id,
+        mut values: Vec<Value>,
+        timeout: Duration,
+    ) -> Result<Row, Failure> {
+        let unexecuted = |error| Failure {
+            error,
+            in_doubt: false,
+        };
+        self.ready().await.map_err(unexecuted)?;
+        values.insert(0, Value::bytes(id));
+        let row = self.submit(kind, id, values, timeout).await?.pop();
+        let row = row.ok_or_else(|| Failure {
+            error: odd("row"),
+            in_doubt: true,
+        })?;
+        if let Ok(None) = row.optional("now") {
+            return Err(unexecuted(self.key_is_busy()));
+        }
+        Ok(row)
+    }
+
+    pub(super) fn key_is_busy(&self) -> BackendError {
+        let message = "another request for this key didn't commit in time";
+        self.error(BackendErrorKind::Timeout, message)
+    }
+
+    /// Runs a statement of its own, whose reply has about this many bytes.
+    pub(super) async fn fetch(
+        &self,
+        sql: &'static str,
+        values: Vec<Value>,
+        bytes: u64,
+    ) -> Result<Vec<Row>, BackendError> {
+        self.ready().await?;
+        let timeout = PATIENCE + transfer_time(bytes);
+        Ok((self.submit(Kind::Single(sql), Id::default(), values, timeout)).await?)
+    }
+
+    /// Runs a statement of its own that returns one row.
+    pub(super) async fn row(
+        &self,
+        sql: &'static str,
+        values: Vec<Value>,
+    ) -> Result<Row, BackendError> {
+        let row = self.fetch(sql, values, 0).await?.pop();
+        row.ok_or_else(|| odd("row"))
+    }
+
+    /// Keeps all connections, forever. The first free one takes a request, so the last is only used when the others are busy.
+    pub(super) async fn run(&self, notifier: &Notifier) {
+        join_all((0..=self.size).map(|place| self.keep(place, notifier))).await;
+    }
+
+    async fn keep(&self, place: usize, notifier: &Notifier) {
+        // the server shows this comment while it works on a statement (invariant 7)
+        let tag = format!("/* lockruntime {} */", ProcessId::random());
+        let longest = Duration::from_secs(if place == 0 { 1 } else { 10 });
+        let (mut pauses, mut replaces) = (Backoff::new(Duration::from_millis(10), longest), None);
+        loop {
+            if place > 0 && self.state.borrow().open == 0 {
+                self.up().await;
+                pauses.reset();
+            }
+            let began = clock::now();
+            match self.connect(replaces, notifier).await {
+                Ok(connection) => {
+                    self.opened(notifier);
+                    let mut session = Session {
+                        pool: self,
+                        connection,
+                        tag: &tag,
+                        notifier,
+                        has_rights: false,
+                    };
+                    session.serve(place).await;
+                    replaces = Some(&*tag);
+                    self.lost();
+                    if clock::now().since(began) > longest {
+                        pauses.reset();
+                    }
+                }
+                Err(error) => self.failed(error, notifier),
+            }
+            clock::sleep(pauses.advance()).await;
+        }
+    }
+
+    async fn connect(
+        &self,
+        replaces: Option<&str>,
+        notifier: &Notifier,
+    ) -> Result<Connection, BackendError> {
+        let mut connection = self
+            .connector
+            .connect(Purpose::Requests { replaces })
+            .await?;
+        self.read_clock(&mut connection, PATIENCE, notifier).await?;
+        Ok(connection)
+    }
+
+    async fn read_clock(
+        &self,
+        connection: &mut Connection,
+        limit: Duration,
+        notifier: &Notifier,
+    ) -> Result<(), BackendError> {
+        let sent = clock::now();
+        let now = connection.row(CLOCK, &[], limit).await?.number("now")?;
+        self.replied(now, sent, Some(notifier));
+        Ok(())
+    }
+
+    /// With a notifier, the time counts as a round trip.
+    fn replied(&self, server: u64, sent: Moment, notifier: Option<&Notifier>) {
+        let (mut clock, now) = (lock(&self.clock), clock::now());
+        clock.saw(server, sent, now);
+        if let Some(notifier) = notifier
+            && let Some(time) = clock.took(now.since(sent))
+        {
+            notifier.round_trip(time);
+        }
+    }
+
+    fn opened(&self, notifier: &Notifier) {
+        let (mut outage, mut known, mut losses) = (None, None, 0);
+        self.state.send_modify(|state| {
+            state.open += 1;
+            outage = (state.outage.take()).map(|(_, since)| clock::now().since(since));
+            (known, losses) = (state.reported_losses.replace(state.losses), state.losses);
+        });
+        if outage.is_some() || known.is_none() {
+            notifier.reachable(self.connector.name(), outage);
+        }
+        if known.is_some_and(|known| known < losses) {
+            notifier.reconnected();
+        }
+        self.work.notify_waiters();
+    }
+
+    fn lost(&self) {
+        self.state.send_modify(|state| {
+            state.open -= 1;
+            state.losses += 1;
+        });
+        self.work.notify_waiters();
+    }
+
+    fn failed(&self, error: BackendError, notifier: &Notifier) {
+        if self.state.borrow().open > 0 {
+            return;
+        }
+        let since = self.state.borrow().outage.as_ref().map(|(_, since)| *since);
+        if since.is_none() {
+            notifier.unreachable(self.connector.name(), &error);
+        }
+        let outage = (error, since.unwrap_or_else(clock::now));
+        self.state.send_modify(|state| state.outage = Some(outage));
+    }
+}
+
+/// One connection of the pool, until it ends.
+struct Session<'a> {
+    pool: &'a Pool,
+    connection: Connection,
+    tag: &'a str,
+    notifier: &'a Notifier,
+    /// An acquire request has checked the role's rights.
+    has_rights: bool,
+}
+
+impl Session<'_> {
+    /// Returns when the connection is of no more use.
+    async fn serve(&mut self, place: usize) {
+        let (pool, connector) = (self.pool, &self.pool.connector);
+        let mut losses = pool.state.borrow().losses;
+        // the first connection tries a new user, and the others follow if that works
+        let is_outdated = |own: &Connection| {
+            !connector.is_current(own) || place == 0 && connector.has_other_user(own)
+        };
+        while !is_outdated(&self.connection) {
+            let work = pool.work.notified();
+            let is_reserved = place == pool.size && pool.state.borrow().open > 1;
+            let batch = lock(&pool.queue).take(is_reserved);
+            let works = if !batch.is_empty() {
+                self.execute(batch).await
+            } else if losses != pool.state.borrow().losses {
+                // what broke one connection has probably broken the others
+                losses = pool.state.borrow().losses;
+                self.check().await
+            } else {
+                match self.connection.idle(clock::within(IDLE_CHECKS, work)).await {
+                    Ok(Some(())) => true,
+                    Ok(None) => self.check().await,
+                    Err(_) => false,
+                }
+            };
+            if !works {
+                return;
+            }
+        }
+    }
+
+    async fn check(&mut self) -> bool {
+        let checked = (self.pool).read_clock(&mut self.connection, SILENCE * 2, self.notifier);
+        checked.await.is_ok()
+    }
+
+    /// Sends a batch, and passes the replies on. Returns whether the connection still works.
+    async fn execute(&mut self, batch: Vec<Job>) -> bool {
+        let (pool, sent) = (self.pool, clock::now());
+        let Some(kind) = batch.first().map(|job| job.kind) else {
+            return true;
+        };
+        let last = batch.iter().map(|job| job.deadline).max().unwrap_or(sent);
+        let bytes = batch.iter().map(|job| job.size() as u64).sum();
+        let reply = {
+            let mut reply = pin!(self.send(kind, &batch));
+            let in_time = clock::within(last.since(sent), &mut reply).await;
+            let queue_has_more = || {
+                let mut queue = lock(&pool.queue);
+                queue.done(&batch);
+                !queue.is_empty()
+            };
+            if queue_has_more() {
+                pool.work.notify_waiters();
+            }
+            match in_time {
+                Some(reply) => Some(reply),
+                None => clock::within(SILENCE + transfer_time(bytes), reply).await,
+            }
+        };
+        match reply {
+            Some(Ok(rows)) => {
+                self.deliver(kind, batch, rows, sent);
+                true
+            }
+            Some(Err(failure)) => {
+                for job in batch {
+                    drop(job.reply.send(Err(failure.again())));
+                }
+                // another host may be the primary now
+                !failure.in_doubt && failure.error.kind() != BackendErrorKind::ReadOnly
+            }
+            None => false,
+        }
+    }
+
+    async fn send(&mut self, kind: Kind, batch: &[Job]) -> Result<Vec<Row>, Failure> {
+        let first = batch.first().map_or(&[][..], |job| &job.values);
+        let (function, first_argument) = match kind {
+            Kind::Single(sql) => {
+                let sql = format!("{} {sql}", self.tag);
+                return self.connection.query(&sql, first).await;
+            }
+            Kind::Renew => ("renew", "$1"),
+            Kind::Heartbeat => ("heartbeat", "$1"),
+            Kind::Release => ("release", "$1"),
+            Kind::Acquire if self.has_rights => ("acquire", "$1"),
+            Kind::Acquire => (
+                "acquire",
+                "CASE WHEN lockruntime.check_rights() THEN $1 END",
+            ),
+        };
+        let column = |place| batch.iter().map(|job| job.values.get(place)).collect();
+        let columns: Vec<Vec<Option<&Value>>> = (0..first.len()).map(column).collect();
+        let patience = Value::time(patience(batch, clock::now()));
+        let mut arguments: Vec<(&(dyn ToSql + Sync), _)> = vec![(&patience, Type::INT8)];
+        let tag = self.tag;
+        let mut sql = format!("{tag} SELECT * FROM lockruntime.{function}({first_argument}");
+        for (column, value) in columns.iter().zip(first) {
+            arguments.push((column, value.types().1));
+            sql.extend([", $", itoa::Buffer::new().format(arguments.len())]);
+        }
+        sql.push(')');
+        self.connection.send(&sql, &arguments).await
+    }
+
+    fn deliver(&mut self, kind: Kind, batch: Vec<Job>, mut rows: Vec<Row>, sent: Moment) {
+        self.has_rights |= kind == Kind::Acquire;
+        let is_single = matches!(kind, Kind::Single(_));
+        if let Some(Ok(Some(now))) = rows
+            .last()
+            .filter(|_| !is_single)
+            .map(|row| row.optional("now"))
+        {
+            // timeouts must allow for the disk, and these are the requests that usually wait for it
+            let is_durable = matches!(kind, Kind::Acquire | Kind::Renew);
+            (self.pool).replied(now, sent, is_durable.then_some(self.notifier));
+        }
+        if !is_single && rows.len() != batch.len() {
+            rows.clear();
+        }
+        let mut rows = rows.into_iter();
+        for job in batch {
+            let own = rows.by_ref().take(if is_single { usize::MAX } else { 1 });
+            drop(job.reply.send(Ok(own.collect())));
+        }
+    }
+}
+
+/// How long a batch may wait for mutexes (invariant 5). With several keys, one that is stuck leaves time for the others.
+fn patience(batch: &[Job], now: Moment) -> Duration {
+    let deadlines = batch.iter().map(|job| job.deadline);
+    if batch.first().map(|job| job.id) == batch.last().map(|job| job.id) {
+        deadlines.max().unwrap_or(now).since(now)
+    } else {
+        deadlines.min().unwrap_or(now).since(now) / 2
+    }
+}

@@ -1,0 +1,196 @@
+//! The requests that wait for a connection, and which of them share a statement.
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::oneshot;
+
+use super::failure::Failure;
+use super::value::{Id, Row, Value};
+use crate::clock::Moment;
+
+/// Each key takes an advisory lock, and by default the server has room for 64 locks per connection.
+const MOST_REQUESTS: usize = 64;
+/// A batch is closed at this size, so that large results delay few other requests.
+const MOST_BYTES: usize = 256 * 1_024;
+
+/// What a request calls. The first four are the functions for batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Renew,
+    Heartbeat,
+    Release,
+    Acquire,
+    /// A statement of its own.
+    Single(&'static str),
+}
+
+impl Kind {
+    /// Whether it keeps a lease or a ticket alive. Those go first, and their order doesn't matter.
+    fn is_upkeep(self) -> bool {
+        matches!(self, Self::Renew | Self::Heartbeat)
+    }
+
+    /// Invariant 8.
+    fn is_ordered(self) -> bool {
+        matches!(self, Self::Release | Self::Acquire)
+    }
+
+    fn line(self) -> usize {
+        match self {
+            Self::Renew => 0,
+            Self::Heartbeat => 1,
+            Self::Release => 2,
+            Self::Acquire => 3,
+            Self::Single(_) => 4,
+        }
+    }
+}
+
+pub(super) struct Job {
+    pub(super) kind: Kind,
+    pub(super) id: Id,
+    pub(super) values: Vec<Value>,
+    pub(super) queued: Moment,
+    /// When its caller gives up.
+    pub(super) deadline: Moment,
+    pub(super) sent: Arc<AtomicBool>,
+    pub(super) reply: oneshot::Sender<Result<Vec<Row>, Failure>>,
+}
+
+impl Job {
+    pub(super) fn size(&self) -> usize {
+        self.values.iter().map(Value::size).sum()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    lines: [VecDeque<Job>; 5],
+    /// The keys of the ordered requests that connections have taken.
+    busy: HashSet<Id>,
+}
+
+impl Queue {
+    pub(super) fn push(&mut self, job: Job) {
+        if let Some(line) = self.lines.get_mut(job.kind.line()) {
+            line.push_back(job);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lines.iter().all(VecDeque::is_empty)
+    }
+
+    /// The next batch, sorted by id (invariant 5). It is empty if nothing can be sent. Call [`done`](Self::done) after it.
+    pub(super) fn take(&mut self, only_upkeep: bool) -> Vec<Job> {
+        let busy = &self.busy;
+        let is_due =
+            |job: &Job| !(job.reply.is_closed() || job.kind.is_ordered() && busy.contains(&job.id));
+        let firsts = (self.lines.iter()).filter_map(|line| line.iter().find(|job| is_due(job)));
+        let first = firsts.min_by_key(|job| (!job.kind.is_upkeep(), job.queued));
+        let kind = first.map(|job| job.kind);
+        let mut batch = Vec::new();
+        for (place, line) in self.lines.iter_mut().enumerate() {
+            let most = match kind.filter(|kind| kind.line() == place) {
+                Some(kind) if only_upkeep && !kind.is_upkeep() => 0,
+                Some(Kind::Single(_)) => 1,
+                Some(_) => MOST_REQUESTS,
+                None => 0,
+            };
+            let (mut place, mut bytes) = (0, 0);
+            while let Some(job) = line.get(place) {
+                if job.reply.is_closed() {
+                    line.remove(place);
+                } else if batch.len() >= most || bytes >= MOST_BYTES {
+                    break;
+                } else if is_due(job) {
+                    bytes += job.size();
+                    job.sent.store(true, Ordering::Relaxed);
+                    batch.extend(line.remove(place));
+                } else {
+                    place += 1;
+                }
+            }
+        }
+        batch.sort_by_key(|job| job.id);
+        let ordered = batch.iter().filter(|job| job.kind.is_ordered());
+        self.busy.extend(ordered.map(|job| job.id));
+        batch
+    }
+
+    /// The batch has its reply, or its callers have given up.
+    pub(super) fn done(&mut self, batch: &[Job]) {
+        for job in batch.iter().filter(|job| job.kind.is_ordered()) {
+            self.busy.remove(&job.id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Reply = oneshot::Receiver<Result<Vec<Row>, Failure>>;
+
+    /// Queues requests for these keys, one after the other.
+    fn queue(requests: &[(Kind, u8)]) -> (Queue, Vec<Reply>) {
+        let mut queue = Queue::default();
+        let push = |(&(kind, key), place)| {
+            let (reply, receiver) = oneshot::channel();
+            queue.push(Job {
+                kind,
+                id: [key; 32],
+                values: Vec::new(),
+                queued: Moment::from_nanos(place),
+                deadline: Moment::END,
+                sent: Arc::default(),
+                reply,
+            });
+            receiver
+        };
+        let replies = requests.iter().zip(0..).map(push).collect();
+        (queue, replies)
+    }
+
+    fn places(batch: &[Job]) -> Vec<u64> {
+        batch.iter().map(|job| job.queued.as_nanos()).collect()
+    }
+
+    #[test]
+    fn a_batch_has_one_kind_sorted_by_key_and_a_key_is_on_one_connection() {
+        let (acquire, release) = (Kind::Acquire, Kind::Release);
+        let requests = [
+            (acquire, 2),
+            (release, 2),
+            (acquire, 1),
+            (acquire, 2),
+            (release, 3),
+        ];
+        let (mut queue, _replies) = queue(&requests);
+        let first = queue.take(false);
+        assert_eq!(places(&first), [2, 0, 3]);
+        assert_eq!(places(&queue.take(false)), [4]);
+        assert!(queue.take(false).is_empty());
+        queue.done(&first);
+        assert_eq!(places(&queue.take(false)), [1]);
+    }
+
+    #[test]
+    fn renewals_go_first_and_only_upkeep_takes_the_reserved_connection() {
+        let (mut queue, _replies) = queue(&[(Kind::Acquire, 1), (Kind::Renew, 1)]);
+        assert_eq!(places(&queue.take(false)), [1]);
+        assert!(queue.take(true).is_empty());
+        assert_eq!(places(&queue.take(false)), [0]);
+    }
+
+    #[test]
+    fn a_batch_is_limited_and_a_dropped_request_is_never_sent() {
+        let (mut queue, mut replies) = queue(&[(Kind::Renew, 1); 66]);
+        drop(replies.remove(0));
+        assert_eq!(places(&queue.take(true)), Vec::from_iter(1..=64));
+        assert_eq!(places(&queue.take(true)), [65]);
+        assert!(queue.is_empty());
+    }
+}

@@ -1,0 +1,208 @@
+//! The requests of the contract as calls of the schema's functions, and their replies.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+
+use super::pool::Pool;
+use super::queue::Kind;
+use super::value::{Id, Row, Value, id, odd};
+use super::{caller, listener};
+use crate::backend::{
+    AcquireReply, AcquireRequest, Acquired, AttemptEnd, Handoff, HeartbeatReply, HeartbeatRequest,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replies, WithdrawRequest, Withdrawn,
+};
+use crate::error::{BackendError, BackendErrorKind};
+use crate::options::Mode;
+use crate::token::FencingToken;
+
+pub(super) async fn acquire(pool: &Pool, request: &AcquireRequest) -> AcquireReply {
+    if let Err(error) = pool.ready().await {
+        return AcquireReply::new(Err(error), 0);
+    }
+    let (id, latest) = (id(&request.record), pool.server_time_after(request.valid));
+    let values = vec![
+        Value::bytes(&*request.record),
+        Value::text(request.ticket),
+        Value::number(latest),
+        Value::Bool(request.mode == Mode::Queue),
+        Value::sharing(request.sharing),
+        Value::time(request.lease),
+        Value::time(request.presence_timeout),
+        Value::number(request.max_waiters.map(u64::from)),
+        Value::Bool(request.once),
+        Value::number(request.waited_as),
+        Value::time(request.mark),
+        Value::text(listener::channel(&request.channel)),
+        Value::bytes(caller::write(&request.holder)),
+    ];
+    let last = latest.div_ceil(1_000);
+    let row = match pool.request(Kind::Acquire, id, values, request.valid).await {
+        Ok(row) => row,
+        Err(failure) => {
+            return AcquireReply::new(Err(failure.error), if failure.in_doubt { last } else { 0 });
+        }
+    };
+    let outcome = acquired(pool, id, request.lease, &row).await;
+    let is_unread =
+        (outcome.as_ref()).is_err_and(|error| error.kind() == BackendErrorKind::Protocol);
+    let mut reply = AcquireReply::new(outcome, if is_unread { last } else { 0 });
+    reply.interrupted = row.get("interrupted").unwrap_or(true);
+    reply
+}
+
+async fn acquired(
+    pool: &Pool,
+    id: Id,
+    lease: Duration,
+    row: &Row,
+) -> Result<Acquired, BackendError> {
+    Ok(match row.get("outcome")? {
+        "held" => Acquired::Held {
+            token: FencingToken::new(row.number("num")?),
+            lease,
+        },
+        "queued" => Acquired::Queued {
+            number: row.number("num")?,
+            rank: row.number("rank")?,
+            left: row.left("remaining")?.unwrap_or_default(),
+        },
+        "busy" => Acquired::Busy {
+            left: row.left("remaining")?,
+            waiting: row.optional("rank")?,
+        },
+        "differs" => Acquired::SharingDiffers {
+            present: row.sharing("num")?,
+        },
+        "done" => Acquired::Done {
+            result: match row.get::<Option<&[u8]>>("stored")? {
+                Some(result) => result.into(),
+                None => large_result(pool, id, row.number("num")?).await?,
+            },
+        },
+        "late" => {
+            let message = "the request arrived too late, and changed nothing";
+            return Err(pool.error(BackendErrorKind::Timeout, message));
+        }
+        _ => return Err(odd("outcome")),
+    })
+}
+
+async fn large_result(pool: &Pool, id: Id, bytes: u64) -> Result<Arc<[u8]>, BackendError> {
+    let sql = "SELECT result FROM lockruntime.results WHERE id = $1";
+    let Some(row) = pool.fetch(sql, vec![Value::bytes(id)], bytes).await?.pop() else {
+        return Err(pool.error(
+            BackendErrorKind::NotReady,
+            "the result was deleted just now",
+        ));
+    };
+    Ok(row.get::<&[u8]>("result")?.into())
+}
+
+pub(super) async fn heartbeat(
+    pool: &Pool,
+    request: &HeartbeatRequest,
+) -> Result<HeartbeatReply, BackendError> {
+    let values = vec![
+        Value::text(request.process),
+        Value::time(request.presence_timeout),
+    ];
+    let row = (pool.request(
+        Kind::Heartbeat,
+        id(&request.record),
+        values,
+        request.timeout,
+    ))
+    .await?;
+    let left = row.left("remaining")?.unwrap_or_default();
+    Ok(HeartbeatReply::new(
+        row.optional("head")?,
+        left,
+        row.get("more")?,
+    ))
+}
+
+pub(super) async fn renew(pool: &Pool, request: &RenewRequest) -> Result<Renewed, BackendError> {
+    let values = vec![
+        Value::text(request.ticket),
+        Value::number(request.token.get()),
+        Value::time(request.lease),
+    ];
+    let row = (pool.request(Kind::Renew, id(&request.record), values, request.timeout)).await?;
+    Ok(if row.get("renewed")? {
+        Renewed::Renewed
+    } else {
+        Renewed::Lost
+    })
+}
+
+/// Reports each reply as soon as it is there.
+pub(super) async fn report_each<T>(
+    requests: Vec<impl Future<Output = Result<T, BackendError>>>,
+    replies: &Replies<T>,
+) {
+    let numbered = |(index, request)| async move { (index, request.await) };
+    let mut all: FuturesUnordered<_> = requests.into_iter().enumerate().map(numbered).collect();
+    while let Some((index, reply)) = all.next().await {
+        replies.report(index, reply);
+    }
+}
+
+pub(super) async fn release(
+    pool: &Pool,
+    request: &ReleaseRequest,
+) -> Result<Released, BackendError> {
+    let result = request.result.as_ref();
+    let values = vec![
+        Value::text(request.ticket),
+        Value::Bool(false),
+        Value::Bool(request.sharing.is_alone()),
+        Value::time(request.keep),
+        ending(request.attempt),
+        Value::Bytes(result.map(|result| Arc::clone(&result.text))),
+        Value::time(result.map(|result| result.keep)),
+    ];
+    released(&(pool.request(Kind::Release, id(&request.record), values, request.timeout)).await?)
+}
+
+pub(super) async fn withdraw(
+    pool: &Pool,
+    request: &WithdrawRequest,
+) -> Result<Withdrawn, BackendError> {
+    let values = vec![
+        Value::text(request.ticket),
+        Value::Bool(true),
+        Value::Bool(request.sharing.is_alone()),
+        Value::Int(None),
+        ending(request.unmark.then_some(AttemptEnd::Failed)),
+        Value::Bytes(None),
+        Value::Int(None),
+    ];
+    let row = (pool.request(Kind::Release, id(&request.record), values, request.timeout)).await?;
+    Ok(Withdrawn::new(released(&row)?, row.number("now")? / 1_000))
+}
+
+fn ending(attempt: Option<AttemptEnd>) -> Value {
+    let word = attempt.map(|attempt| match attempt {
+        AttemptEnd::Succeeded => "succeeded",
+        AttemptEnd::Failed => "failed",
+        AttemptEnd::Interrupted => "interrupted",
+    });
+    Value::Text(word.map(str::to_owned))
+}
+
+fn released(row: &Row) -> Result<Released, BackendError> {
+    Ok(match row.get("outcome")? {
+        "free" => Released::Free,
+        "handed off" => Released::HandedOff,
+        "here" => Released::HandedOffHere(Handoff::new(
+            row.ticket("next_ticket")?,
+            row.number("next_number")?,
+            FencingToken::new(row.number("next_token")?),
+        )),
+        "kept" => Released::Kept,
+        "not held" => Released::NotHeld,
+        _ => return Err(odd("outcome")),
+    })
+}

@@ -1,0 +1,369 @@
+//! Reads `postgres://user:password@host:5432,host:5432/database?parameters`, with the parameters that libpq has.
+
+use std::time::Duration;
+
+use percent_encoding::percent_decode_str;
+use tokio_postgres::Config;
+use tokio_postgres::config::ChannelBinding;
+
+use crate::error::ConfigError;
+use crate::lock_url::{LockUrl, number, unknown_parameter};
+
+pub(super) const EXAMPLE: &str = "postgres://user:password@host:5432/database";
+
+const PARAMETERS: [&str; 17] = [
+    "application_name",
+    "channel_binding",
+    "connect_timeout",
+    "connections",
+    "dbname",
+    "host",
+    "listen",
+    "options",
+    "password",
+    "password_file",
+    "port",
+    "sslcert",
+    "sslkey",
+    "sslmode",
+    "sslrootcert",
+    "target_session_attrs",
+    "user",
+];
+
+/// Parameters of other clients that mean nothing here, so that a service can use the URL of its own pool.
+const IGNORED: [&str; 10] = [
+    "keepalives",
+    "keepalives_count",
+    "keepalives_idle",
+    "keepalives_interval",
+    "load_balance_hosts",
+    "pgbouncer",
+    "schema",
+    "sslnegotiation",
+    "statement-cache-capacity",
+    "tcp_user_timeout",
+];
+
+const PORT: u16 = 5_432;
+
+/// What a URL says. It has no `Debug`, because it contains the password.
+#[derive(Clone)]
+pub(super) struct Location {
+    pub(super) hosts: Vec<Host>,
+    /// User, password, database, and what else the first message has.
+    pub(super) login: Config,
+    pub(super) password_file: Option<String>,
+    pub(super) tls: TlsParameters,
+    /// For each host.
+    pub(super) connect_timeout: Duration,
+    pub(super) connections: usize,
+    pub(super) listen: Listen,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Host {
+    /// A host name, an IP address, or the folder of a Unix socket.
+    pub(super) name: String,
+    pub(super) port: u16,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct TlsParameters {
+    pub(super) mode: Option<SslMode>,
+    pub(super) root: Option<String>,
+    pub(super) certificate: Option<String>,
+    pub(super) key: Option<String>,
+}
+
+/// From the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SslMode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+/// Where the listener connects to.
+#[derive(Clone)]
+pub(super) enum Listen {
+    Nowhere,
+    LikeRequests,
+    /// With the same login.
+    At(Vec<Host>),
+    Url(Box<Location>),
+}
+
+impl Host {
+    pub(super) fn is_socket(&self) -> bool {
+        self.name.starts_with('/')
+    }
+
+    pub(super) fn address(&self) -> String {
+        let Self { name, port } = self;
+        if self.is_socket() {
+            format!("{}/.s.PGSQL.{port}", name.trim_end_matches('/'))
+        } else if name.contains(':') {
+            format!("[{name}]:{port}")
+        } else {
+            format!("{name}:{port}")
+        }
+    }
+}
+
+fn wrong(what: &str) -> ConfigError {
+    ConfigError::new(format!("the lock URL's {what}"))
+}
+
+impl Location {
+    pub(super) fn of_text(text: &str) -> Result<Self, ConfigError> {
+        let url = LockUrl::parse(text, EXAMPLE)?;
+        if !matches!(&*url.scheme, "postgres" | "postgresql") {
+            return Err(wrong(&format!(
+                "scheme isn't PostgreSQL's; write {EXAMPLE}"
+            )));
+        }
+        Self::of(&url)
+    }
+
+    pub(super) fn of(url: &LockUrl) -> Result<Self, ConfigError> {
+        url.check()?;
+        let (login, authority) = url.login_and_hosts();
+        let login = login.strip_suffix('@').unwrap_or(login);
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let database = url.path.strip_prefix('/').unwrap_or(&url.path);
+        let mut parameters = Vec::new();
+        for (name, value) in [("user", user), ("password", password), ("dbname", database)] {
+            parameters.push((name.to_owned(), decoded(value)?));
+        }
+        parameters.extend(url.parameters.iter().cloned());
+        let mut location = Self {
+            hosts: Vec::new(),
+            login: Config::new(),
+            password_file: None,
+            tls: TlsParameters::default(),
+            connect_timeout: Duration::from_secs(5),
+            connections: 4,
+            listen: Listen::LikeRequests,
+        };
+        location.login.application_name("lockruntime");
+        let (mut names, mut ports) = (decoded(authority)?, None);
+        let may_be_secret = url.parameters.iter().any(|(name, _)| name == "password");
+        for (name, value) in parameters {
+            match &*name {
+                name if IGNORED.contains(&name) => {}
+                name if !PARAMETERS.contains(&name) => {
+                    return Err(unknown_parameter(name, &PARAMETERS, may_be_secret));
+                }
+                name if value.contains('\0') => return Err(wrong(&format!("{name} contains %00"))),
+                _ if value.is_empty() => {}
+                "host" => names = value,
+                "port" => ports = Some(value),
+                name => location.set(name, value)?,
+            }
+        }
+        // `host` replaces the hosts before the path, but not their only port
+        let port = split_port(authority).1.filter(|_| !authority.contains(','));
+        location.hosts = hosts(&names, ports.as_deref().or(port))?;
+        Ok(location)
+    }
+
+    fn set(&mut self, name: &str, value: String) -> Result<(), ConfigError> {
+        match (name, &*value) {
+            ("user", _) => _ = self.login.user(value),
+            ("password", _) => _ = self.login.password(value),
+            ("dbname", _) => _ = self.login.dbname(value),
+            ("application_name", _) => _ = self.login.application_name(value),
+            ("options", _) => _ = self.login.options(value),
+            ("password_file", _) => self.password_file = Some(value),
+            ("sslrootcert", _) => self.tls.root = Some(value),
+            ("sslcert", _) => self.tls.certificate = Some(value),
+            ("sslkey", _) => self.tls.key = Some(value),
+            ("sslmode", mode) => self.tls.mode = Some(ssl_mode(mode)?),
+            ("channel_binding", "disable") => {
+                _ = self.login.channel_binding(ChannelBinding::Disable)
+            }
+            ("channel_binding", "prefer") => {}
+            ("channel_binding", "require") => {
+                _ = self.login.channel_binding(ChannelBinding::Require)
+            }
+            ("channel_binding", _) => {
+                return Err(wrong("channel_binding is disable, prefer or require"));
+            }
+            ("target_session_attrs", "any" | "read-write" | "primary") => {}
+            ("target_session_attrs", _) => {
+                return Err(wrong(
+                    "target_session_attrs is any, read-write or primary, because locks need the primary",
+                ));
+            }
+            ("connect_timeout", seconds) => match number(seconds, name)? {
+                seconds @ 1..=3_600 => self.connect_timeout = Duration::from_secs(seconds),
+                _ => return Err(wrong("connect_timeout is 1 to 3600 seconds")),
+            },
+            ("connections", count) => match number(count, name)? {
+                count @ 1..=24 => self.connections = count,
+                _ => return Err(wrong("connections is 1 to 24")),
+            },
+            ("listen", place) => self.listen = listen(place)?,
+            _ => return Err(unknown_parameter(name, &PARAMETERS, true)),
+        }
+        Ok(())
+    }
+}
+
+fn decoded(text: &str) -> Result<String, ConfigError> {
+    let text = percent_decode_str(text).decode_utf8().map(String::from);
+    text.map_err(|_shows_bytes| wrong("escapes aren't UTF-8; write a % in a password as %25"))
+}
+
+fn ssl_mode(mode: &str) -> Result<SslMode, ConfigError> {
+    Ok(match mode {
+        "disable" => SslMode::Disable,
+        "allow" => SslMode::Allow,
+        "prefer" => SslMode::Prefer,
+        "require" => SslMode::Require,
+        "verify-ca" => SslMode::VerifyCa,
+        "verify-full" => SslMode::VerifyFull,
+        _ => {
+            return Err(wrong(
+                "sslmode is disable, allow, prefer, require, verify-ca or verify-full",
+            ));
+        }
+    })
+}
+
+fn listen(place: &str) -> Result<Listen, ConfigError> {
+    let listen = match place {
+        "no" | "off" | "false" => Ok(Listen::Nowhere),
+        "yes" | "on" | "true" => Ok(Listen::LikeRequests),
+        url if url.contains("://") => Location::of_text(url).map(|url| Listen::Url(Box::new(url))),
+        names => hosts(names, None).map(Listen::At),
+    };
+    listen.map_err(|error| {
+        wrong(&format!(
+            "listen is no, host:5432, or an escaped URL; in it, {error}"
+        ))
+    })
+}
+
+/// An IPv6 address only has a port if it is in brackets.
+fn split_port(host: &str) -> (&str, Option<&str>) {
+    match host.rsplit_once(':') {
+        Some((name, port)) if name.ends_with(']') || !name.contains([':', '[']) => {
+            (name, Some(port))
+        }
+        _ => (host, None),
+    }
+}
+
+/// Reads `host:port,host`. `ports` is for the hosts without one: one port for all, or one for each.
+fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
+    let ports: Vec<_> = ports.map_or_else(Vec::new, |ports| ports.split(',').collect());
+    if ports.len() > 1 && ports.len() != names.split(',').count() {
+        return Err(wrong("port is one number, or one for each host"));
+    }
+    let host = |(place, text): (usize, &str)| {
+        let (name, port) = split_port(text);
+        let name = name.trim_start_matches('[').trim_end_matches(']');
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
+        let is_name = !name.is_empty() && name.chars().all(is_plain);
+        if !is_name && !name.starts_with('/') && name.parse::<std::net::Ipv6Addr>().is_err() {
+            return Err(wrong(&format!(
+                "host is missing or no host name; write {EXAMPLE}, or postgres:///database?host=/run/postgresql for a Unix socket"
+            )));
+        }
+        let port = port.or(ports.get(place).or(ports.first()).copied());
+        let port = port
+            .filter(|port| !port.is_empty())
+            .map_or(Ok(PORT), str::parse);
+        let port = port.ok().filter(|port| *port > 0);
+        let port = port.ok_or_else(|| {
+            wrong(&format!(
+                "port is a number from 1 to 65535; write {EXAMPLE}"
+            ))
+        })?;
+        let name = name.to_owned();
+        Ok(Host { name, port })
+    };
+    names.split(',').enumerate().map(host).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_are_written_as_for_libpq() {
+        for (url, expected) in [
+            ("postgres://a", "a:5432"),
+            ("postgresql://u:p@a:1,b,[::1]:3/db", "a:1 b:5432 [::1]:3"),
+            ("postgres://[::1]/db", "[::1]:5432"),
+            ("postgres:///db?host=a,::1&port=1,2", "a:1 [::1]:2"),
+            ("postgres://a:7/db?host=b", "b:7"),
+            ("postgres://u@:7/db?host=b", "b:7"),
+            (
+                "postgres://u@/db?host=/run/pg/&port=1",
+                "/run/pg/.s.PGSQL.1",
+            ),
+            ("postgres://%2Frun%2Fpg/db", "/run/pg/.s.PGSQL.5432"),
+        ] {
+            let hosts = Location::of_text(url).unwrap().hosts;
+            let hosts: Vec<_> = hosts.iter().map(Host::address).collect();
+            assert_eq!(hosts.join(" "), expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn the_login_is_decoded_and_parameters_override_it() {
+        let login = |url| Location::of_text(url).unwrap().login;
+        let one = login("postgres://u%40x:p%3A+%2F:q@a/d%20b?sslmode=&pgbouncer=true");
+        assert_eq!(
+            (one.get_user(), one.get_dbname()),
+            (Some("u@x"), Some("d b"))
+        );
+        assert_eq!(one.get_password().unwrap(), b"p:+/:q");
+        let other = login("postgres://u@a/db?user=v&dbname=other&application_name=pay");
+        assert_eq!(
+            (other.get_user(), other.get_dbname()),
+            (Some("v"), Some("other"))
+        );
+        assert_eq!(
+            (other.get_password(), other.get_application_name()),
+            (None, Some("pay"))
+        );
+    }
+
+    #[test]
+    fn a_wrong_url_is_refused_with_the_cause_and_without_its_password() {
+        for (url, cause) in [
+            ("postgres://u:secret", "port is a number"),
+            ("postgres://u:secret@/db", "host is missing"),
+            ("postgres://u:secret@a,/db", "host is missing"),
+            ("postgres://u:secret@a:0", "port is a number"),
+            ("postgres://u:secret@a?port=1,2", "one for each host"),
+            ("postgres://u:1/secret@a", "%2F"),
+            ("postgres://u:secret%ff@a", "%25"),
+            ("postgres://u:secret%00@a", "%00"),
+            ("postgres://a?password=x&secret", "%26"),
+            ("postgres://u:secret@a?ssl_mode=require", "\"ssl_mode\""),
+            ("postgres://u:secret@a?sslmode=on", "verify-full"),
+            ("postgres://u:secret@a?connections=0", "1 to 24"),
+            ("postgres://u:secret@a?connect_timeout=soon", "is a number"),
+            (
+                "postgres://u:secret@a?target_session_attrs=standby",
+                "need the primary",
+            ),
+            ("postgres://a?listen=u:secret%40b", "listen is no"),
+            ("postgres://a?listen=mysql://u:secret%40b", "listen is no"),
+        ] {
+            let message = Location::of_text(url).err().unwrap().to_string();
+            assert!(
+                message.contains(cause) && !message.contains("secret"),
+                "{url}: {message}"
+            );
+        }
+    }
+}
