@@ -77,7 +77,7 @@ impl Server {
         let settings = format!(
             "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
              auth_type = trust\nauth_file = roles\npool_mode = transaction\nserver_round_robin = 1\nmax_client_conn = 500\n\
-             ignore_startup_parameters = extra_float_digits\n",
+             server_login_retry = 0.1\nignore_startup_parameters = extra_float_digits\n",
             postgres.port
         );
         let roles: Vec<_> = (roles.iter().map(|role| format!("\"{role}\" \"\"\n"))).collect();
@@ -102,6 +102,12 @@ impl Server {
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    /// The folder with its files.
+    #[must_use]
+    pub fn folder(&self) -> &Path {
+        &self.folder
     }
 
     /// Stops the server without an orderly shutdown. Its files stay.
@@ -161,7 +167,7 @@ impl Server {
             line: Vec::new(),
             supervisor: None,
         };
-        if is_root {
+        if is_root && user_outside().is_none() {
             server.user = Some((id_of_nobody("-u")?, id_of_nobody("-g")?));
             server.hand_over(&server.folder)?;
         }
@@ -173,8 +179,14 @@ impl Server {
         chown(path, user, group)
     }
 
-    fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new(program);
+    /// Runs a program in its folder, as its user.
+    pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(&program);
+        if let Some(user) = user_outside() {
+            command = Command::new("unshare");
+            command.args(["--user", &format!("--map-user={user}"), "--map-group=1"]);
+            command.arg(program);
+        }
         command.current_dir(&self.folder);
         if let Some((user, group)) = self.user {
             command.uid(user).gid(group);
@@ -211,6 +223,15 @@ impl Drop for Server {
     }
 }
 
+/// The ordinary user who runs this process, if it is only called root in a user namespace without other users.
+fn user_outside() -> Option<u32> {
+    let map = fs::read_to_string("/proc/self/uid_map").ok()?;
+    let ["0", user, "1"] = map.split_whitespace().collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    user.parse().ok().filter(|user| *user != 0)
+}
+
 fn id_of_nobody(which: &str) -> io::Result<u32> {
     let id = Command::new("id").args([which, "nobody"]).output()?.stdout;
     let id = String::from_utf8_lossy(&id).trim().parse();
@@ -218,7 +239,7 @@ fn id_of_nobody(which: &str) -> io::Result<u32> {
 }
 
 /// Looks on the `PATH`, and where Debian puts programs that only a service runs.
-fn program(name: &str, package: &str) -> io::Result<PathBuf> {
+pub(crate) fn program(name: &str, package: &str) -> io::Result<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
     let mut versions: Vec<_> = versions.flatten().map(|entry| entry.path()).collect();
     versions.sort();

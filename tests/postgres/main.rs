@@ -1,4 +1,4 @@
-//! `transaction` on a real PostgreSQL, directly and through PgBouncer.
+//! `transaction` and the storage `postgres://` on a real PostgreSQL, directly and through PgBouncer.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 
@@ -6,6 +6,7 @@
 mod bank;
 
 mod attribute;
+mod backend;
 mod chaos;
 mod commits;
 mod endings;

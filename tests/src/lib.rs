@@ -5,6 +5,7 @@
 //! | [`server`] | `redis-server` processes: start, kill, pause, restart on the same port; the commands that it executed |
 //! | [`masters`] | several of them as a quorum |
 //! | [`topology`] | servers with replicas: Sentinel, Cluster |
+//! | [`postgres`] | PostgreSQL servers with the schema, replicas, and PgBouncer |
 //! | [`fault`] | a proxy between client and server: delay, cut, black-hole, lose one reply |
 //! | [`process`] | other processes that take locks |
 //! | [`register`] | a server without faults, where functions record that they entered and left |
@@ -32,6 +33,7 @@ pub mod logs;
 pub mod masters;
 pub mod memory;
 pub mod meters;
+pub mod postgres;
 pub mod process;
 pub mod register;
 pub mod rival;

@@ -65,10 +65,14 @@ impl Verb {
     /// The kind of a request. `None` if the lock didn't send it.
     #[must_use]
     pub fn of(request: &Request) -> Option<Self> {
-        if request.is_script() {
-            Self::of_arguments(&request.arguments())
-        } else {
-            None
+        match request.function() {
+            Some("acquire") => Some(Self::Acquire),
+            Some("heartbeat") => Some(Self::Heartbeat),
+            Some("renew") => Some(Self::Renew),
+            // also for withdrawals
+            Some("release") => Some(Self::Release),
+            None if request.is_script() => Self::of_arguments(&request.arguments()),
+            Some(_) | None => None,
         }
     }
 

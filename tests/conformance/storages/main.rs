@@ -8,6 +8,7 @@
 mod cluster;
 mod custom;
 mod memory;
+mod postgres;
 mod processes;
 mod quorum;
 mod redis;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -10,10 +10,10 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::Request;
 use super::resp::{first_message, first_word};
 use super::rewrite::replace;
 use super::rules::{Armed, Close, Flow, Rules, TrapTarget};
+use super::{Request, postgres};
 
 const HOST: &[u8] = b"127.0.0.1";
 
@@ -85,15 +85,26 @@ async fn transfer(
     let up = Pump::new(from_client, to_server, rules.clone(), at_accept, |rules| {
         rules.to_server
     });
+    let protocol = Arc::clone(&up.protocol);
     let mut down = Pump::new(from_server, to_client, rules.clone(), at_accept, |rules| {
         rules.to_client
     });
-    down.from_client = false;
+    (down.from_client, down.protocol) = (false, Arc::clone(&protocol));
+    let is_postgres = || protocol.get() == Some(&Protocol::Postgres);
     tokio::select! {
-        end = up.run(|message, _| waiting.lock().unwrap_or_else(PoisonError::into_inner).request(message, traps)) => end,
-        end = down.run(|message, rules| waiting.lock().unwrap_or_else(PoisonError::into_inner).reply(message, rules)) => end,
+        end = up.run(|message, _| waiting.lock().unwrap_or_else(PoisonError::into_inner).request(message, is_postgres(), traps)) => end,
+        end = down.run(|message, rules| waiting.lock().unwrap_or_else(PoisonError::into_inner).reply(message, is_postgres(), rules)) => end,
     }
     .unwrap_or(Close::Reset)
+}
+
+/// What the client speaks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Redis,
+    Postgres,
+    /// PostgreSQL's, with TLS.
+    Unreadable,
 }
 
 /// What happens to a message.
@@ -114,8 +125,12 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn request(&mut self, message: &[u8], traps: &Traps) -> Action {
-        let request = Request::parse(message);
+    fn request(&mut self, message: &[u8], is_postgres: bool, traps: &Traps) -> Action {
+        let request = match is_postgres.then(|| postgres::statement(message)) {
+            None => Request::parse(message),
+            Some(Some(statement)) => Request::sql(statement),
+            Some(None) => return Action::Forward,
+        };
         if request.is("HELLO") {
             self.resp3 = request.has("3");
         }
@@ -163,9 +178,17 @@ impl Waiting {
         }
     }
 
-    fn reply(&mut self, message: &[u8], rules: &Rules) -> Action {
+    fn reply(&mut self, message: &[u8], is_postgres: bool, rules: &Rules) -> Action {
+        if is_postgres && !postgres::ends_a_reply(message) {
+            let is_lost = rules.drop_messages && postgres::is_handoff(message);
+            return if is_lost {
+                Action::Drop
+            } else {
+                Action::Forward
+            };
+        }
         let push = message.first() == Some(&b'>');
-        let word = if push || !self.resp3 {
+        let word = if !is_postgres && (push || !self.resp3) {
             first_word(message)
         } else {
             Vec::new()
@@ -203,6 +226,8 @@ struct Pump<'a> {
     opaque: bool,
     /// Carries what the client sends.
     from_client: bool,
+    /// Shared by both directions, and known after the client's first bytes.
+    protocol: Arc<OnceLock<Protocol>>,
 }
 
 impl<'a> Pump<'a> {
@@ -223,6 +248,7 @@ impl<'a> Pump<'a> {
             travelling: VecDeque::new(),
             opaque: false,
             from_client: true,
+            protocol: Arc::default(),
         }
     }
 
@@ -285,6 +311,20 @@ impl<'a> Pump<'a> {
         judge: &mut impl FnMut(&[u8], &Rules) -> Action,
     ) -> Option<Close> {
         let due = Instant::now() + rules.delay;
+        let protocol = *self
+            .protocol
+            .get_or_init(|| match postgres::is_spoken(&self.part) {
+                true if postgres::first_message(&self.part).is_err() => Protocol::Unreadable,
+                true => Protocol::Postgres,
+                false => Protocol::Redis,
+            });
+        self.opaque |= protocol == Protocol::Unreadable;
+        let is_postgres = protocol == Protocol::Postgres;
+        let first_message = if is_postgres {
+            postgres::first_message
+        } else {
+            first_message
+        };
         while !self.part.is_empty() && !self.opaque {
             match first_message(&self.part) {
                 Ok(None) => return None,
@@ -297,7 +337,13 @@ impl<'a> Pump<'a> {
                         replace(&mut message, &rules.words);
                     }
                     match judge(&message, rules) {
-                        Action::Forward => self.travelling.push_back((due, message)),
+                        Action::Forward => match self.travelling.back_mut() {
+                            // one request or reply consists of several messages
+                            Some((at, earlier)) if is_postgres && *at == due => {
+                                earlier.extend(message)
+                            }
+                            _ => self.travelling.push_back((due, message)),
+                        },
                         Action::Drop => {}
                         Action::Replace(other) => {
                             self.travelling.push_back((due, other.to_vec()));

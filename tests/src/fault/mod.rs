@@ -3,6 +3,7 @@
 mod backend;
 mod connection;
 mod firewall;
+mod postgres;
 mod proxy;
 mod resp;
 mod rewrite;

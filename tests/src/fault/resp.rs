@@ -81,6 +81,24 @@ impl Request {
         }
     }
 
+    /// A statement of PostgreSQL, as the command `SQL`.
+    pub(crate) fn sql(statement: &[u8]) -> Self {
+        Self(vec![b"SQL".to_vec(), statement.to_vec()])
+    }
+
+    /// The function of the schema that this statement of PostgreSQL calls for a batch of requests.
+    #[must_use]
+    pub fn function(&self) -> Option<&str> {
+        let statement = self.0.get(1).filter(|_| self.is("SQL"))?;
+        let call = statement
+            .utf8_chunks()
+            .next()?
+            .valid()
+            .split_once("* FROM lockruntime.")?
+            .1;
+        Some(call.split_once('(')?.0)
+    }
+
     /// Whether this is the command with this name, in upper or lower case.
     #[must_use]
     pub fn is(&self, name: &str) -> bool {
@@ -89,10 +107,10 @@ impl Request {
             .is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()))
     }
 
-    /// Whether this runs a script.
+    /// Whether this runs a script, or a function in PostgreSQL.
     #[must_use]
     pub fn is_script(&self) -> bool {
-        self.is("EVALSHA") || self.is("EVAL")
+        self.is("EVALSHA") || self.is("EVAL") || self.function().is_some()
     }
 
     /// Whether one of the arguments is this text.

@@ -1,0 +1,155 @@
+//! What survives a crash of the server, and a failover.
+
+use lockruntime::backend::{
+    AcquireRequest, Acquired, AttemptEnd, Notifier, ProcessId, ReleaseRequest, Released,
+    RenewRequest, Replies, StoredResult,
+};
+use lockruntime::{BackendErrorKind, OwnerToken};
+use tests::postgres::{DATABASE, PostgresServer, url};
+use tests::timing;
+
+use super::{LONG, assert_says, assert_works, builder, manager, refusal, waiter};
+
+const ROWS: &str = "
+    SELECT h::text FROM lockruntime.holders h UNION ALL SELECT r::text FROM lockruntime.results r UNION ALL
+    SELECT m::text FROM lockruntime.marks m ORDER BY 1";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_reply_that_lets_a_function_start_or_go_on_survives_a_crash() {
+    // nothing but the commit itself writes the log in time, and by default no commit does
+    let mut server = PostgresServer::start(&["wal_writer_delay=10s", "synchronous_commit=off"]);
+    let backend = lockruntime::backend_from_url(&url(&server.address(), DATABASE)).unwrap();
+    tokio::spawn(backend.run("channel", Notifier::new(|_| {})));
+    server.sql("postgres").run("CHECKPOINT");
+    let mut before = Vec::new();
+    let mut survives = async |what: &str| {
+        let rows = server.sql(DATABASE).run(ROWS);
+        assert_ne!(rows, before, "{what} changes nothing");
+        server.crash();
+        server.restart();
+        before = server.sql(DATABASE).run(ROWS);
+        assert_eq!(before, rows, "{what} is lost");
+        // the next request must not meet a connection that the crash has broken
+        let all =
+            "(SELECT count(*) FROM pg_stat_activity WHERE application_name = 'lockruntime') = 6";
+        server.sql(DATABASE).until(all);
+        timing::until_async("it has reconnected", || async {
+            backend.snapshot("").await.is_ok()
+        })
+        .await;
+    };
+    let (process, other) = (ProcessId::random(), ProcessId::random());
+    let [mut first, second, third] = [process, process, other].map(|process| {
+        let mut ticket = AcquireRequest::new("key", OwnerToken::new(process), "channel");
+        (ticket.lease, ticket.presence_timeout, ticket.valid) = (LONG * 10, LONG * 10, LONG);
+        ticket
+    });
+    let acquire =
+        async |ticket: &AcquireRequest| backend.acquire(ticket.clone()).await.outcome.unwrap();
+    let release = async |request| backend.release(request).await.unwrap();
+
+    first.mark = Some(LONG * 10);
+    let Acquired::Held { token, .. } = acquire(&first).await else {
+        panic!("the lock is free");
+    };
+    survives("a grant with its mark").await;
+    backend
+        .renew(
+            vec![RenewRequest::of(&first, token)],
+            Replies::new(|_, _| {}),
+        )
+        .await;
+    survives("a renewal").await;
+    acquire(&second).await;
+    acquire(&third).await;
+    assert!(matches!(
+        release(ReleaseRequest::of(&first)).await,
+        Released::HandedOffHere(_)
+    ));
+    survives("a handoff within the process").await;
+    assert_eq!(
+        release(ReleaseRequest::of(&second)).await,
+        Released::HandedOff
+    );
+    assert!(matches!(acquire(&third).await, Acquired::Held { .. }));
+    survives("a handoff that its ticket has found").await;
+    let mut request = ReleaseRequest::of(&third);
+    request.keep = Some(LONG * 10);
+    assert_eq!(release(request.clone()).await, Released::Kept);
+    survives("min_hold").await;
+    (request.keep, request.attempt) = (None, Some(AttemptEnd::Succeeded));
+    request.result = Some(StoredResult::new(b"paid", LONG * 10));
+    assert_eq!(release(request).await, Released::Free);
+    survives("a result").await;
+    assert!(backend.result("key", true).await.unwrap().is_some());
+    survives("forgetting").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn locks_follow_a_promoted_synchronous_replica() {
+    let mut primary = PostgresServer::start(&[]);
+    let replica = primary.replica();
+    let refused = refusal(builder(&url(&replica.address(), DATABASE))).await;
+    assert_says(
+        &refused,
+        BackendErrorKind::ReadOnly,
+        "give the address of the primary",
+    );
+
+    let both = url(
+        &format!("{},{}", replica.address(), primary.address()),
+        DATABASE,
+    );
+    let (holder, other) = (manager(&both), manager(&both));
+    let guard = holder.lock("boleto:42").acquire().await.unwrap();
+    let token = guard.fencing_token();
+    let next = waiter(&other, "boleto:42").await;
+    primary.commit_durably();
+    primary.crash();
+    replica.promote();
+    timing::soon("it renews", guard.extend(LONG * 2))
+        .await
+        .unwrap();
+    assert!(!next.is_finished());
+    guard.release().await.unwrap();
+    let next = timing::soon("the next gets the lock", next).await.unwrap();
+    assert!(next.fencing_token() > token);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() {
+    let server = PostgresServer::start(&[]);
+    let url = format!(
+        "{}&connections=1&listen=no",
+        url(&server.address(), DATABASE)
+    );
+    let locks = builder(&url)
+        .wait(timing::millis(100))
+        .release_timeout(timing::millis(100));
+    let locks = locks.build().unwrap();
+    server.set("synchronous_standby_names", "absent");
+    let mut sql = server.sql("postgres");
+    // the setting counts when the checkpointer has read it
+    sql.run("CHECKPOINT");
+    let hangs = async {
+        for key in 0.. {
+            let error = locks
+                .lock(&format!("boleto:{key}"))
+                .acquire()
+                .await
+                .unwrap_err();
+            if error.to_string().contains("synchronous replicas") {
+                return;
+            }
+        }
+    };
+    tokio::time::timeout(LONG, hangs).await.unwrap();
+    let hanging: u32 = sql.value(
+        "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'app'",
+    );
+    assert!((1..=2).contains(&hanging), "{hanging}");
+    server.set("synchronous_standby_names", "");
+    assert_works(&manager(&url)).await;
+    let works = || async { locks.lock("later").run(async {}).await.is_ok() };
+    timing::until_async("the manager recovers", works).await;
+}

@@ -1,0 +1,258 @@
+//! TLS, passwords that change, and Unix sockets, on a server of their own.
+
+use std::sync::{Arc, LazyLock, Mutex};
+
+use lockruntime::BackendErrorKind::{Permission, Tls};
+use lockruntime::{Credentials, LockManager, TlsSettings};
+use tests::postgres::{DATABASE, PostgresServer, url};
+use tests::server::Certificates;
+use tests::{logs, timing};
+
+use super::{LONG, SERVER, assert_says, assert_works, builder, manager, refusal};
+
+const RULES: &str = "
+    local     all all                    trust
+    hostssl   all encrypted 127.0.0.1/32 trust
+    hostnossl all plain     127.0.0.1/32 trust
+    hostssl   all client    127.0.0.1/32 cert
+    host      all postgres  127.0.0.1/32 trust
+    host      all +word     127.0.0.1/32 scram-sha-256
+    host      all anyhow    127.0.0.1/32 trust";
+
+/// Its certificate is for `localhost`, and not for its IP address.
+static SECURE: LazyLock<(PostgresServer, Certificates)> = LazyLock::new(|| {
+    let mut server = PostgresServer::start(&["unix_socket_directories=."]);
+    let certificates = Certificates::for_addresses(server.folder(), &[]);
+    for (file, name) in [
+        ("server.crt", "server.pem"),
+        ("server.key", "server.key"),
+        ("ca.pem", "ca.pem"),
+    ] {
+        server.write(file, &certificates.text(name));
+    }
+    server.write("pg_hba.conf", RULES);
+    server.write("postgresql.auto.conf", "ssl = on\nssl_ca_file = 'ca.pem'\n");
+    for role in ["encrypted", "plain", "client", "word", "anyhow"] {
+        (server.sql(DATABASE)).run(&format!(
+            "CREATE ROLE {role} LOGIN IN ROLE app PASSWORD 'secret-0'"
+        ));
+    }
+    server.crash();
+    server.restart();
+    (server, certificates)
+});
+
+fn at(login: &str, host: &str, parameters: &str) -> String {
+    let port = SECURE.0.port();
+    format!("postgres://{login}@{host}:{port}/{DATABASE}?connections=1&listen=no&{parameters}")
+}
+
+fn end_connections(role: &str) {
+    let end = format!(
+        "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{role}'"
+    );
+    SECURE.0.sql(DATABASE).run(&end);
+}
+
+#[tokio::test]
+async fn each_sslmode_encrypts_as_in_libpq() {
+    let (server, certificates) = &*SECURE;
+    let ca = format!("sslrootcert={}", certificates.file("ca.pem"));
+    let client = format!(
+        "sslcert={}&sslkey={}",
+        certificates.file("client.pem"),
+        certificates.file("client.key")
+    );
+    let cases = [
+        (at("anyhow", "127.0.0.1", "sslmode=disable"), "f"),
+        (at("anyhow", "127.0.0.1", "sslmode=allow"), "f"),
+        (at("encrypted", "127.0.0.1", "sslmode=allow"), "t"),
+        (at("anyhow", "127.0.0.1", ""), "t"),
+        (at("plain", "127.0.0.1", "sslmode=prefer"), "f"),
+        (at("anyhow", "127.0.0.1", "sslmode=require"), "t"),
+        (
+            at("anyhow", "127.0.0.1", &format!("sslmode=verify-ca&{ca}")),
+            "t",
+        ),
+        (
+            at("anyhow", "localhost", &format!("sslmode=verify-full&{ca}")),
+            "t",
+        ),
+        (at("client", "127.0.0.1", &client), "t"),
+        (
+            at(
+                "word:secret-0",
+                "127.0.0.1",
+                "sslmode=require&channel_binding=require",
+            ),
+            "t",
+        ),
+        (
+            at(
+                "anyhow",
+                "",
+                &format!("sslmode=require&host={}/data", server.folder().display()),
+            ),
+            "f",
+        ),
+    ];
+    for (number, (url, encrypted)) in cases.iter().enumerate() {
+        let locks = manager(&format!("{url}&application_name=case{number}"));
+        assert_works(&locks).await;
+        let seen = format!(
+            "SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = 'case{number}' AND query <> ''"
+        );
+        assert_eq!(server.sql(DATABASE).run(&seen), [*encrypted], "{url}");
+    }
+    let settings = TlsSettings::new().ca(certificates.text("ca.pem"));
+    assert_works(
+        &builder(&at("encrypted", "localhost", ""))
+            .tls(settings)
+            .build()
+            .unwrap(),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_server_that_is_not_trusted_is_refused() {
+    let (server, certificates) = &*SECURE;
+    let folder = server.folder().join("other");
+    std::fs::create_dir(&folder).unwrap();
+    let [ca, other] = [certificates, &Certificates::new(&folder)]
+        .map(|of| format!("sslrootcert={}", of.file("ca.pem")));
+    for (url, words) in [
+        (
+            at("anyhow", "127.0.0.1", &format!("sslmode=verify-full&{ca}")),
+            "not valid for name",
+        ),
+        (
+            at("anyhow", "localhost", &format!("sslmode=verify-ca&{other}")),
+            "UnknownIssuer",
+        ),
+        (
+            at("anyhow", "localhost", &format!("sslmode=require&{other}")),
+            "UnknownIssuer",
+        ),
+        (at("anyhow", "localhost", &other), "UnknownIssuer"),
+        (
+            format!("{}&sslmode=require", url(&SERVER.address(), DATABASE)),
+            "the server has no TLS",
+        ),
+    ] {
+        assert_says(&refusal(builder(&url)).await, Tls, words);
+    }
+    let settings = TlsSettings::new().ca(certificates.text("ca.pem"));
+    let refused = refusal(builder(&at("anyhow", "127.0.0.1", "")).tls(settings)).await;
+    assert_says(&refused, Tls, "not valid for name");
+
+    for (parameters, words) in [
+        ("sslmode=verify-ca", "sslrootcert=/path/ca.pem"),
+        (
+            "sslmode=require&sslrootcert=system",
+            "use sslmode=verify-full",
+        ),
+        ("sslrootcert=/no/such.pem", "the file of sslrootcert"),
+        ("sslcert=/a.pem", "both sslcert and sslkey"),
+    ] {
+        let error = LockManager::from_url(&at("anyhow", "localhost", parameters)).unwrap_err();
+        assert!(error.to_string().contains(words), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_login_shows_no_password() {
+    for (login, parameters, words) in [
+        ("word:secret-wrong", "", "password authentication failed"),
+        ("word", "", "password missing"),
+        (
+            "word:secret-0",
+            "sslmode=disable&channel_binding=require",
+            "channel binding",
+        ),
+        ("encrypted:secret-0", "sslmode=disable", "pg_hba.conf"),
+    ] {
+        assert_says(
+            &refusal(builder(&at(login, "127.0.0.1", parameters))).await,
+            Permission,
+            words,
+        );
+    }
+    let address = SECURE.0.address();
+    let outages = [
+        logs::outages_of(&address),
+        logs::warnings_about(&[&address]),
+    ]
+    .concat()
+    .concat();
+    assert!(
+        outages.contains("authentication failed") && !outages.contains("secret"),
+        "{outages}"
+    );
+}
+
+#[tokio::test]
+async fn a_held_lock_outlives_a_new_password_in_a_file_or_from_a_function() {
+    let mut sql = SECURE.0.sql(DATABASE);
+    sql.run("CREATE ROLE rotated LOGIN IN ROLE word PASSWORD 'secret-1'");
+    let file = SECURE.0.folder().join("password");
+    std::fs::write(&file, "secret-1\n").unwrap();
+    let of_file = manager(&at(
+        "rotated",
+        "127.0.0.1",
+        &format!("password_file={}", file.display()),
+    ));
+    let current = Arc::new(Mutex::new("secret-1"));
+    let read = Arc::clone(&current);
+    let supply = async move || Ok::<_, String>(Credentials::new("rotated", *read.lock().unwrap()));
+    let of_function = builder(&at("other", "127.0.0.1", ""))
+        .credentials(supply)
+        .build()
+        .unwrap();
+    let guards = [
+        of_file.lock("of the file").acquire().await.unwrap(),
+        of_function.lock("of the function").acquire().await.unwrap(),
+    ];
+    sql.run("ALTER ROLE rotated PASSWORD 'secret-2'");
+    end_connections("rotated");
+    std::fs::write(&file, "secret-2\n").unwrap();
+    *current.lock().unwrap() = "secret-2";
+    for guard in guards {
+        timing::soon("it renews", guard.extend(LONG * 2))
+            .await
+            .unwrap();
+        guard.release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn connections_move_to_a_new_user_before_the_old_one_is_dropped() {
+    let mut sql = SECURE.0.sql(DATABASE);
+    for role in ["monday", "tuesday"] {
+        sql.run(&format!(
+            "CREATE ROLE {role} LOGIN IN ROLE word PASSWORD 'secret-0'"
+        ));
+    }
+    let current = Arc::new(Mutex::new("monday"));
+    let read = Arc::clone(&current);
+    let supply = async move || {
+        let credentials = Credentials::new(*read.lock().unwrap(), "secret-0");
+        Ok::<_, String>(credentials.valid_for(timing::millis(2_000)))
+    };
+    let locks = builder(&at("", "127.0.0.1", ""))
+        .credentials(supply)
+        .build()
+        .unwrap();
+    let guard = locks.lock("of two users").acquire().await.unwrap();
+    *current.lock().unwrap() = "tuesday";
+    let moves = async {
+        while sql.value::<u32>("SELECT count(*) FROM pg_stat_activity WHERE usename = 'monday'") > 0
+        {
+            assert_works(&locks).await;
+            timing::pass(timing::millis(50)).await;
+        }
+    };
+    timing::soon("the old user has no connection", moves).await;
+    sql.run("DROP ROLE monday");
+    guard.release().await.unwrap();
+}

@@ -1,0 +1,98 @@
+//! The storage `postgres://`, beyond the conformance suite. Tests share one server, and each has a database or a role of its own.
+
+mod connections;
+mod crashes;
+mod errors;
+mod logins;
+mod operating;
+mod tables;
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use lockruntime::{BackendError, BackendErrorKind, LockGuard, LockManager, LockManagerBuilder};
+use tests::postgres::{Pooler, PostgresServer, ROLE, Sql, url};
+use tests::{logs, timing};
+use tokio::task::JoinHandle;
+
+/// Longer than any test.
+const LONG: Duration = Duration::from_secs(60);
+
+/// They stop when this process ends.
+static SERVER: LazyLock<PostgresServer> = LazyLock::new(|| PostgresServer::start(&[]));
+static POOLER: LazyLock<Pooler> = LazyLock::new(|| SERVER.pooler(&[ROLE, "postgres", "strict"]));
+
+/// Creates a database with the schema. Returns its lock URL, and a connection of the superuser.
+fn database(name: &str) -> (String, Sql) {
+    SERVER.create(name);
+    (url(&SERVER.address(), name), SERVER.sql(name))
+}
+
+/// None of its times runs out on a slow machine.
+fn builder(url: &str) -> LockManagerBuilder {
+    logs::listen();
+    let builder = LockManager::builder().url(url).lease(LONG).wait(LONG);
+    (builder.presence_timeout(LONG).claim_timeout(LONG)).release_timeout(LONG)
+}
+
+fn manager(url: &str) -> LockManager {
+    builder(url).build().unwrap()
+}
+
+async fn assert_works(locks: &LockManager) {
+    let key = format!("works:{}", rand::random::<u64>());
+    let guard = locks.lock(&key).acquire().await.unwrap();
+    guard.release().await.unwrap();
+}
+
+/// Starts a call, and waits until it is in the queue.
+async fn waiter(locks: &LockManager, key: &'static str) -> JoinHandle<LockGuard> {
+    let own = locks.clone();
+    let waiter = tokio::spawn(async move { own.lock(key).acquire().await.unwrap() });
+    let waits = || async {
+        locks
+            .snapshot(key)
+            .await
+            .is_ok_and(|seen| !seen.waiting.is_empty())
+    };
+    timing::until_async("it waits", waits).await;
+    waiter
+}
+
+/// The kind and the text of the error that calls get. It has the server's address.
+async fn refusal(builder: LockManagerBuilder) -> (BackendErrorKind, String) {
+    let locks = builder
+        .release_timeout(Duration::from_secs(1))
+        .build()
+        .unwrap();
+    let ask = async {
+        loop {
+            let error = locks.lock("refused").try_acquire().await.unwrap_err();
+            let cause = std::error::Error::source(&error)
+                .and_then(|cause| cause.downcast_ref::<BackendError>());
+            let kind = cause.unwrap_or_else(|| panic!("{error:?}")).kind();
+            // on a slow machine, a call can end before the server has refused
+            if kind != BackendErrorKind::Timeout {
+                assert!(error.to_string().contains("PostgreSQL at "), "{error}");
+                assert!(
+                    !format!("{error:?} {locks:?}").contains("secret"),
+                    "{error:?}"
+                );
+                return (kind, error.to_string());
+            }
+        }
+    };
+    timing::soon("the server refuses", ask).await
+}
+
+#[track_caller]
+fn assert_says(
+    (kind, message): &(BackendErrorKind, String),
+    expected: BackendErrorKind,
+    words: &str,
+) {
+    assert!(
+        *kind == expected && message.contains(words),
+        "{kind:?}: {message}"
+    );
+}
