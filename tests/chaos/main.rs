@@ -56,6 +56,12 @@ fn promises_hold_in_a_cluster() {
     promises_hold_in_parallel("cluster", "40");
 }
 
+#[test]
+#[ignore = "long"]
+fn promises_hold_on_postgres() {
+    promises_hold("postgres", "60");
+}
+
 /// The control run: the same work without locks overlaps and loses updates, and the same judge sees it.
 #[test]
 fn without_locks_the_judge_finds_overlaps() {

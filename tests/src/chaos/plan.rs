@@ -94,6 +94,10 @@ pub enum Kind {
     /// The host name leads to the replica from now on, which becomes the master. The old master becomes its replica, and keeps its
     /// connections.
     NameMoved,
+    /// The synchronous replica is paused, so durable commits hang.
+    ReplicaPaused,
+    /// `kill -9` of PgBouncer, which is started again.
+    PoolerRestarted,
     /// Slots move to another master, and back.
     SlotsMoved,
     /// A failover that wasn't planned. It follows from another fault, or the sentinels were paused and took a working master for dead.
@@ -197,8 +201,9 @@ impl Kind {
             | Self::ClientsRefused
             | Self::Forgotten
             | Self::ServerFull => (200, 700),
-            Self::ServerRestarted | Self::ServerRestartedEmpty => (0, 800),
+            Self::ServerRestarted | Self::ServerRestartedEmpty | Self::PoolerRestarted => (0, 800),
             Self::ServerPaused
+            | Self::ReplicaPaused
             | Self::Failover
             | Self::MinorityPaused
             | Self::MajorityPaused

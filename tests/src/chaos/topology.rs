@@ -16,6 +16,8 @@ pub enum Topology {
     Sentinel,
     /// Three masters, each with a replica.
     Cluster,
+    /// PostgreSQL with a synchronous replica, and PgBouncer.
+    Postgres,
 }
 
 const OF_ONE_SERVER: [Kind; 13] = [
@@ -93,14 +95,27 @@ const OF_A_CLUSTER: [Kind; 11] = [
     Kind::PasswordRotated,
 ];
 
+const OF_POSTGRES: [Kind; 9] = [
+    Kind::ServerRestarted,
+    Kind::ServerPaused,
+    Kind::ReplicaPaused,
+    Kind::MasterReplaced,
+    Kind::MasterFrozen,
+    Kind::PoolerRestarted,
+    Kind::ClientsKilled,
+    Kind::SubscribersKilled,
+    Kind::ClientsRefused,
+];
+
 impl Topology {
     /// All of them.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Standalone,
         Self::Managed,
         Self::Quorum,
         Self::Sentinel,
         Self::Cluster,
+        Self::Postgres,
     ];
 
     /// Its name in arguments and files.
@@ -112,6 +127,7 @@ impl Topology {
             Self::Quorum => "quorum",
             Self::Sentinel => "sentinel",
             Self::Cluster => "cluster",
+            Self::Postgres => "postgres",
         }
     }
 
@@ -138,6 +154,7 @@ impl Topology {
             Self::Quorum => &OF_A_QUORUM,
             Self::Sentinel => &OF_SENTINELS,
             Self::Cluster => &OF_A_CLUSTER,
+            Self::Postgres => &OF_POSTGRES,
         }
     }
 
@@ -145,7 +162,9 @@ impl Topology {
     #[must_use]
     pub fn rare(self) -> &'static [Kind] {
         match self {
-            Self::Standalone | Self::Managed | Self::Sentinel | Self::Cluster => &[],
+            Self::Standalone | Self::Managed | Self::Sentinel | Self::Cluster | Self::Postgres => {
+                &[]
+            }
             Self::Quorum => &[Kind::ServerRestartedEmpty, Kind::DataFlushed],
         }
     }
@@ -163,7 +182,7 @@ impl Topology {
     pub fn attempts_for_a_free_lock(self) -> u8 {
         match self {
             Self::Quorum => 2,
-            Self::Standalone | Self::Managed | Self::Sentinel | Self::Cluster => 1,
+            Self::Standalone | Self::Managed | Self::Sentinel | Self::Cluster | Self::Postgres => 1,
         }
     }
 
@@ -171,7 +190,7 @@ impl Topology {
     /// single server sees all arrivals.
     #[must_use]
     pub fn keeps_order(self) -> bool {
-        self == Self::Standalone
+        matches!(self, Self::Standalone | Self::Postgres)
     }
 
     /// Whether the server may have lost the lock after this fault, or ended it early. Then the old holder and a new one may run at the same
@@ -188,6 +207,8 @@ impl Topology {
             ),
             // the replica has caught up before it becomes the master
             Self::Managed => false,
+            // each grant is on the disk and on the replica before its reply
+            Self::Postgres => false,
             Self::Quorum => kind == Kind::ServerClockForward,
             // a replica may lack its master's latest writes
             Self::Sentinel | Self::Cluster => matches!(

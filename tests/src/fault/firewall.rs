@@ -22,15 +22,22 @@ pub enum Lost {
 
 /// Starts this program again in its own network namespace. Returns if the machine doesn't allow that.
 ///
-/// Needs Linux, `unshare` (util-linux), `ip` (iproute2), `nft` (nftables), and the right to create a user namespace.
+/// Needs Linux, `unshare` (util-linux), `ip` (iproute2), `nft` (nftables), and the right to create a user namespace, or as root a network
+/// namespace.
 pub fn enter_own_network() {
     if std::env::var_os(INSIDE).is_some() {
         return;
     }
+    // root needs no user namespace, and couldn't start PostgreSQL as another user in one
+    let users: &[&str] = if rustix::process::geteuid().is_root() {
+        &[]
+    } else {
+        &["--user", "--map-root-user"]
+    };
     let inside = |command: &str| {
         let mut unshare = Command::new("unshare");
         let script = format!("ip link set lo up && {command}");
-        unshare.args(["--user", "--map-root-user", "--net", "sh", "-c", &script]);
+        unshare.args(users).args(["--net", "sh", "-c", &script]);
         unshare
     };
     let allowed = inside("nft list ruleset")

@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     pub(crate) keep: bool,
 }
 
-const USAGE: &str = "give --topology standalone, managed, quorum, sentinel or cluster, --minutes N (such as 0.5) or --seconds N, --seed S, and optionally --only KIND,KIND, --workers N, \
+const USAGE: &str = "give --topology standalone, managed, quorum, sentinel, cluster or postgres, --minutes N (such as 0.5) or --seconds N, --seed S, and optionally --only KIND,KIND, --workers N, \
                      --unlocked, --folder F, --keep; or --replay FOLDER alone";
 
 /// Reads the arguments.

@@ -132,6 +132,7 @@ pub(crate) fn run(arguments: &Arguments) {
         });
     }
     outcome.extend(stage.masters().flat_map(left_behind));
+    outcome.extend(stage.end(folder));
     outcome.push(String::new());
     write("run.txt", run.text());
     write("outcome.txt", outcome.join("\n"));

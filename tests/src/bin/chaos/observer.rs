@@ -17,7 +17,7 @@ use tests::server::{Raw, Seen, follow};
 use tests::{RedisServer, timing, wire};
 
 use crate::nemesis::Record;
-use crate::stage::Stage;
+use crate::stage::{Probe, Stage};
 
 /// The longest time for a reply without faults, unless the machine is too busy.
 const SLOW: u64 = 40_000_000;
@@ -26,29 +26,35 @@ const SLOW: u64 = 40_000_000;
 const ELECTION: Duration = Duration::from_secs(5);
 
 /// Records when the server replies slowly, because a busy machine excuses some failures.
-fn record_stalls(address: &str, mut file: &File, stopped: &AtomicBool) {
+fn record_stalls(mut probe: Probe, mut file: &File, stopped: &AtomicBool) {
     let mut last = now();
     while !stopped.load(Ordering::Relaxed) {
-        let Ok(mut stream) = TcpStream::connect(address) else {
+        // a server that is paused replies when it continues
+        if !probe() {
             timing::block(Duration::from_millis(2));
             continue;
-        };
-        // a server that is paused replies when it continues
-        while stream.write_all(b"PING\r\n").is_ok() && matches!(stream.read(&mut [0; 7]), Ok(1..)) {
-            let this = now();
-            if this - last > SLOW {
-                // with one write, because several threads write to this file
-                let line = format!("{last} {this}\n");
-                file.write_all(line.as_bytes())
-                    .expect("the disk is not full");
-            }
-            if stopped.load(Ordering::Relaxed) {
-                return;
-            }
-            timing::block(Duration::from_millis(10));
-            last = this;
         }
+        let this = now();
+        if this - last > SLOW {
+            // with one write, because several threads write to this file
+            let line = format!("{last} {this}\n");
+            file.write_all(line.as_bytes())
+                .expect("the disk is not full");
+        }
+        timing::block(Duration::from_millis(10));
+        last = this;
     }
+}
+
+fn ping(server: &RedisServer) -> Probe {
+    let (address, mut open) = (server.address(), None);
+    Box::new(move || {
+        open = open.take().or_else(|| TcpStream::connect(&address).ok());
+        open.take_if(|stream| {
+            stream.write_all(b"PING\r\n").is_err() || !matches!(stream.read(&mut [0; 7]), Ok(1..))
+        });
+        open.is_some()
+    })
 }
 
 /// Records every failover, planned or not.
@@ -83,19 +89,20 @@ pub(crate) struct Observer {
 impl Observer {
     /// Starts to record the commands of one server, and the response times of all.
     pub(crate) fn start(stage: &dyn Stage, folder: &Path, record: Arc<Record>) -> Self {
-        let (watched, clock) = stage.watched();
-        let address = watched.address();
         let create = |name| File::create(folder.join(name)).expect("the run's folder is writable");
         let (mut file, mut grants) = (create("arrivals.txt"), create("grants.txt"));
         let stop = Arc::new(AtomicBool::new(false));
         let stalls = Arc::new(create("stalls.txt"));
-        let watch_stalls = |server: &RedisServer| {
-            let (address, stopped) = (server.address(), Arc::clone(&stop));
-            let file = Arc::clone(&stalls);
-            std::thread::spawn(move || record_stalls(&address, &file, &stopped))
+        let watch_stalls = |probe| {
+            let (file, stopped) = (Arc::clone(&stalls), Arc::clone(&stop));
+            std::thread::spawn(move || record_stalls(probe, &file, &stopped))
         };
-        let mut threads: Vec<_> = stage.servers().map(watch_stalls).collect();
-        let stopped = Arc::clone(&stop);
+        let probes = stage.servers().map(ping).chain(stage.probes());
+        let mut threads: Vec<_> = probes.map(watch_stalls).collect();
+        let Some((watched, clock)) = stage.watched() else {
+            return Self { stop, threads };
+        };
+        let (address, stopped) = (watched.address(), Arc::clone(&stop));
         let thread = std::thread::spawn(move || {
             let mut known = HashSet::new();
             let mut waiting: HashMap<String, u32> = HashMap::new();

@@ -73,8 +73,8 @@ impl Stage for Managed {
         self.roles().0.url_at(&proxy.address())
     }
 
-    fn watched(&self) -> (&RedisServer, Clock) {
-        (self.roles().0, Clock::of_the_machine())
+    fn watched(&self) -> Option<(&RedisServer, Clock)> {
+        Some((self.roles().0, Clock::of_the_machine()))
     }
 
     fn disturb(&mut self, planned: &Planned) -> (u64, u64) {

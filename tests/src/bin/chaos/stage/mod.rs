@@ -3,9 +3,12 @@
 mod cluster;
 mod managed;
 mod node;
+mod postgres;
 mod quorum;
 mod sentinel;
 mod standalone;
+
+use std::path::Path;
 
 use tests::RedisServer;
 use tests::chaos::plan::Planned;
@@ -17,13 +20,17 @@ use crate::clock::Clock;
 use cluster::Cluster;
 use managed::Managed;
 use node::Node;
+use postgres::Postgres;
 use quorum::Quorum;
 use sentinel::Sentinel;
 use standalone::Standalone;
 
+/// Sends a request, and returns whether it got a reply.
+pub(crate) type Probe = Box<dyn FnMut() -> bool + Send>;
+
 /// The servers of a run.
 pub(crate) trait Stage: Send {
-    /// All servers.
+    /// All Redis servers.
     fn servers(&self) -> Box<dyn Iterator<Item = &RedisServer> + '_>;
 
     /// The addresses for workers.
@@ -45,7 +52,12 @@ pub(crate) trait Stage: Send {
     fn url(&self, proxies: &[Proxy]) -> String;
 
     /// The server whose commands are recorded, and its clock.
-    fn watched(&self) -> (&RedisServer, Clock);
+    fn watched(&self) -> Option<(&RedisServer, Clock)>;
+
+    /// Requests that show whether other servers than Redis reply slowly.
+    fn probes(&self) -> Vec<Probe> {
+        Vec::new()
+    }
 
     /// The sentinels, if there are any.
     fn sentinels(&self) -> &[RedisServer] {
@@ -63,6 +75,11 @@ pub(crate) trait Stage: Send {
 
     /// Causes a fault. Returns when it began and ended.
     fn disturb(&mut self, planned: &Planned) -> (u64, u64);
+
+    /// For other servers than Redis: writes the arrivals and grants into the run's folder, and returns what is left on the servers.
+    fn end(&self, _folder: &Path) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Starts the servers. All that keep data have these settings, and more.
@@ -73,5 +90,6 @@ pub(crate) fn start(topology: Topology, settings: &Settings) -> Box<dyn Stage> {
         Topology::Quorum => Box::new(Quorum::start(settings)),
         Topology::Sentinel => Box::new(Sentinel::start(settings)),
         Topology::Cluster => Box::new(Cluster::start(settings)),
+        Topology::Postgres => Box::new(Postgres::start()),
     }
 }

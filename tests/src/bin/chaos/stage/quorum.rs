@@ -49,9 +49,9 @@ impl Stage for Quorum {
         masters::redlock("", &hosts)
     }
 
-    fn watched(&self) -> (&RedisServer, Clock) {
+    fn watched(&self) -> Option<(&RedisServer, Clock)> {
         let node = self.0.first().expect("there are five");
-        (&node.server, node.clock.clone())
+        Some((&node.server, node.clock.clone()))
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "all others hit one master")]

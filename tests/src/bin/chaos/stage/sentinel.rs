@@ -74,9 +74,9 @@ impl Stage for Sentinel {
         )
     }
 
-    fn watched(&self) -> (&RedisServer, Clock) {
+    fn watched(&self) -> Option<(&RedisServer, Clock)> {
         let first = self.0.servers().first().expect("there are three");
-        (first, Clock::of_the_machine())
+        Some((first, Clock::of_the_machine()))
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "all others hit the master")]

@@ -28,8 +28,8 @@ impl Stage for Standalone {
         urls.next().expect("there is a proxy for the server")
     }
 
-    fn watched(&self) -> (&RedisServer, Clock) {
-        (&self.0.server, self.0.clock.clone())
+    fn watched(&self) -> Option<(&RedisServer, Clock)> {
+        Some((&self.0.server, self.0.clock.clone()))
     }
 
     fn disturb(&mut self, planned: &Planned) -> (u64, u64) {
