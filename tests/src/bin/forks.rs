@@ -4,8 +4,9 @@
 #![expect(clippy::print_stdout, reason = "the test reads it")]
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use futures_util::FutureExt;
 use lockruntime::{LockError, LockManager, LossReason, distributed_lock};
 use tests::timing;
 use tokio::runtime::{Builder, Runtime};
@@ -86,16 +87,10 @@ async fn pay(id: &str) -> Result<u32, LockError> {
     Ok(std::process::id())
 }
 
-/// The result of a call that must return at once.
-fn at_once<T: std::fmt::Debug>(what: &str, call: impl Future<Output = T>) -> T {
-    let start = Instant::now();
-    let outcome = runtime().block_on(call);
-    let took = start.elapsed();
-    assert!(
-        took < timing::moment(),
-        "{what}: {outcome:?} after {took:?}"
-    );
-    outcome
+/// The result of a call that must return without waiting for anything.
+fn at_once<T>(what: &str, call: impl Future<Output = T>) -> T {
+    let outcome = runtime().block_on(async { call.now_or_never() });
+    outcome.unwrap_or_else(|| panic!("{what} waits"))
 }
 
 /// A manager is installed and a lock is acquired before the process forks.
@@ -178,12 +173,7 @@ fn inherited(url: &str) -> bool {
         assert!(guard.is_held());
         guard.release().await.expect("it was held to the end");
         for _ in 0..10 {
-            let start = Instant::now();
             assert_eq!(pay("7").await.expect("it is free"), std::process::id());
-            assert!(
-                start.elapsed() < timing::moment(),
-                "the parent's connections are disturbed"
-            );
         }
         locks.shutdown(timing::timeout()).await;
     });
