@@ -1,4 +1,4 @@
-//! Runs an async function one call at a time per key, across all processes that share a Redis.
+//! Runs an async function one call at a time per key, across all processes that share a Redis or a PostgreSQL.
 //!
 #![cfg_attr(feature = "macros", doc = "```")]
 #![cfg_attr(not(feature = "macros"), doc = "```ignore")]
