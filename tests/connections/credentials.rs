@@ -169,7 +169,8 @@ async fn hangs() -> Result<Credentials, String> {
 }
 
 async fn panics() -> Result<Credentials, String> {
-    panic!("this panic belongs to the test")
+    // without the hook, whose backtrace takes seconds on a busy machine
+    std::panic::resume_unwind(Box::new("this panic belongs to the test"))
 }
 
 #[tokio::test(flavor = "multi_thread")]

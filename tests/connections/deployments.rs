@@ -201,6 +201,9 @@ async fn a_call_waits_while_the_server_has_no_free_client() {
         let settings = settings.tls(ClientCertificate::Unasked);
         let server = RedisServer::with(settings.line("maxclients 12"));
         let raw = server.raw();
+        // otherwise the kit's first connection could make room later
+        let is_alone = || raw.run::<String>(&["CLIENT", "LIST"]).lines().count() == 1;
+        timing::until("the server has one client", timing::timeout(), is_alone).await;
         let mut others = Vec::new();
         let url = format!("redis://:secret@{}", server.address());
         let client = redis::Client::open(url).unwrap();

@@ -26,6 +26,7 @@ async fn an_unreachable_master_does_not_delay_the_renewals_on_others() {
     let cluster = Cluster::start();
     let network = Network::to_cluster(&cluster);
     let locks = manager_builder(&network.url()).build().unwrap();
+    tests::calls::connect(&locks).await;
     let blocked = cluster.master_of("boleto:one-unreachable");
     let mut guards: Vec<(LockGuard, bool)> = Vec::new();
     for number in 0..count {
@@ -254,6 +255,7 @@ async fn a_failover_without_a_map_of_slots_causes_few_redirections() {
     let cluster = Cluster::start();
     let network = Network::to_cluster(&cluster);
     let locks = manager_builder(&network.url()).build().unwrap();
+    tests::calls::connect(&locks).await;
     let lease = timing::millis(6_000);
     let mut guards = BTreeMap::new();
     for number in 0..holders {

@@ -66,6 +66,7 @@ async fn a_lock_that_a_failover_of_sentinels_loses_is_reported() {
 async fn a_grant_that_no_replica_has_is_undone() {
     let topology = Sentinel::start();
     let locks = topology.builder().confirm_replicas(1).build().unwrap();
+    tests::calls::connect(&locks).await;
     let master = topology.master();
     let raw = topology.servers().get(master).unwrap().raw();
     let guard = locks.lock(KEY).acquire().await.unwrap();
@@ -111,6 +112,7 @@ async fn a_grant_that_no_replica_has_is_undone() {
 async fn frozen_replicas_confirm_nothing() {
     let mut topology = Sentinel::start();
     let locks = topology.builder().confirm_replicas(1).build().unwrap();
+    tests::calls::connect(&locks).await;
     let guard = locks.lock(KEY).acquire().await.unwrap();
     guard.release().await.unwrap();
     let master = topology.master();
@@ -166,6 +168,7 @@ async fn a_cluster_confirms_each_lock_with_its_own_replicas() {
     let mut cluster = Cluster::start();
     let url = format!("{}&confirm_replicas=1", cluster.url_in(wire::ENVIRONMENT));
     let locks = manager_builder(&url).build().unwrap();
+    tests::calls::connect(&locks).await;
     let guard = locks.lock(KEY).acquire().await.unwrap();
     guard.release().await.unwrap();
     let master = cluster.master_of(KEY);

@@ -12,7 +12,10 @@ async fn keep_their_order(url: &str, proxies: &[Proxy]) {
     for proxy in proxies {
         proxy.flow(Flow::Hold, Flow::Pass);
     }
-    let locks = manager_builder(url).build().unwrap();
+    let locks = manager_builder(url)
+        .wait(timing::long_wait())
+        .build()
+        .unwrap();
     let token = || async { lockruntime::current().unwrap().fencing_token() };
     let calls = (0..12).map(|_| locks.lock("boleto:connecting").run(token()));
     let connect = async {
