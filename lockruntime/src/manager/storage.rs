@@ -189,6 +189,8 @@ fn read(text: &str) -> Result<LockUrl, ConfigError> {
     // for every scheme, because one template of a URL may serve several storages
     #[cfg(feature = "redis")]
     url.ignore_empty(&redis_url::PARAMETERS);
+    #[cfg(not(feature = "redis"))]
+    url.parameters.retain(|(_, value)| !value.is_empty());
     Ok(url)
 }
 
