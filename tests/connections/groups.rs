@@ -184,6 +184,18 @@ async fn groups_go_on_after_the_server_has_lost_its_scripts() {
 }
 
 #[tokio::test]
+async fn a_release_in_a_group_that_the_server_refuses_still_reports_a_lost_lock() {
+    let server = RedisServer::start();
+    let (crowd, raw) = (Crowd::new(&server.url()), server.raw());
+    crowd.until_grouped(&server).await;
+    let guards = crowd.acquire(&KEYS).await;
+    raw.run::<()>(&["DEL", &wire::record("f")]);
+    raw.run::<()>(&["SCRIPT", "FLUSH"]);
+    let mut outcomes = join_all(guards.into_iter().map(LockGuard::release)).await;
+    assert!(outcomes.pop().unwrap().unwrap_err().is_lost());
+}
+
+#[tokio::test]
 async fn a_lost_group_or_a_lost_reply_costs_no_call_its_lock() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());

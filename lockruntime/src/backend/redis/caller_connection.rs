@@ -16,6 +16,9 @@ use crate::backend::{
 use crate::clock::{self, millis_up};
 use crate::token::FencingToken;
 
+/// The errors with which a server refuses a script before it begins. After any other, a part of a group may have been executed.
+const BEFORE_A_SCRIPT: [&str; 4] = ["NOSCRIPT", "CROSSSLOT", "BUSY", "LOADING"];
+
 struct RedisCallerConnections {
     shared: Arc<RedisShared>,
     connections: Arc<RuntimeConnections<Arc<RedisCallerConnection>>>,
@@ -112,32 +115,36 @@ impl RedisCallerConnection {
         write: impl Fn(&mut Cmd),
     ) -> Option<Result<Reply, BackendError>> {
         let connection = &*self.connection;
-        if keys >= keys::ALONE || !connection.is_crowded() || !self.shared.takes_batches() {
-            return Some(match script.call(connection, false, keys, write).await {
-                Ok(value) => Ok(Reply::Value(value)),
-                Err(error) => Err(self.failed(error)?),
-            });
-        }
-        let joined = {
-            let mut words = Cmd::with_capacity(ARGUMENTS, SIZE);
-            write(&mut words);
-            connection.join(&Member {
-                script: &self.shared.scripts.group,
-                is_release: keys == keys::TO_RELEASE,
-                words: &words,
-                keys,
-            })
-        };
-        match joined.await {
-            Outcome::Usual(micros) => return Some(Ok(Reply::Usual(micros))),
-            Outcome::Own(value) => return Some(Ok(Reply::Value(value))),
-            Outcome::Again => {}
-            Outcome::Failed(error) => {
-                _ = self.shared.refuses_batches(server_error::kind_of(&error))
+        if keys < keys::ALONE && connection.is_crowded() && self.shared.takes_batches() {
+            let joined = {
+                let mut words = Cmd::with_capacity(ARGUMENTS, SIZE);
+                write(&mut words);
+                connection.join(&Member {
+                    script: &self.shared.scripts.group,
+                    is_release: keys == keys::TO_RELEASE,
+                    words: &words,
+                    keys,
+                })
+            };
+            match joined.await {
+                Outcome::Usual(micros) => return Some(Ok(Reply::Usual(micros))),
+                Outcome::Own(value) => return Some(Ok(Reply::Value(value))),
+                // not by the watchdog, which assumes that the request before its own may have released the lock
+                Outcome::Failed(error)
+                    if error
+                        .code()
+                        .is_some_and(|code| BEFORE_A_SCRIPT.contains(&code)) =>
+                {
+                    self.shared.refuses_batches(server_error::kind_of(&error));
+                }
+                Outcome::Again | Outcome::Failed(_) => return None,
+                Outcome::Unreadable => return self.not_for_us(&Value::Nil),
             }
-            Outcome::Unreadable => drop(connection.unreadable_reply()),
         }
-        None
+        Some(match script.call(connection, false, keys, write).await {
+            Ok(value) => Ok(Reply::Value(value)),
+            Err(error) => Err(self.failed(error)?),
+        })
     }
 
     /// Whether the watchdog still has the connection that this one was compared with. Otherwise it may use another server by now.

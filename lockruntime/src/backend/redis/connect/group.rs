@@ -1,6 +1,7 @@
 //! Requests that wait on one connection, and go to the server in one call of `group.lua`. That halves the server's work for a free lock.
 //!
-//! 1. Each request has its own outcome. If the call as a whole fails, each is in doubt, and the watchdog repeats it alone.
+//! 1. Each request has its own outcome. If the call as a whole fails, each is repeated alone: by its caller if the script never began, or
+//!    else by the watchdog, as a request in doubt.
 //! 2. The reply names its group, so that no other group takes it for its own if a proxy has lost a message.
 
 use std::borrow::Cow;
