@@ -1,5 +1,5 @@
 -- lockruntime, migration 2: the tables and the functions of the storage postgres://. It needs PostgreSQL 14.
--- It only adds, so you can run it again.
+-- It only adds, so you can run it again, also beside a running service. For that it has no CREATE INDEX IF NOT EXISTS, which locks its table.
 --
 -- In all tables and functions:
 --   id, k      the SHA-256 of the lock's full name
@@ -16,7 +16,9 @@ CREATE TABLE IF NOT EXISTS lockruntime.locks (
     id      bytea PRIMARY KEY,
     key     bytea NOT NULL   -- the lock's full name, such as lib_lock:app:prod:boleto:42
 ) WITH (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02, vacuum_truncate = false);
-CREATE INDEX IF NOT EXISTS locks_expires ON lockruntime.locks (expires);
+DO $$ BEGIN IF to_regclass('lockruntime.locks_expires') IS NULL THEN
+    CREATE INDEX locks_expires ON lockruntime.locks (expires);
+END IF; END $$;
 
 -- The next three tables are small and change fast. Truncating them would block all requests.
 CREATE TABLE IF NOT EXISTS lockruntime.holders (
@@ -42,7 +44,9 @@ CREATE TABLE IF NOT EXISTS lockruntime.waiters (
     PRIMARY KEY (id, number)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
 -- on an expression, so that the planner can't search a whole queue for a ticket, or all tickets for a queue
-CREATE UNIQUE INDEX IF NOT EXISTS waiters_ticket ON lockruntime.waiters ((id || decode(ticket, 'hex')));
+DO $$ BEGIN IF to_regclass('lockruntime.waiters_ticket') IS NULL THEN
+    CREATE UNIQUE INDEX waiters_ticket ON lockruntime.waiters ((id || decode(ticket, 'hex')));
+END IF; END $$;
 
 -- Until when a process counts as alive in a queue.
 CREATE TABLE IF NOT EXISTS lockruntime.presence (
@@ -60,7 +64,9 @@ CREATE TABLE IF NOT EXISTS lockruntime.results (
     id          bytea PRIMARY KEY,
     result      bytea NOT NULL
 ) WITH (autovacuum_vacuum_scale_factor = 0.02, vacuum_truncate = false);
-CREATE INDEX IF NOT EXISTS results_expires ON lockruntime.results (expires);
+DO $$ BEGIN IF to_regclass('lockruntime.results_expires') IS NULL THEN
+    CREATE INDEX results_expires ON lockruntime.results (expires);
+END IF; END $$;
 
 -- The attempts with `once` that run, or were interrupted.
 CREATE TABLE IF NOT EXISTS lockruntime.marks (
@@ -70,7 +76,9 @@ CREATE TABLE IF NOT EXISTS lockruntime.marks (
     ticket  text COLLATE "C" NOT NULL,
     PRIMARY KEY (id, ticket, ended)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
-CREATE INDEX IF NOT EXISTS marks_expires ON lockruntime.marks (expires);
+DO $$ BEGIN IF to_regclass('lockruntime.marks_expires') IS NULL THEN
+    CREATE INDEX marks_expires ON lockruntime.marks (expires);
+END IF; END $$;
 
 -- ---- transactions
 
@@ -111,7 +119,7 @@ END $$;
 -- Chooses how this transaction commits. A stronger setting of the server, such as remote_apply, stays.
 CREATE OR REPLACE FUNCTION lockruntime.commit_as(durable boolean) RETURNS text LANGUAGE sql VOLATILE AS $$
     SELECT CASE WHEN NOT durable THEN set_config('synchronous_commit', 'off', true)
-                WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END
+                WHEN current_setting('synchronous_commit') IN ('off', 'local') THEN set_config('synchronous_commit', 'on', true) END
 $$;
 
 -- The second number of a key's mutex, an advisory lock. The first is 1819239275, "lock" in ASCII.

@@ -52,7 +52,7 @@ mod tests {
     /// Databases have these, and don't apply them again. To change the schema, add a migration, and its hash here.
     const PINNED: [&str; 2] = [
         "683d6aff2f69fb267980315d631df9c7cd9d97285085afeae068b21064c176a2",
-        "2aebcb0fad9eff96d7a030122fecf3b36d69244ab206a6aa4189027d5050f824",
+        "de714667b4dfd025a54a10a080202259bb5a9f5bd24d51b3d454fc74476b56ed",
     ];
 
     #[test]

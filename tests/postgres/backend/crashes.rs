@@ -153,3 +153,33 @@ async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() 
     let works = || async { locks.lock("later").run(async {}).await.is_ok() };
     timing::until_async("the manager recovers", works).await;
 }
+
+/// With `local`, a commit wouldn't wait at all. After a cancellation, the server replies as if the replica had the lock.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_lock_that_the_synchronous_replica_lacks_is_not_granted() {
+    let server = PostgresServer::start(&[
+        "synchronous_standby_names=missing",
+        "synchronous_commit=local",
+    ]);
+    let backend = lockruntime::backend_from_url(&url(&server.address(), DATABASE)).unwrap();
+    tokio::spawn(backend.run("channel", Notifier::new(|_| {})));
+    timing::until_async("it has connected", || async {
+        backend.snapshot("").await.is_ok()
+    })
+    .await;
+    let mut ticket = AcquireRequest::new("key", OwnerToken::new(ProcessId::random()), "channel");
+    ticket.valid = LONG;
+    let reply = tokio::spawn(backend.acquire(ticket));
+    let (mut sql, waiting) = (
+        server.sql(DATABASE),
+        "FROM pg_stat_activity WHERE wait_event = 'SyncRep'",
+    );
+    sql.until(&format!("EXISTS (SELECT {waiting})"));
+    sql.run(&format!("SELECT pg_cancel_backend(pid) {waiting}"));
+    let reply = timing::soon("the server replies", reply).await.unwrap();
+    let error = reply.outcome.unwrap_err();
+    assert!(
+        error.to_string().contains("synchronous replica") && reply.last > 0,
+        "{error}"
+    );
+}

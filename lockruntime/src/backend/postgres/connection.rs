@@ -30,6 +30,8 @@ struct Driver {
     messages: BoxStream<'static, Result<AsyncMessage, tokio_postgres::Error>>,
     on_message: Box<dyn FnMut(&Notification) + Send>,
     ended: bool,
+    /// Somebody has cancelled the latest commit's wait for its replica. The server then only warns, and replies as usual.
+    is_unconfirmed: bool,
 }
 
 impl Driver {
@@ -38,6 +40,9 @@ impl Driver {
         while !self.ended {
             match std::task::ready!(self.messages.poll_next_unpin(context)) {
                 Some(Ok(AsyncMessage::Notification(message))) => (self.on_message)(&message),
+                Some(Ok(AsyncMessage::Notice(notice))) => {
+                    self.is_unconfirmed |= notice.routine() == Some("SyncRepWaitForLSN");
+                }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => {
                     self.ended = true;
@@ -80,6 +85,7 @@ impl Connection {
             messages: stream::poll_fn(move |context| driver.poll_message(context)).boxed(),
             on_message: Box::new(|_| {}),
             ended: false,
+            is_unconfirmed: false,
         };
         Self {
             client,
@@ -105,8 +111,13 @@ impl Connection {
         sql: &str,
         arguments: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Vec<Row>, Failure> {
+        self.driver.is_unconfirmed = false;
         let request = self.client.query_typed(sql, arguments);
         match drive(&mut self.driver, &self.peer, request).await? {
+            Ok(_) if self.driver.is_unconfirmed => Err(Failure {
+                error: self.peer.error(BackendErrorKind::NotReady, "somebody has cancelled a commit that waited for the synchronous replica; check that replica"),
+                in_doubt: true,
+            }),
             Ok(rows) => Ok(rows.into_iter().map(Row).collect()),
             Err(error) => Err(self.peer.failure(&error)),
         }

@@ -19,7 +19,7 @@ const OLD_SNAPSHOT: u64 = 50_000;
 const STATUS: &str = "
     SELECT current_setting('server_version') AS version, current_setting('fsync')::boolean AS fsync,
            current_setting('autovacuum')::boolean AS autovacuum,
-           current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local' AS synchronous,
+           current_setting('synchronous_standby_names') <> '' AS synchronous,
            (SELECT count(*) FROM pg_stat_replication) AS replicas,
            (SELECT sum(numbackends)::bigint FROM pg_stat_database) AS connections,
            current_setting('max_connections')::bigint AS most, oldest.*

@@ -32,7 +32,9 @@ const PARAMETERS: [&str; 17] = [
 ];
 
 /// Parameters of other clients that mean nothing here, so that a service can use the URL of its own pool.
-const IGNORED: [&str; 10] = [
+const IGNORED: [&str; 12] = [
+    "client_encoding",
+    "gssencmode",
     "keepalives",
     "keepalives_count",
     "keepalives_idle",
@@ -68,7 +70,7 @@ pub(super) struct Host {
     pub(super) port: u16,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct TlsParameters {
     pub(super) mode: Option<SslMode>,
     pub(super) root: Option<String>,
@@ -153,8 +155,8 @@ impl Location {
         let (mut names, mut ports) = (decoded(authority)?, None);
         let may_be_secret = url.parameters.iter().any(|(name, _)| name == "password");
         for (name, value) in parameters {
-            match &*name {
-                name if IGNORED.contains(&name) => {}
+            match as_in_libpq(&name) {
+                name if IGNORED.contains(&name) || name.starts_with("options[") => {}
                 name if !PARAMETERS.contains(&name) => {
                     return Err(unknown_parameter(name, &PARAMETERS, may_be_secret));
                 }
@@ -168,6 +170,12 @@ impl Location {
         // `host` replaces the hosts before the path, but not their only port
         let port = split_port(authority).1.filter(|_| !authority.contains(','));
         location.hosts = hosts(&names, ports.as_deref().or(port))?;
+        // the listener gets the same credentials, so it must check its server as closely
+        if let Listen::Url(listener) = &mut location.listen
+            && listener.tls == TlsParameters::default()
+        {
+            listener.tls = location.tls.clone();
+        }
         Ok(location)
     }
 
@@ -200,6 +208,8 @@ impl Location {
                 ));
             }
             ("connect_timeout", seconds) => match number(seconds, name)? {
+                // libpq then waits forever, and would never try the next host
+                0 => {}
                 seconds @ 1..=3_600 => self.connect_timeout = Duration::from_secs(seconds),
                 _ => return Err(wrong("connect_timeout is 1 to 3600 seconds")),
             },
@@ -211,6 +221,17 @@ impl Location {
             _ => return Err(unknown_parameter(name, &PARAMETERS, true)),
         }
         Ok(())
+    }
+}
+
+/// The name of a parameter, if sqlx has another one for it.
+fn as_in_libpq(name: &str) -> &str {
+    match name {
+        "ssl-mode" => "sslmode",
+        "ssl-root-cert" | "ssl-ca" => "sslrootcert",
+        "ssl-cert" => "sslcert",
+        "ssl-key" => "sslkey",
+        name => name,
     }
 }
 
@@ -259,7 +280,7 @@ fn split_port(host: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Reads `host:port,host`. `ports` is for the hosts without one: one port for all, or one for each.
+/// Reads `host:port,host`. `ports` replaces their ports: one for all, or one for each.
 fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
     let ports: Vec<_> = ports.map_or_else(Vec::new, |ports| ports.split(',').collect());
     if ports.len() > 1 && ports.len() != names.split(',').count() {
@@ -275,7 +296,7 @@ fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
                 "host is missing or no host name; write {EXAMPLE}, or postgres:///database?host=/run/postgresql for a Unix socket"
             )));
         }
-        let port = port.or(ports.get(place).or(ports.first()).copied());
+        let port = ports.get(place).or(ports.first()).copied().or(port);
         let port = port
             .filter(|port| !port.is_empty())
             .map_or(Ok(PORT), str::parse);
@@ -303,6 +324,11 @@ mod tests {
             ("postgres://[::1]/db", "[::1]:5432"),
             ("postgres:///db?host=a,::1&port=1,2", "a:1 [::1]:2"),
             ("postgres://a:7/db?host=b", "b:7"),
+            ("postgres://a:7/db?port=8", "a:8"),
+            (
+                "postgres://a?connect_timeout=0&gssencmode=disable&options[search_path]=x",
+                "a:5432",
+            ),
             ("postgres://u@:7/db?host=b", "b:7"),
             (
                 "postgres://u@/db?host=/run/pg/&port=1",
@@ -314,6 +340,18 @@ mod tests {
             let hosts: Vec<_> = hosts.iter().map(Host::address).collect();
             assert_eq!(hosts.join(" "), expected, "{url}");
         }
+    }
+
+    #[test]
+    fn a_listener_with_its_own_url_checks_its_server_like_the_others() {
+        let mode = |url| match Location::of_text(url).unwrap().listen {
+            Listen::Url(listener) => listener.tls.mode,
+            Listen::Nowhere | Listen::LikeRequests | Listen::At(_) => None,
+        };
+        let url = "postgres://a?listen=postgres://b&ssl-mode=verify-full";
+        assert_eq!(mode(url), Some(SslMode::VerifyFull));
+        let url = "postgres://a?listen=postgres://b%3Fsslmode=disable&sslmode=require";
+        assert_eq!(mode(url), Some(SslMode::Disable));
     }
 
     #[test]
