@@ -19,7 +19,7 @@ async fn sentinels_and_servers_have_passwords_of_their_own() {
         .line(&format!("user locks on >word {rights} +role"));
     let watching = Settings::default()
         .password("watch")
-        .line("user reader on >reader +sentinel +subscribe &+switch-master &+selected-slave")
+        .line("user reader on >reader resetchannels +sentinel +subscribe &+switch-master &+selected-slave")
         .line("sentinel sentinel-pass watch");
     let about = format!("auth-pass {MASTER} data");
     let topology = Sentinel::with(&data, &watching, &[&about])
