@@ -121,7 +121,7 @@ fn written_paths(code: &str) -> Vec<String> {
                 paths.extend((!path.is_empty()).then_some(whole));
                 match character {
                     '{' => groups.push(String::new()),
-                    '}' => _ = groups.pop(),
+                    '}' => drop(groups.pop()),
                     _ => {}
                 }
             }
