@@ -1,10 +1,17 @@
 //! Managers that share one backend in memory.
 
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
+use futures_util::poll;
 use lockconformance::Storage;
 use lockruntime::backend::Backend;
 use lockruntime::backend::memory::MemoryBackend;
+use lockruntime::testing::TestLocks;
 
 #[derive(Default)]
 struct Memory(MemoryBackend);
@@ -30,4 +37,25 @@ mod threads {
         capabilities: [fifo, handoff_messages, shares, once, marks],
         inessential: #[ignore = "repeats another storage; ./tests/run --long runs it"],
     }
+}
+
+/// The process stands still for longer than the lease, and then the call is polled before its watchdog has run.
+#[tokio::test(start_paused = true)]
+async fn a_function_is_not_polled_after_its_deadline() {
+    let (test, lease) = (TestLocks::new(), Duration::from_secs(1));
+    let polls = Cell::new(0);
+    let function = poll_fn(|_| {
+        polls.set(polls.get() + 1);
+        Poll::<()>::Pending
+    });
+    let mut call = pin!(test.manager().lock("boleto:42").lease(lease).run(function));
+    while polls.get() == 0 {
+        assert!(poll!(&mut call).is_pending());
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    // its first poll sets the clock; awaiting it would let the watchdog run
+    assert!(poll!(pin!(tokio::time::advance(lease * 2))).is_pending());
+    let ended = call.await;
+    assert_eq!(polls.get(), 1);
+    assert!(ended.unwrap_err().is_lost());
 }
