@@ -292,8 +292,7 @@ async fn transact(outer: Transaction, most: Duration, ends: bool) -> Result<(), 
     if ends { Ok(()) } else { pending().await }
 }
 
-/// A drop that calls a function with the same key runs it under the lock, or learns that the lock is over. It used to wait for itself unless
-/// the outer function returned.
+/// A drop that calls a function with the same key runs it under the lock, or learns that the lock is over. It never waits for itself.
 #[test]
 fn a_locked_call_inside_of_a_drop() {
     alone(|locks| async move {

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_is_json_with_the_founding_fields_in_order() {
+    fn the_record_is_json_with_its_fields_in_order() {
         let request = request(Sharing::Alone);
         let (owner, rest) = (request.ticket, written(&request));
         let record = format!("{{\"owner\":\"{owner}\",\"fencingToken\":1796000000000000{rest}");
