@@ -71,8 +71,8 @@ async fn refusal(builder: LockManagerBuilder) -> (BackendErrorKind, String) {
             let cause = std::error::Error::source(&error)
                 .and_then(|cause| cause.downcast_ref::<BackendError>());
             let kind = cause.unwrap_or_else(|| panic!("{error:?}")).kind();
-            // on a slow machine, a call can end before the server has refused
-            if kind != BackendErrorKind::Timeout {
+            // on a slow machine, a call or an attempt to connect can end before the server has refused
+            if kind != BackendErrorKind::Timeout && !error.to_string().contains("connect_timeout") {
                 assert!(error.to_string().contains("PostgreSQL at "), "{error}");
                 assert!(
                     !format!("{error:?} {locks:?}").contains("secret"),

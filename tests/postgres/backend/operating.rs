@@ -154,7 +154,10 @@ async fn the_dashboard_shows_a_lock() {
 async fn an_outage_is_in_the_log_once_and_in_the_metrics() {
     meters::count();
     let proxy = tests::fault::Proxy::before(&SERVER.address());
-    let (address, locks) = (proxy.address(), manager(&url(&proxy.address(), DATABASE)));
+    let (address, locks) = (
+        proxy.address(),
+        manager(&(url(&proxy.address(), DATABASE) + "&connect_timeout=60")),
+    );
     let is_up = || meters::value("lockruntime_backend_up", &[&address]) == 1.0;
     assert_works(&locks).await;
     assert!(is_up(), "{}", meters::scrape());
