@@ -48,7 +48,9 @@ async fn assert_works(locks: &LockManager) {
 /// Starts a call, and waits until it is in the queue.
 async fn waiter(locks: &LockManager, key: &'static str) -> JoinHandle<LockGuard> {
     let own = locks.clone();
-    let waiter = tokio::spawn(async move { own.lock(key).acquire().await.unwrap() });
+    // it may have to outlast many steps of a test, each of which has its own time
+    let call = async move { own.lock(key).wait(LONG * 10).acquire().await.unwrap() };
+    let waiter = tokio::spawn(call);
     let waits = || async {
         locks
             .snapshot(key)
