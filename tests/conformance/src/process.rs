@@ -8,7 +8,7 @@ use lockruntime::backend::{
     Notification, Notifier, ProcessId, ReleaseRequest, Released, RenewRequest, Renewed, Replies,
     WithdrawRequest,
 };
-use lockruntime::{FencingToken, OwnerToken};
+use lockruntime::{BackendError, BackendErrorKind, FencingToken, OwnerToken};
 use tokio::task::JoinHandle;
 
 use crate::scene::{APP, Scene};
@@ -88,7 +88,16 @@ impl Process {
     }
 
     pub(crate) async fn acquire(&self, ticket: &AcquireRequest) -> Acquired {
-        self.backend.acquire(ticket.clone()).await.outcome.unwrap()
+        self.acquire_with_mark(ticket).await.0
+    }
+
+    /// Also returns whether the key has the mark of an interrupted attempt.
+    pub(crate) async fn acquire_with_mark(&self, ticket: &AcquireRequest) -> (Acquired, bool) {
+        once_connected(async || {
+            let reply = self.backend.acquire(ticket.clone()).await;
+            Ok((reply.outcome?, reply.interrupted))
+        })
+        .await
     }
 
     /// Acquires, and checks that the ticket holds the lock.
@@ -121,12 +130,12 @@ impl Process {
     ) -> Released {
         let mut request = ReleaseRequest::of(ticket);
         change(&mut request);
-        self.backend.release(request).await.unwrap()
+        once_connected(async || self.backend.release(request.clone()).await).await
     }
 
     pub(crate) async fn withdraw(&self, ticket: &AcquireRequest) -> Released {
-        let withdrawn = self.backend.withdraw(WithdrawRequest::of(ticket)).await;
-        withdrawn.unwrap().released
+        let send = async || self.backend.withdraw(WithdrawRequest::of(ticket)).await;
+        once_connected(send).await.released
     }
 
     /// Withdraws as a manager does after an acquire request without a reply: until that request can't be executed any more.
@@ -143,7 +152,8 @@ impl Process {
     }
 
     pub(crate) async fn renew_all(&self, batch: Vec<RenewRequest>) -> Vec<Renewed> {
-        replies(batch.len(), |replies| self.backend.renew(batch, replies)).await
+        let send = |replies| self.backend.renew(batch.clone(), replies);
+        once_connected(async || replies(batch.len(), send).await).await
     }
 
     pub(crate) async fn heartbeat(&self, ticket: &AcquireRequest) -> HeartbeatReply {
@@ -151,10 +161,8 @@ impl Process {
     }
 
     pub(crate) async fn heartbeat_all(&self, batch: Vec<HeartbeatRequest>) -> Vec<HeartbeatReply> {
-        replies(batch.len(), |replies| {
-            self.backend.heartbeat(batch, replies)
-        })
-        .await
+        let send = |replies| self.backend.heartbeat(batch.clone(), replies);
+        once_connected(async || replies(batch.len(), send).await).await
     }
 
     /// The handoff message for this ticket, if one has arrived.
@@ -164,11 +172,26 @@ impl Process {
     }
 }
 
+/// Sends a request, and does so again while there is no connection, as a manager does. Connecting takes long on a busy machine.
+async fn once_connected<T>(send: impl AsyncFn() -> Result<T, BackendError>) -> T {
+    let sending = async {
+        loop {
+            match send().await {
+                Err(error) if error.kind() == BackendErrorKind::Unreachable => {
+                    timing::pass(timing::TICK).await;
+                }
+                reply => return reply.unwrap(),
+            }
+        }
+    };
+    timing::soon("the storage can be reached", sending).await
+}
+
 /// The last reply to each request of a batch.
 async fn replies<T: Send + 'static>(
     count: usize,
     send: impl FnOnce(Replies<T>) -> BoxFuture<()>,
-) -> Vec<T> {
+) -> Result<Vec<T>, BackendError> {
     let all = Arc::new(Mutex::new((0..count).map(|_| None).collect::<Vec<_>>()));
     let reported = Arc::clone(&all);
     send(Replies::new(move |index, reply| {
@@ -178,7 +201,7 @@ async fn replies<T: Send + 'static>(
     let mut all = all.lock().unwrap();
     let replies = all.iter_mut().map(Option::take);
     replies
-        .map(|reply| reply.expect("each request has a reply").unwrap())
+        .map(|reply| reply.expect("each request has a reply"))
         .collect()
 }
 

@@ -13,7 +13,7 @@ fn attempt(process: &Process) -> AcquireRequest {
 /// Takes the lock, and returns whether another ticket has a mark.
 async fn is_told(process: &Process, ticket: &AcquireRequest) -> bool {
     process.holds(ticket).await;
-    process.backend.acquire(ticket.clone()).await.interrupted
+    process.acquire_with_mark(ticket).await.1
 }
 
 async fn end(process: &Process, ticket: &AcquireRequest, how: AttemptEnd) {
