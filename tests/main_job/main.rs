@@ -19,7 +19,8 @@ const ALL: usize = 2_000;
 
 /// Lets all processes pay, and returns when they are through.
 fn pay(server: &RedisServer, register: &Register, api: Api) {
-    let setup = Setup::new(server, register).with_defaults();
+    // a process that stands still for longer than its presence loses its places
+    let setup = (Setup::new(server, register).with_defaults()).presence(timing::timeout());
     let mut holders: Vec<_> = (0..PROCESSES)
         .map(|_| Holder::start(env!("CARGO_BIN_EXE_holder"), &setup))
         .collect();
