@@ -42,9 +42,21 @@ impl Queues {
             masters.connect(locks).await;
         }
         let lease = timing::long_lease();
-        let guard = holder.lock(KEY).lease(lease).acquire().await.unwrap();
         let is_held = || raws.iter().all(|raw| raw.has(&wire::record(KEY)));
-        timing::until("all have the lock", timing::timeout(), is_held).await;
+        // a majority is enough for the lock, and a slow master refuses a request that is late
+        let on_all_masters = async {
+            loop {
+                let guard = holder.lock(KEY).lease(lease).acquire().await.unwrap();
+                if !is_held() {
+                    timing::pass(timing::moment()).await;
+                }
+                if is_held() {
+                    return guard;
+                }
+                guard.release().await.unwrap();
+            }
+        };
+        let guard = timing::soon("all have the lock", on_all_masters).await;
         let (queue, mut waiters) = (wire::queue(KEY), JoinSet::new());
         for waiting in 1..=count {
             let locks = managers[waiting % 2].clone();

@@ -160,7 +160,9 @@ impl Scene {
         let (backend, connection) = self.storage.fragile();
         let manager = self.manager_with(backend, |builder| {
             let short = timing::lease();
-            (builder.lease(short).presence_timeout(short)).release_timeout(short)
+            // without a `wait`, a call gives up if a busy machine doesn't reply for a lease
+            let builder = builder.wait(LONG).lease(short);
+            builder.presence_timeout(short).release_timeout(short)
         });
         (manager, connection)
     }
