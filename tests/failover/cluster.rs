@@ -254,7 +254,9 @@ async fn a_failover_without_a_map_of_slots_causes_few_redirections() {
     let (holders, waiters) = (timing::times(10, 50), timing::times(20, 100));
     let cluster = Cluster::start();
     let network = Network::to_cluster(&cluster);
-    let locks = manager_builder(&network.url()).build().unwrap();
+    // the first release follows a failover at once, and may need a new connection
+    let builder = manager_builder(&network.url()).release_timeout(timing::timeout());
+    let locks = builder.build().unwrap();
     tests::calls::connect(&locks).await;
     let lease = timing::millis(6_000);
     let mut guards = BTreeMap::new();
