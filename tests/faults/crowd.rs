@@ -158,6 +158,10 @@ async fn a_living_waiter_behind_a_dead_crowd_enters_at_once() {
         raw.run::<u64>(&["ZCARD", &queue]) < 1_000
     })
     .await;
+    assert!(
+        raw.run::<u64>(&["ZCARD", &queue]) > 900,
+        "the crowd is still there"
+    );
 
     holder.release().await.expect("the lock is held");
     let entered = timing::soon("it enters", call).await.expect("no panic");
