@@ -1,4 +1,5 @@
-//! Releases a lock or withdraws a ticket. The request is repeated until it is confirmed, or until the lease has ended anyway.
+//! Releases a lock or withdraws a ticket. The request is repeated until it is confirmed, or until the lease has ended anyway. A
+//! release that stores a result of `once` or removes a mark is repeated beyond the lease, for as long as that would be kept.
 //!
 //! ```text
 //!  +--> due ---> sent ---> confirmed ---> done

@@ -102,7 +102,7 @@ impl<'a> LockRequest<'a> {
     /// Keeps the key locked for at least this time from the start of the work, even if the work is shorter. You can set up to 24 h, on a
     /// quorum up to 60 s. With a longer time, the call returns [`LockError::InvalidLease`]. Your call doesn't wait for `min_hold` to pass.
     /// The server frees the key when `min_hold` has passed, even if this process has died. `min_hold` doesn't apply to a lock that was
-    /// lost.
+    /// lost, or to a function that a shutdown has stopped.
     pub fn min_hold(mut self, least: Duration) -> Self {
         self.options.min_hold = Some(least);
         self

@@ -116,7 +116,7 @@ pub enum Event<'a> {
         /// background.
         dropped: bool,
     },
-    /// A release failed or got no reply. The manager tries again until the lease ends.
+    /// A release failed or got no reply. The manager tries again, for [as long as that can help](crate::guide::errors).
     #[non_exhaustive]
     ReleaseFailed {
         /// Which lock.
