@@ -19,7 +19,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// When the function must have stopped. `LockedCall::poll_function` in `manager/run.rs` checks this before each poll.
+    /// When the function must have stopped. `LockedCall::poll_function` in `call/run.rs` checks this before each poll.
     pub(crate) fn deadline(&self) -> Moment {
         self.from + Timing::usable(self.length)
     }

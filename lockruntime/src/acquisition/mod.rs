@@ -28,7 +28,7 @@
 //!
 //! 1. **Stopped before replaced.** The function only runs before `deadline`: the moment at which the last confirmed request was *sent*,
 //!    plus the lease, minus a margin for clocks that run at different speeds. The server starts to count later, so its lease ends after
-//!    `deadline`. `deadline` is an atomic outside the mutex. `LockedCall::poll_function` in `manager/run.rs` checks it before each poll.
+//!    `deadline`. `deadline` is an atomic outside the mutex. `LockedCall::poll_function` in `call/run.rs` checks it before each poll.
 //!    After a handoff message, the lease counts from the last request that found the ticket waiting. That first lease is no longer than the
 //!    presence timeout: `Table::handoff` in `watchdog/table.rs`. A function can opt out, with `on_lost = "continue"` or by releasing its
 //!    lock early.
@@ -63,7 +63,7 @@
 //! |---|---|---|
 //! | while it waits for the lock | `WaitingCaller` in `watchdog/caller.rs` | [`Input::Left`]: the ticket is withdrawn in the background (`Step::leave`) |
 //! | before the reply to its own request | `DirectRequest` in the same file | the watchdog's thread waits for the reply |
-//! | while the function runs | `Run` or `RunInBackground` in `manager/run.rs` | the function's locals are dropped, then the guard |
+//! | while the function runs | `Run` or `RunInBackground` in `call/run.rs` | the function's locals are dropped, then the guard |
 //! | a guard, or its release | `guard::LockGuard` | the release continues in the background |
 
 mod effects;
