@@ -97,6 +97,10 @@ impl LockManagerBuilder {
 impl LockManager {
     /// The same as [`server_info`](Self::server_info), with the field names of the first release.
     ///
+    /// # Cancel safety
+    ///
+    /// As [`server_info`](Self::server_info).
+    ///
     /// # Errors
     ///
     /// As [`server_info`](Self::server_info).
