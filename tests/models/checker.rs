@@ -129,7 +129,7 @@ fn listed(steps: &[Step]) -> String {
 }
 
 /// Goes through every state. No check may fail, and it must be possible to serve everybody.
-#[expect(clippy::print_stderr, reason = "the figures for the README")]
+#[expect(clippy::print_stderr, reason = "--nocapture shows the search's size")]
 pub(crate) fn holds(name: &str, config: &Config) {
     let start = std::time::Instant::now();
     let found = search(config, None);
@@ -163,7 +163,7 @@ pub(crate) fn holds_long(name: &str, config: &Config) {
 }
 
 /// This check must fail. Shows a shortest run to the failure.
-#[expect(clippy::print_stderr, reason = "the figures for the README")]
+#[expect(clippy::print_stderr, reason = "--nocapture shows the failing run")]
 pub(crate) fn breaks(rule: &str, config: &Config, check: &'static str) {
     let start = std::time::Instant::now();
     // breadth first and with one thread, so the first run that is found is a shortest one

@@ -472,7 +472,7 @@ const LOSS: Quorum = Quorum {
     ..TWO
 };
 
-#[expect(clippy::print_stderr, reason = "the figures for the README")]
+#[expect(clippy::print_stderr, reason = "--nocapture shows the search's size")]
 fn holds(name: &str, quorum: Quorum) {
     let start = std::time::Instant::now();
     let search = quorum.checker().finish_when(HasDiscoveries::AnyFailures);
@@ -485,7 +485,7 @@ fn holds(name: &str, quorum: Quorum) {
     done.assert_properties();
 }
 
-#[expect(clippy::print_stderr, reason = "the figures for the README")]
+#[expect(clippy::print_stderr, reason = "--nocapture shows the failing run")]
 fn breaks(rule: &str, quorum: Quorum, check: &str) {
     let start = std::time::Instant::now();
     let search = quorum.checker().finish_when(HasDiscoveries::AnyFailures);
