@@ -17,7 +17,7 @@ use tests::history::What;
 use tests::joined::Joined;
 use tests::process::{Api, Holder, Instruction, Setup};
 use tests::register::Register;
-use tests::server::{Raw, Settings};
+use tests::server::{Raw, Seen, Settings};
 use tests::{RedisServer, check, tidy, timing, wire};
 use tokio::task::JoinSet;
 
@@ -152,16 +152,22 @@ async fn a_living_waiter_behind_a_dead_crowd_enters_at_once() {
         raw.run::<u64>(&command);
     }
     raw.run::<u64>(&["PEXPIRE", &queue, "60000"]);
+    let monitor = redis.monitor();
+    let start = monitor.mark();
     let call = tokio::spawn(async move { locks.lock("k").acquire().await });
-    // its first request has removed as many dead tickets as one request may
     timing::until("it waits", timing::timeout(), || {
         raw.run::<u64>(&["ZCARD", &queue]) < 1_000
     })
     .await;
-    assert!(
-        raw.run::<u64>(&["ZCARD", &queue]) > 900,
-        "the crowd is still there"
-    );
+    // its first request has removed as many dead tickets as one request may; later ones may have removed more by now
+    let removes = |seen: &Seen| seen.name() == "zrem" && seen.has(&queue);
+    let removed: usize = (monitor.since(start).into_iter())
+        .skip_while(|seen| !removes(seen))
+        .take_while(|seen| seen.by_script)
+        .filter(removes)
+        .map(|seen| seen.words.len() - 2)
+        .sum();
+    assert!((1..100).contains(&removed), "it removed {removed}");
 
     holder.release().await.expect("the lock is held");
     let entered = timing::soon("it enters", call).await.expect("no panic");
