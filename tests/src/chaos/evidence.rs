@@ -8,7 +8,8 @@
 //! | `worker-<worker>.<generation>.txt` | a [`journal`](super::journal) |
 //! | `payments-<worker>.<generation>.txt` | a book of [`payments`] |
 //! | `arrivals.txt` | `<time> <key> <ticket>`, in the order in which they joined the queue or got the lock |
-//! | `stalls.txt` | `<from> <to>`: when the server replied slowly without a fault |
+//! | `stalls.txt` | `<from> <to>`: when a server replied slowly |
+//! | `starved.txt` | `<from> <to>`: when a thread waited for a processor |
 //! | `skipped.txt` | `<kind>`: a planned fault that isn't possible on this machine |
 //! | `deaths.txt` | `<time> <process id>`: workers that were killed |
 //! | `grants.txt` | `<time> <key> <process id>`: waiting tickets that got the lock |
@@ -158,6 +159,8 @@ pub struct Evidence {
     pub faults: Vec<Fault>,
     /// Its stalls.
     pub stalls: Vec<Stall>,
+    /// The times in which some thread waited for a processor. They excuse less than stalls, because nothing stood still throughout.
+    pub starved: Vec<Stall>,
     /// All calls, sorted by start.
     pub calls: Vec<Call>,
     /// Key and ticket in the order of arrival, and when.
@@ -187,6 +190,7 @@ impl Evidence {
                 .ok_or_else(|| "run.txt: not as a run writes it".to_owned())?,
             faults: lines(folder, "faults.txt", fault)?,
             stalls: lines(folder, "stalls.txt", stall)?,
+            starved: lines(folder, "starved.txt", stall)?,
             arrivals: lines(folder, "arrivals.txt", arrival)?,
             skipped: lines(folder, "skipped.txt", Kind::named)?,
             deaths: lines(folder, "deaths.txt", death)?,

@@ -18,6 +18,7 @@ pub mod judge;
 pub mod payments;
 pub mod plan;
 pub mod report;
+pub mod stalls;
 pub mod topology;
 
 /// Now, in nanoseconds of the boot-time clock.

@@ -2,8 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,49 +11,26 @@ use std::time::Duration;
 
 use tests::chaos::evidence::Fault;
 use tests::chaos::plan::Kind;
+use tests::chaos::stalls::{self, Look};
 use tests::chaos::{nanos, now};
 use tests::server::{Raw, Seen, follow};
 use tests::{RedisServer, timing, wire};
 
 use crate::nemesis::Record;
-use crate::stage::{Probe, Stage};
-
-/// The longest time for a reply without faults, unless the machine is too busy.
-const SLOW: u64 = 40_000_000;
+use crate::stage::Stage;
 
 /// How long a failover may take, from the last write of the old master on.
 const ELECTION: Duration = Duration::from_secs(5);
 
-/// Records when the server replies slowly, because a busy machine excuses some failures.
-fn record_stalls(mut probe: Probe, mut file: &File, stopped: &AtomicBool) {
-    let mut last = now();
+/// Calls `look` until the run stops, and records each stall that it finds.
+fn record_stalls(mut look: Look, mut file: &File, stopped: &AtomicBool) {
     while !stopped.load(Ordering::Relaxed) {
-        // a server that is paused replies when it continues
-        if !probe() {
-            timing::block(Duration::from_millis(2));
-            continue;
-        }
-        let this = now();
-        if this - last > SLOW {
+        if let Some((from, to)) = look() {
             // with one write, because several threads write to this file
-            let line = format!("{last} {this}\n");
-            file.write_all(line.as_bytes())
+            file.write_all(format!("{from} {to}\n").as_bytes())
                 .expect("the disk is not full");
         }
-        timing::block(Duration::from_millis(10));
-        last = this;
     }
-}
-
-fn ping(server: &RedisServer) -> Probe {
-    let (address, mut open) = (server.address(), None);
-    Box::new(move || {
-        open = open.take().or_else(|| TcpStream::connect(&address).ok());
-        open.take_if(|stream| {
-            stream.write_all(b"PING\r\n").is_err() || !matches!(stream.read(&mut [0; 7]), Ok(1..))
-        });
-        open.is_some()
-    })
 }
 
 /// Records every failover, planned or not.
@@ -92,13 +68,15 @@ impl Observer {
         let create = |name| File::create(folder.join(name)).expect("the run's folder is writable");
         let (mut file, mut grants) = (create("arrivals.txt"), create("grants.txt"));
         let stop = Arc::new(AtomicBool::new(false));
-        let stalls = Arc::new(create("stalls.txt"));
-        let watch_stalls = |probe| {
-            let (file, stopped) = (Arc::clone(&stalls), Arc::clone(&stop));
-            std::thread::spawn(move || record_stalls(probe, &file, &stopped))
+        let watch = |look, file| {
+            let (file, stopped) = (Arc::clone(file), Arc::clone(&stop));
+            std::thread::spawn(move || record_stalls(look, &file, &stopped))
         };
-        let probes = stage.servers().map(ping).chain(stage.probes());
-        let mut threads: Vec<_> = probes.map(watch_stalls).collect();
+        let [slow, starved] = ["stalls.txt", "starved.txt"].map(|name| Arc::new(create(name)));
+        let pings = stage.servers().map(|server| stalls::ping(server.address()));
+        let looks = pings.chain(stage.probes()).map(stalls::slow_replies);
+        let mut threads: Vec<_> = looks.map(|look| watch(look, &slow)).collect();
+        threads.push(watch(stalls::starved_threads(), &starved));
         let Some((watched, clock)) = stage.watched() else {
             return Self { stop, threads };
         };

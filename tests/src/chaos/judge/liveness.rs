@@ -113,11 +113,8 @@ pub(super) fn nobody_is_left_waiting(evidence: &Evidence) -> Verdict {
             {
                 continue;
             }
-            if evidence
-                .stalls
-                .iter()
-                .any(|stall| stall.from <= to && from <= stall.to)
-            {
+            let mut stalls = evidence.stalls.iter().chain(&evidence.starved);
+            if stalls.any(|stall| stall.touches(from, to)) {
                 verdict.excused += 1;
             } else {
                 verdict.wrong.push(format!(
@@ -276,7 +273,13 @@ pub(super) fn freed_after_a_death(evidence: &Evidence) -> Verdict {
                     .iter()
                     .any(|(_, next)| next.begin > body.begin && next.begin <= until)
             });
-            if !entered {
+            if entered {
+                continue;
+            }
+            // the dead holder's last renewal, or the waiter's request, may have been slow
+            if stalled(evidence, waits.worker, death.from, until) {
+                verdict.excused += 1;
+            } else {
                 verdict.wrong.push(format!(
                     "{}: {} was killed at {} and nobody had entered by {until}, though {} waited",
                     call.options.key, call.id, death.from, waits.id

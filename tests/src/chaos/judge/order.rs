@@ -88,7 +88,15 @@ pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
             ];
             let clock = |fault: &&Fault| longer.contains(&fault.kind);
             let mut steps = evidence.faults.iter().filter(clock);
-            if steps.any(|step| step.touches(death.saturating_sub(expiry), *at)) {
+            let from = death.saturating_sub(expiry);
+            let mut stalls = evidence
+                .stalls
+                .iter()
+                .filter(|stall| stall.worker.is_none());
+            // a server that is slow executes the last heartbeat late too
+            if steps.any(|step| step.touches(from, *at))
+                || stalls.any(|stall| stall.touches(from, *at - expiry))
+            {
                 verdict.excused += 1;
                 continue;
             }

@@ -263,6 +263,10 @@ proptest! {
             }
         }
         prop_assert_eq!(found(&evidence), ["R5"]);
+        evidence.starved.push(Stall { worker: None, from: 0, to: 1 });
+        prop_assert_eq!(found(&evidence), ["R5"]);
+        evidence.starved.push(Stall { worker: None, from: 0, to: u64::MAX });
+        prop_assert!(found(&evidence).is_empty());
     }
 
     #[test]
@@ -313,6 +317,7 @@ proptest! {
         let worker = Some(evidence.calls[first].worker);
         let due = at - late * 1_000;
         evidence.stalls.push(Stall { worker, from: due + 1, to: at });
+        evidence.starved.push(Stall { worker: None, from: due, to: at });
         prop_assert_eq!(found(&evidence), ["R7"]);
         evidence.stalls.push(Stall { worker, from: due, to: at });
         prop_assert!(found(&evidence).is_empty());
@@ -347,6 +352,12 @@ proptest! {
         }
         evidence.faults.push(fault(Kind::WorkerKilled, Some(0), death, death + 1));
         prop_assert!(found(&evidence).contains(&"R6"));
+        // a stall explains it only while the waiter waits for the dead holder
+        evidence.stalls.push(Stall { worker: None, from: 0, to: death - 1 });
+        prop_assert!(found(&evidence).contains(&"R6"));
+        evidence.stalls.push(Stall { worker: None, from: death, to: free });
+        prop_assert!(!found(&evidence).contains(&"R6"));
+        evidence.stalls.clear();
         // unless somebody else shares the lock
         let mut concurrent = evidence.calls.iter().find(|call| call.id == dead).unwrap().clone();
         (concurrent.id, concurrent.worker, concurrent.left) = ("2.0/concurrent".to_owned(), 2, Some((free, "ok".to_owned())));
@@ -373,6 +384,17 @@ fn a_grant_to_the_dead_is_found() {
         .grants
         .push((5_600 * MILLI, "chaos:1".to_owned(), 77));
     assert_eq!(found(&evidence), ["R4"]);
+    // only a stall in which the server may have executed the last heartbeat explains it
+    for (from, expected) in [(5_100, &["R4"][..]), (5_000, &[])] {
+        let (from, to) = (from * MILLI, 5_200 * MILLI);
+        evidence.stalls = vec![Stall {
+            worker: None,
+            from,
+            to,
+        }];
+        assert_eq!(found(&evidence), expected);
+    }
+    evidence.stalls.clear();
     let step = fault(Kind::ServerClockBack, None, 5_200 * MILLI, 5_300 * MILLI);
     evidence.faults.push(step);
     assert_eq!(found(&evidence), Vec::<&str>::new());

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use tests::RedisServer;
 use tests::chaos::plan::Planned;
+use tests::chaos::stalls::Probe;
 use tests::chaos::topology::Topology;
 use tests::fault::Proxy;
 use tests::server::Settings;
@@ -24,9 +25,6 @@ use postgres::Postgres;
 use quorum::Quorum;
 use sentinel::Sentinel;
 use standalone::Standalone;
-
-/// Sends a request, and returns whether it got a reply.
-pub(crate) type Probe = Box<dyn FnMut() -> bool + Send>;
 
 /// The servers of a run.
 pub(crate) trait Stage: Send {

@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 
 use tests::chaos::now;
 use tests::chaos::plan::{Kind, Planned};
+use tests::chaos::stalls::Probe;
 use tests::fault::Proxy;
 use tests::postgres::{DATABASE, Pooler, PostgresServer, ROLE, Sql};
 use tests::server::Passwords;
 use tests::{RedisServer, timing};
 
-use super::{Clock, Probe, Stage};
+use super::{Clock, Stage};
 
 /// Triggers record each ticket that joins a queue or gets a lock, in the request's own transaction.
 const RECORDING: &str = "
