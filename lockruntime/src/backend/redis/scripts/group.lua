@@ -6,7 +6,7 @@
 -- A request without a reply of its own has its lock with the clock as its token, or has freed its lock. The reply 'AGAIN' stands for an
 -- error: the caller repeats that request alone.
 -- The acquire requests come first, because a server without free memory lets a script write whatever follows a DEL.
-local call, K, A = redis.call, KEYS, ARGV
+local try, call, K, A = redis.pcall, redis.call, KEYS, ARGV
 local acquires = A[2] + 0
 local time = redis.call('TIME')
 local micros = time[1] .. time[2]
@@ -20,20 +20,22 @@ local function alone(place, script, keys, arguments)
 end
 
 if acquires > 0 then
-  local keys, epoch, token = {}, string.sub(micros, 1, EPOCH), '","fencingToken":' .. micros
+  -- the table gets its full size at once, because growing takes longer than copying
+  local keys, epoch, token = { unpack(K, 1, 2 * acquires) }, string.sub(micros, 1, EPOCH), '","fencingToken":' .. micros
   for i = 1, acquires do keys[2 * i - 1], keys[2 * i] = K[3 * i - 2], K[3 * i - 1] end
   local are_free = #micros == 16 and call('EXISTS', unpack(keys)) == 0
   for i = 1, acquires do
     local L, N, a = K[3 * i - 2], K[3 * i], 4 * i - 1
     if are_free and micros < A[a + 3] then
       -- As acquire_fast.lua. If the group has a key twice, the second request finds the counter at `micros`. An error is an empty table.
-      local last = redis.pcall('SET', N, micros, 'KEEPTTL', 'GET')
+      local last = try('SET', N, micros, 'KEEPTTL', 'GET')
       local behind = last and #last == 16 and last < micros
       local recent = behind and last > epoch
       are_free = recent or not last or behind and tonumber(last)
       if are_free then
         if not recent then call('PEXPIRE', N, COUNTER_LIFE) end
-        call('SET', L, '{"owner":"' .. A[a] .. token .. A[a + 1], 'PX', A[a + 2])
+        -- with GET the reply is nil; an OK would become a table
+        call('SET', L, '{"owner":"' .. A[a] .. token .. A[a + 1], 'PX', A[a + 2], 'GET')
       elseif type(last) == 'string' then
         call('SET', N, last, 'KEEPTTL')
       end
@@ -47,12 +49,12 @@ end
 local k, a = 3 * acquires, 4 * acquires + 2
 local releases = #A - a
 if releases > 0 then
-  local queues, freed = {}, {}
+  local queues, freed = { unpack(K, 1, releases) }, {}
   for i = 1, releases do queues[i] = K[k + 2 * i] end
   local nobody_waits = call('EXISTS', unpack(queues)) == 0
   for i = 1, releases do
     local L = K[k + 2 * i - 1]
-    if nobody_waits and redis.pcall('GETRANGE', L, '10', '41') == A[a + i] then
+    if nobody_waits and try('GETRANGE', L, '10', '41') == A[a + i] then
       freed[#freed + 1] = L
     else
       alone(acquires + i - 1, release, { L, queues[i] }, { A[a + i] })
