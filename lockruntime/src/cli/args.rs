@@ -20,9 +20,9 @@ Exit codes:
      (ls: some servers didn't reply; watch: the storage never replied)
   2  the command line is wrong
   3  show: nobody holds the lock or waits for it
-     forget: there is no stored result
+     forget: there is no stored result and no mark
      release: this owner no longer holds the lock, so nothing was done
-  4  doctor: there is a problem
+  4  doctor: there is a problem, or something couldn't be checked
 
 Times are measured by the storage's clock, and dates are in UTC. NO_COLOR=1 turns colours off.";
 
@@ -106,14 +106,16 @@ Example:
         owner: String,
     },
     /// Delete the stored result of a function with `once`, so that the next call runs it again
-    #[command(after_help = "Exit code 3: there is no stored result.")]
+    #[command(
+        after_help = "Exit code 3: there is no stored result, and no mark of an interrupted attempt."
+    )]
     Forget {
         /// The key as logs show it, with its escapes: boleto:42, or boleto:a%3Ab for the value a:b
         key: String,
         #[command(flatten)]
         database: DatabaseArguments,
     },
-    /// Print the SQL that `transaction` needs in PostgreSQL. You can apply it more than once
+    /// Print the SQL that `transaction` and postgres:// need. You can apply it more than once
     #[command(after_help = "\
 Examples:
   lockctl schema | psql --single-transaction \"$DATABASE_URL\"
@@ -123,7 +125,7 @@ Examples:
         number: Option<u16>,
     },
     /// Check whether the storage is fit for locks: version, memory, persistence, replicas, clock, rights, expiry, round trip
-    #[command(after_help = "Exit code 4: there is a problem.")]
+    #[command(after_help = "Exit code 4: there is a problem, or something couldn't be checked.")]
     Doctor,
     /// Measure how fast locks are on this storage. Uses its own locks, lockctl-bench:…
     Bench {
