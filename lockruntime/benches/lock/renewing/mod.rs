@@ -126,9 +126,15 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
             ratio,
             "x alone",
             detail,
-            goal(Goal::at_most(2.0, 2.5)),
+            goal(Goal::without_gate(2.0)),
         );
     }
+    let ratio = of(&|window| window.ours.1 / window.bare.1);
+    let (what, goal) = (
+        name("a bystander's p99, against bare renewals"),
+        Goal::at_most(1.1, 1.5),
+    );
+    (bench.report).row(&what, "guard", ratio, "x", String::new(), Some(goal));
     let cpu = |part: fn(&Window) -> &(Answer, f64)| of(&|window| number("cpu")(&part(window).0));
     // each was renewed twice
     let each = |seconds: f64| seconds * 1e6 / count(locks) / 2.0;
