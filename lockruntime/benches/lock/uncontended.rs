@@ -13,10 +13,11 @@ use crate::statistics::median;
 use crate::work::{Answer, Work};
 
 /// For each number of tasks: its name, and the goals against async-redis-lock and rslock.
-fn loads() -> [(usize, &'static str, [Option<Goal>; 2]); 3] {
+fn loads() -> [(usize, &'static str, [Option<Goal>; 2]); 4] {
     let at_least = |goal, gate| Some(Goal::at_least(goal, gate));
     [
         (1, "one task", [at_least(1.0, 0.95), None]),
+        (16, "16 tasks", [at_least(1.0, 0.85), None]),
         (64, "64 tasks", [at_least(1.0, 0.9), at_least(0.95, 0.8)]),
         (256, "256 tasks", [at_least(1.0, 0.95), at_least(1.0, 0.9)]),
     ]

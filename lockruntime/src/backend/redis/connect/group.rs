@@ -10,7 +10,9 @@ use std::sync::Arc;
 use redis::{Arg, Cmd, RedisError, Value};
 use tokio::sync::oneshot;
 
-/// The largest group. With larger ones, client and server take turns instead of working at the same time.
+/// The size at which a group may be full. Smaller ones save the server too little.
+const LEAST: usize = 4;
+/// The largest group. Larger ones save the server no more.
 const MOST: usize = 32;
 
 /// `group.lua` with the scripts that it calls.
@@ -94,8 +96,10 @@ impl OpenGroup {
         self.acquires.callers.len() + self.releases.callers.len()
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.len() >= MOST
+    /// A group takes half of the `callers` that wait on its connection. With all of them in one group, client and server would take turns
+    /// instead of working at the same time.
+    pub(super) fn is_full(&self, callers: usize) -> bool {
+        self.len() >= (callers / 2).clamp(LEAST, MOST)
     }
 
     pub(super) fn add(&mut self, member: &Member<'_>, caller: oneshot::Sender<Outcome>) {
@@ -238,6 +242,24 @@ mod tests {
         callers
             .map(|mut outcome| format!("{:?}", outcome.try_recv().unwrap()))
             .into()
+    }
+
+    #[test]
+    fn a_group_is_full_with_half_of_the_callers() {
+        let (text, hash) = ("text".into(), "hash".to_owned());
+        let member = Member {
+            script: &Arc::new(GroupScript { text, hash }),
+            is_release: true,
+            words: &Cmd::new(),
+            keys: 0,
+        };
+        for (callers, size) in [(6, 4), (24, 12), (64, 32), (1_000, 32)] {
+            let mut group = OpenGroup::default();
+            while !group.is_full(callers) {
+                group.add(&member, oneshot::channel().0);
+            }
+            assert_eq!(group.len(), size, "{callers} callers");
+        }
     }
 
     #[test]

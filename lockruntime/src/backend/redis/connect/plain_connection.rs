@@ -104,7 +104,7 @@ impl PlainConnection {
         let (reply, received) = oneshot::channel();
         self.add(|pipeline| {
             pipeline.group.add(member, reply);
-            let is_full = pipeline.group.is_full();
+            let is_full = pipeline.group.is_full(pipeline.callers);
             if is_full {
                 pipeline.close_group();
             }
