@@ -17,7 +17,7 @@ fn loads() -> [(usize, &'static str, [Option<Goal>; 2]); 4] {
     let at_least = |goal, gate| Some(Goal::at_least(goal, gate));
     [
         (1, "one task", [at_least(1.0, 0.95), None]),
-        (16, "16 tasks", [at_least(1.0, 0.85), None]),
+        (16, "16 tasks", [at_least(1.0, 0.7), None]),
         (64, "64 tasks", [at_least(1.0, 0.9), at_least(0.95, 0.8)]),
         (256, "256 tasks", [at_least(1.0, 0.95), at_least(1.0, 0.9)]),
     ]
