@@ -294,3 +294,22 @@ async fn vacuum_is_not_held_back_before_the_first_statement_of_the_function() {
     let holding = guard.transaction(&bank.db, async |_| holding.fetch_one(&bank.admin).await);
     assert!(!holding.await.unwrap().unwrap());
 }
+
+/// Behind a pooler, the library's next statement may fail for having reached two servers. Here it fails for a missing right.
+#[tokio::test]
+async fn a_function_that_has_committed_is_never_called_rolled_back() {
+    let bank = Bank::new();
+    let guard = bank.guard().await;
+    let commits = guard.transaction(&bank.admin, async |tx| {
+        book(tx, &bank.key).await?;
+        raw_sql("COMMIT; SET ROLE pg_monitor").execute(tx).await
+    });
+    let error = commits.await.unwrap_err();
+    assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
+    let text = error.to_string();
+    assert!(
+        text.contains("permission denied") && text.contains("must not run COMMIT"),
+        "{text}"
+    );
+    assert_eq!(bank.receipts().await.len(), 1);
+}

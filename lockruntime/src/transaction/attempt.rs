@@ -133,11 +133,14 @@ impl Attempt<'_> {
         shield::check(self.lock)?;
         if let Err(error) = in_time(self.lock, statements.finish(&mut tx, self.lock, result)).await
         {
-            return Err(match failure::was_ended(&error) {
-                true => self.unknown(failure::of(pool, "nothing was recorded", error)),
-                false => {
-                    self.failed(failure::of(pool, "nothing was recorded", error).rolled_back())
-                }
+            // Outside a transaction, a pooler may send the parts of a statement to different servers, so that it fails in other ways.
+            let was_ended = failure::was_ended(&error)
+                || error.as_database_error().is_some()
+                    && (in_time(self.lock, statements::probe(&mut tx)).await).is_ok();
+            let step = "nothing was recorded";
+            return Err(match was_ended {
+                true => self.unknown(failure::of_ended(pool, step, error)),
+                false => self.failed(failure::of(pool, step, error).rolled_back()),
             });
         }
         shield::check(self.lock)?;

@@ -39,12 +39,17 @@ pub(super) fn of(pool: &PgPool, step: &str, error: sqlx::Error) -> BackendError 
         "25P02" => "the function returned `Ok` after one of its statements had failed: return that error, or run the statement in a \
              savepoint with `tx.begin()`"
             .to_owned(),
-        "2D000" => "the function must not run COMMIT, ROLLBACK or RESET ALL: return `Ok` to commit, and `Err` to roll back".to_owned(),
         "53200" => "each key takes one advisory lock: use fewer keys, or raise max_locks_per_transaction".to_owned(),
         "25006" => "connect the pool to the primary".to_owned(),
         _ => String::new(),
     };
     advised(pool, step, error, &advice)
+}
+
+/// The error of a statement after the function has ended its transaction.
+pub(super) fn of_ended(pool: &PgPool, step: &str, error: sqlx::Error) -> BackendError {
+    let advice = "the function must not run COMMIT, ROLLBACK or RESET ALL: return `Ok` to commit, and `Err` to roll back";
+    advised(pool, step, error, advice)
 }
 
 /// The error of an eviction.

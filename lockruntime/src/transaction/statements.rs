@@ -128,6 +128,12 @@ impl Statements {
     }
 }
 
+/// After a statement has failed, this only succeeds outside a transaction.
+pub(super) async fn probe(connection: &mut PgConnection) -> sqlx::Result<()> {
+    sqlx::raw_sql("SELECT 1").execute(connection).await?;
+    Ok(())
+}
+
 /// Ends the connection that has the gate, and returns the id of its server process.
 pub(super) async fn evict(pool: &PgPool, id: RowId, only_idle: bool) -> sqlx::Result<Option<i32>> {
     let sql = format!("SELECT lockruntime.evict({}, {only_idle})", id.sql());
