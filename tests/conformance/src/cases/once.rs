@@ -141,6 +141,8 @@ pub async fn a_result_is_stored_after_an_outage(scene: Scene) {
         scene.once(&manager, &runs).await.unwrap(),
         Ok(done(7, true))
     );
+    // until its release has a reply, it may store the result again
+    fragile.shutdown(timing::TIMEOUT).await;
     scene.forget(&manager).await;
     drop((fragile, connection));
     scene.end(0).await;
