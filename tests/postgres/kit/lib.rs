@@ -2,6 +2,8 @@
 
 mod postgres;
 mod proxy;
+mod settings;
 
 pub use postgres::{Postgres, ROLE, STRANGER, book, connect, execute, pool};
 pub use proxy::{CommitProxy, Fault};
+pub use settings::{SETTINGS, Setting};
