@@ -118,7 +118,7 @@ Example:
     /// Print the SQL that `transaction` and postgres:// need. You can apply it more than once
     #[command(after_help = "\
 Examples:
-  lockctl schema | psql --single-transaction \"$DATABASE_URL\"
+  lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"
   lockctl schema 1 > migrations/0007_lockruntime_1.sql")]
     Schema {
         /// Only the migration with this number

@@ -1,9 +1,9 @@
 //! `schema`: prints the migrations for PostgreSQL.
 
 use super::{Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
-use crate::schema::{MIGRATIONS, Migration};
+use crate::schema::{MIGRATIONS, Migration, script};
 
-/// `lockctl schema`. Prints the migration with this number, or all.
+/// `lockctl schema`. Prints the migration with this number, or a statement that applies those that a database lacks.
 pub(super) fn schema(number: Option<u16>, screen: &mut Screen<'_>) -> Outcome {
     let is_wanted = |migration: &&Migration| number.is_none_or(|number| number == migration.number);
     let wanted: Vec<_> = MIGRATIONS.iter().filter(is_wanted).collect();
@@ -16,9 +16,10 @@ pub(super) fn schema(number: Option<u16>, screen: &mut Screen<'_>) -> Outcome {
         let describe = |Migration { number, name, sql }: &Migration| serde_json::json!({ "number": number, "name": name, "sql": sql });
         let all: Vec<_> = wanted.into_iter().map(describe).collect();
         writeln!(screen.out, "{}", serde_json::json!({ "migrations": all }))?;
+    } else if let [migration] = wanted[..] {
+        write!(screen.out, "{}", migration.sql)?;
     } else {
-        let all: Vec<_> = wanted.iter().map(|migration| migration.sql).collect();
-        write!(screen.out, "{}", all.join("\n"))?;
+        write!(screen.out, "{}", script::script(None))?;
     }
     screen.out.flush()?;
     Ok(SUCCESS)

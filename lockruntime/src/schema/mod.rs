@@ -2,14 +2,20 @@
 //!
 //! The library never changes your database by itself. Apply the migrations in one of these ways:
 //!
-//! - Call `backend::postgres::migrate` (feature `postgres`) or `transaction::migrate` (feature `sqlx-0_9`) when your service starts.
-//! - Run `lockctl schema | psql --single-transaction "$DATABASE_URL"`.
+//! - Call `backend::postgres::migrate` (feature `postgres`) or `transaction::migrate` (with a driver) when your service starts.
+//! - Run `lockctl schema | psql -v ON_ERROR_STOP=1 "$DATABASE_URL"`.
 //! - Copy each of [`MIGRATIONS`] into your own migrations. `lockctl schema 1` prints the first.
 //!
-//! `transaction` needs migration 1, and the storage `postgres://` both.
+//! The first two ways skip what is applied, and you can use them beside a running service.
 //!
-//! Everything is in the schema `lockruntime`. A migration only adds, and a function that changes gets a new name. So an older version of
-//! your service runs on a newer schema, and you can apply a migration twice.
+//! `transaction` needs migration 1, and the storage `postgres://` also migration 2. Both work without migration 3, but lack its repairs,
+//! and warn once.
+//!
+//! Everything is in the schema `lockruntime`. A migration only adds, or gives a function a body that older versions work with. So an older
+//! version of your service runs on a newer schema. If you apply a migration a second time, also repeat those after it.
+
+pub(crate) mod script;
+pub(crate) mod sqlstate;
 
 /// One step of the schema. It never changes after its release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,13 +41,16 @@ pub const MIGRATIONS: &[Migration] = &[
         name: "locks",
         sql: include_str!("0002_locks.sql"),
     },
+    Migration {
+        number: 3,
+        name: "repairs",
+        sql: concat!(
+            include_str!("0003_transaction.sql"),
+            include_str!("0003_storage.sql"),
+            "\nINSERT INTO lockruntime.migrations (number, name) VALUES (3, 'repairs') ON CONFLICT DO NOTHING;\n"
+        ),
+    },
 ];
-
-/// Waits until no other transaction migrates. The lock's number is "lockrunt" in ASCII, and must never change.
-pub(crate) const TAKE_TURN: &str = "SELECT pg_advisory_xact_lock(x'6c6f636b72756e74'::bigint)";
-/// Returns a row if a migration was ever applied.
-pub(crate) const ANY_APPLIED: &str = "SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'lockruntime' AND tablename = 'migrations'";
-pub(crate) const APPLIED: &str = "SELECT number FROM lockruntime.migrations";
 
 #[cfg(test)]
 mod tests {
@@ -59,7 +68,7 @@ mod tests {
     fn a_migration_never_changes() {
         // git may check files out with other line ends
         let hash = |step: &Migration| const_hex::encode(Sha256::digest(step.sql.replace('\r', "")));
-        assert_eq!(MIGRATIONS.iter().map(hash).collect::<Vec<_>>(), PINNED);
+        assert_eq!(MIGRATIONS[..2].iter().map(hash).collect::<Vec<_>>(), PINNED);
     }
 
     #[test]

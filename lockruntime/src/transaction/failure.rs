@@ -28,7 +28,7 @@ pub(super) fn was_ended(error: &sqlx::Error) -> bool {
 /// The error of a statement of this library. `step` says what failed.
 pub(super) fn of(pool: &PgPool, step: &str, error: sqlx::Error) -> BackendError {
     let advice = match &*code(&error) {
-        "3F000" | "42P01" | "42883" => "the schema `lockruntime` is missing or too old: run `lockctl schema | psql --single-transaction \
+        "3F000" | "42P01" | "42883" => "the schema `lockruntime` is missing or too old: run `lockctl schema | psql -v ON_ERROR_STOP=1 \
              \"$DATABASE_URL\"`, or call `lockruntime::transaction::migrate`"
             .to_owned(),
         "42501" => format!(
@@ -69,7 +69,7 @@ pub(super) fn of_eviction(pool: &PgPool, error: sqlx::Error) -> BackendError {
 pub(super) fn of_migration(pool: &PgPool, error: sqlx::Error) -> BackendError {
     let advice = match &*code(&error) {
         "42501" => {
-            "as the database's owner, run `lockctl schema | psql --single-transaction \"$DATABASE_URL\"`, and give this role SELECT on \
+            "as the database's owner, run `lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"`, and give this role SELECT on \
              lockruntime.migrations"
         }
         _ => "",

@@ -5,7 +5,7 @@ use sqlx::{Connection, PgPool, Row, raw_sql};
 use super::connection::Borrowed;
 use super::{AsDatabase, failure};
 use crate::error::BackendError;
-use crate::schema::{ANY_APPLIED, APPLIED, MIGRATIONS, TAKE_TURN};
+use crate::schema::script;
 
 /// Applies those of the [migrations](crate::schema) that the database lacks, in one transaction. Returns how many it has applied.
 ///
@@ -33,34 +33,18 @@ pub async fn migrate(pool: &impl AsDatabase) -> Result<usize, BackendError> {
 }
 
 /// The last migration that `transaction` needs.
-const NEEDED: i32 = 1;
+const NEEDED: u16 = 1;
 
 async fn apply(pool: &PgPool) -> sqlx::Result<usize> {
     let mut connection = Borrowed::from(pool).await?;
-    // a stricter level would take its snapshot before the turn
-    let begin = "BEGIN ISOLATION LEVEL READ COMMITTED";
-    let mut tx = connection.get().begin_with(begin).await?;
-    let mut present = Vec::new();
-    raw_sql(TAKE_TURN).execute(&mut *tx).await?;
-    if !raw_sql(ANY_APPLIED).fetch_all(&mut *tx).await?.is_empty() {
-        for row in raw_sql(APPLIED).fetch_all(&mut *tx).await? {
-            present.push(row.try_get::<i32, _>(0)?);
-        }
-    }
-    let mut applied = 0;
-    for migration in MIGRATIONS {
-        if !present.contains(&migration.number.into()) {
-            match raw_sql(migration.sql).execute(&mut *tx).await {
-                // the connection is closed, which rolls back
-                Err(error) if present.contains(&NEEDED) && failure::code(&error) == "42501" => {
-                    return Ok(0);
-                }
-                done => _ = done?,
-            }
-            applied += 1;
-        }
-    }
+    let mut tx = connection.get().begin_with(script::BEGIN).await?;
+    let sql = sqlx::AssertSqlSafe(script::script(Some(NEEDED)));
+    raw_sql(sql).execute(&mut *tx).await?;
+    let count: String = raw_sql(script::COUNT)
+        .fetch_one(&mut *tx)
+        .await?
+        .try_get(0)?;
     tx.commit().await?;
     connection.give_back_if(true);
-    Ok(applied)
+    Ok(count.parse().unwrap_or_default())
 }

@@ -2,15 +2,16 @@
 
 use super::connect::{Connector, Purpose};
 use super::connection::Connection;
-use super::failure::Failure;
 use super::url::Location;
+use super::value::odd;
 use crate::error::{BackendError, BackendErrorKind};
-use crate::schema::{ANY_APPLIED, APPLIED, MIGRATIONS, TAKE_TURN};
+use crate::schema::script;
 
 /// Applies those of the [migrations](crate::schema) that the database at `url` lacks, in one transaction. Returns how many it has applied.
 ///
-/// `url` has the same form as a lock URL. All replicas of a service can call this at the same time: they take turns. If the schema is up to
-/// date or newer, the function changes nothing, and the role only needs the right to read `lockruntime.migrations`.
+/// `url` has the same form as a lock URL. All replicas of a service can call this at the same time: they take turns. If the database has
+/// all that the storage needs, the role only needs the right to read `lockruntime.migrations`. A role that may not apply the other
+/// migrations skips them.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -37,25 +38,17 @@ pub async fn migrate(url: &str) -> Result<usize, BackendError> {
         .map_err(|error| BackendError::new(BackendErrorKind::Unsupported, error.to_string()))?;
     let mut connection = connector.connect(Purpose::Other).await?;
     connection.peer.migrates = true;
-    Ok(apply(&mut connection).await?)
+    apply(&mut connection).await
 }
 
-async fn apply(connection: &mut Connection) -> Result<usize, Failure> {
-    // a stricter level would take its snapshot before the turn
-    let begin = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {TAKE_TURN}");
-    connection.script(&begin).await?;
-    let mut present = Vec::new();
-    if !connection.query(ANY_APPLIED, &[]).await?.is_empty() {
-        let rows = connection.query(APPLIED, &[]).await?;
-        present.extend(rows.iter().filter_map(|row| row.get::<i32>("number").ok()));
-    }
-    let mut applied = 0;
-    for migration in MIGRATIONS {
-        if !present.contains(&migration.number.into()) {
-            connection.script(migration.sql).await?;
-            applied += 1;
-        }
-    }
+/// The last migration that the storage needs.
+const NEEDED: u16 = 2;
+
+async fn apply(connection: &mut Connection) -> Result<usize, BackendError> {
+    let sql = format!("{}; {}", script::BEGIN, script::script(Some(NEEDED)));
+    connection.script(&sql).await?;
+    let count = connection.query(script::COUNT, &[]).await?.pop();
+    let count: String = count.ok_or_else(|| odd("row"))?.get("reply")?;
     connection.script("COMMIT").await?;
-    Ok(applied)
+    count.parse().ok().ok_or_else(|| odd("count"))
 }

@@ -144,7 +144,7 @@ impl Row {
 pub(super) fn odd(column: &str) -> BackendError {
     let message = format!(
         "PostgreSQL gave a reply whose `{column}` can't be read; if the schema `lockruntime` was changed by hand, run `lockctl schema 2 | \
-         psql --single-transaction \"$DATABASE_URL\"`"
+         psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"`"
     );
     BackendError::new(BackendErrorKind::Protocol, message)
 }

@@ -1,0 +1,2 @@
+-- lockruntime, migration 3: better bodies for functions of migrations 1 and 2.
+-- It locks no table, and older versions of the library work with it, so you can apply it beside a running service.

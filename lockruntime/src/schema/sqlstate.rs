@@ -1,0 +1,122 @@
+//! What PostgreSQL's error codes mean, and what to do about them. The storage `postgres://` and `transaction` share this table.
+
+use crate::error::BackendErrorKind as Kind;
+
+/// The command that applies the schema.
+pub(crate) const APPLY: &str = "lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"";
+
+/// What the statement that failed was for. The advice depends on it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Task {
+    LogIn,
+    Migrate,
+    Use,
+}
+
+/// An error that the server or a pooler has sent.
+pub(crate) struct ServerError<'a> {
+    pub(crate) code: &'a str,
+    pub(crate) message: &'a str,
+}
+
+impl ServerError<'_> {
+    /// The first two characters of the code.
+    pub(crate) fn class(&self) -> &str {
+        self.code.get(..2).unwrap_or_default()
+    }
+
+    /// Whether the server or a pooler has refused the user, the password, or a connection with or without TLS.
+    pub(crate) fn is_refused_login(&self) -> bool {
+        let of_pooler = [
+            "authentication failed",
+            "no such user",
+            "login rejected",
+            "SSL required",
+        ];
+        let says = |words: &&str| self.message.contains(words);
+        self.class() == "28" || self.code == "08P01" && of_pooler.iter().any(says)
+    }
+
+    /// The error's kind, and advice, which may be empty. `None` for a code that says nothing about the library's needs: its meaning
+    /// depends on whose statement has failed.
+    pub(crate) fn meaning(&self, task: Task, role: &str) -> Option<(Kind, String)> {
+        let role = identifier(role);
+        let of_pooler = |start: &str| self.code == "08P01" && self.message.starts_with(start);
+        let (kind, advice): (Kind, &str) = match (self.code, self.class()) {
+            ("42501", _) => (
+                Kind::Permission,
+                &match task {
+                    Task::LogIn => "grant the role CONNECT on the database".to_owned(),
+                    Task::Migrate => format!(
+                        "as the database's owner, run `{APPLY}`, and give this role SELECT on lockruntime.migrations"
+                    ),
+                    Task::Use => format!(
+                        "as the schema's owner, run: GRANT USAGE ON SCHEMA lockruntime TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON \
+                         ALL TABLES IN SCHEMA lockruntime TO {role}; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA lockruntime TO {role};"
+                    ),
+                },
+            ),
+            ("3F000" | "42P01" | "42883", _) => (
+                Kind::Unsupported,
+                &format!(
+                    "the schema `lockruntime` is missing or too old: run `{APPLY}`, or call `lockruntime::transaction::migrate` or \
+                     `lockruntime::backend::postgres::migrate`"
+                ),
+            ),
+            ("3D000", _) => (
+                Kind::Unsupported,
+                "name an existing database in the URL: postgres://user@host/database",
+            ),
+            ("25006", _) => (
+                Kind::ReadOnly,
+                "give the address of the primary, and don't set default_transaction_read_only for this role",
+            ),
+            ("53300", _) => (
+                Kind::NotReady,
+                "raise max_connections or the role's CONNECTION LIMIT, put a pooler in front, or use fewer: lower your pool's size, or \
+                 `connections` in the lock's URL",
+            ),
+            ("53200", _) => (
+                Kind::OutOfMemory,
+                "check the server's memory; each key takes one advisory lock, so use fewer keys in one call, or raise \
+                 max_locks_per_transaction, which must be at least 64",
+            ),
+            ("53100", _) => (Kind::OutOfMemory, "free some of the server's disk"),
+            ("57014" | "55P03", _) => (Kind::Timeout, ""),
+            ("57P03", _) | (_, "40" | "53" | "58") => (Kind::NotReady, ""),
+            _ if self.is_refused_login() => (
+                Kind::Permission,
+                "check the user and the password, and the server's pg_hba.conf",
+            ),
+            // PgBouncer has one code for all of its errors
+            _ if of_pooler("no more connections") => (
+                Kind::NotReady,
+                "raise the pooler's max_client_conn, or use fewer: lower your pool's size, or `connections` in the lock's URL",
+            ),
+            _ if of_pooler("unsupported startup")
+                && self.message.contains("extra_float_digits") =>
+            {
+                (
+                    Kind::Unsupported,
+                    "sqlx sends it: add `ignore_startup_parameters = extra_float_digits` to pgbouncer.ini, or set \
+                 `PgConnectOptions::extra_float_digits(None)`",
+                )
+            }
+            _ if of_pooler("unsupported startup") => {
+                (Kind::Unsupported, "remove `options` from the URL")
+            }
+            _ if of_pooler("no such database") => {
+                (Kind::Unsupported, "name a database that the pooler has")
+            }
+            // the server has ended the connection
+            ("25P03" | "25P04", _) | (_, "08" | "57") => (Kind::Unreachable, ""),
+            _ => return None,
+        };
+        Some((kind, advice.to_owned()))
+    }
+}
+
+/// A name as an identifier of SQL.
+pub(crate) fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
