@@ -67,7 +67,7 @@ async fn a_long_queue_gets_its_result_in_several_scripts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_result_that_may_not_be_stored_is_given_up_with_the_lease() {
+async fn a_result_that_may_not_be_stored_is_stored_when_the_right_is_back() {
     let server = RedisServer::start();
     let (manager, raw) = (server.manager(), server.raw());
     let function = async {
@@ -76,8 +76,14 @@ async fn a_result_that_may_not_be_stored_is_given_up_with_the_lease() {
     };
     let paid = manager.lock("boleto:refused").once(DAY).run(function).await;
     assert_eq!(paid.unwrap().unwrap().value, 1);
+    timing::pass(timing::lease() * 3).await;
+    raw.run::<()>(&["ACL", "SETUSER", "default", "+evalsha", "+eval"]);
     // it returns when the manager has nothing left to send
-    timing::soon("the release is given up", manager.shutdown(DAY)).await;
+    timing::soon("the release is confirmed", manager.shutdown(DAY)).await;
+    let other = server.manager();
+    let again = other.lock("boleto:refused").once(DAY);
+    let again = again.run(async { Ok::<_, ()>(2) }).await;
+    assert_eq!(again.unwrap().unwrap().value, 1);
 }
 
 /// A backend that was written before there were marks.

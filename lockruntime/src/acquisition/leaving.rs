@@ -1,5 +1,6 @@
 //! Releases a lock or withdraws a ticket. The request is repeated until it is confirmed, or until the lease has ended anyway. A
-//! release that stores a result of `once` or removes a mark is repeated beyond the lease, for as long as that would be kept.
+//! release that stores a result of `once` or removes a mark is repeated beyond the lease, for as long as that would be kept, and
+//! whatever the error is: somebody may restore a right or a password, and a result that is given up lets the function run again.
 //!
 //! ```text
 //!  +--> due ---> sent ---> confirmed ---> done
@@ -17,6 +18,9 @@ use super::effects::Request;
 use super::renewals::retry_pause;
 use crate::clock::Moment;
 use crate::error::BackendError;
+
+/// The longest pause between two requests after an error that somebody has to fix.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// The result for a caller that waits for its release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,11 +181,13 @@ impl Leaving {
     }
 
     pub(super) fn failed(&mut self, now: Moment, lease: Duration, error: &BackendError) {
+        let mut pause = retry_pause(self.tries, lease);
         if !error.kind().is_transient() {
-            self.needed_until = Moment::ZERO;
+            // a result may be kept for days, so the pauses grow with the time since the lease has ended
+            pause = pause.max((now.since(self.expires) / 16).min(LONGEST_PAUSE));
         }
         self.flight = None;
-        self.due = now + retry_pause(self.tries, lease);
+        self.due = now + pause;
         self.tries = self.tries.saturating_add(1);
     }
 

@@ -8,6 +8,7 @@ use crate::backend::{
 };
 use crate::key::LockKey;
 use crate::options::{OnLost, Sharing};
+use crate::stored::{OnceCall, OnceOptions};
 use crate::token::ProcessId;
 
 fn at(ms: u64) -> Moment {
@@ -822,6 +823,33 @@ fn a_release_is_repeated_until_an_extended_lease_is_over() {
     assert_eq!(bench.tick(501_000), RELEASE);
     bench.step(Input::ReleaseReply(Err(timeout())), 601_000);
     assert!(bench.done);
+}
+
+#[test]
+fn a_release_with_a_result_is_repeated_while_that_would_last_whatever_the_error() {
+    use BackendErrorKind::{Foreign, Permission, Protocol, Timeout, Tls, Unsupported};
+    const HOUR: u64 = 3_600_000;
+    for kind in [Timeout, Permission, Tls, Foreign, Protocol, Unsupported] {
+        let once = Arc::new(OnceCall::new(OnceOptions::new(ms(HOUR))));
+        let mut call = spec(Mode::Queue, None);
+        call.once = Some(Arc::clone(&once));
+        let mut bench = Bench::held(call);
+        once.begin(at(2));
+        once.succeed(None);
+        assert_eq!(bench.leave(3), RELEASE);
+        let (mut now, mut requests) = (3, 0);
+        while !bench.done {
+            let error = BackendError::new(kind, "refused");
+            bench.step(Input::ReleaseReply(Err(error)), now);
+            while !bench.done && bench.tick(now).is_none() {
+                now += 100;
+            }
+            requests += 1;
+        }
+        assert!((HOUR..HOUR + 1_000).contains(&now), "{kind:?}: {now}");
+        let most = if kind.is_transient() { 7_300 } else { 900 };
+        assert!((700..most).contains(&requests), "{kind:?}: {requests}");
+    }
 }
 
 /// Threads read the clock before they lock the state, so a later step can have an earlier time.

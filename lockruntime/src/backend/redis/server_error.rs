@@ -8,7 +8,7 @@
 //! 1. the error's code, which is its first word;
 //! 2. one of the [`PHRASES`];
 //! 3. a code later in the text, because Redis 6.2 wraps errors inside scripts into another error;
-//! 4. if nothing matches, the error passes by itself, unless it is about the script.
+//! 4. if nothing matches, the error passes by itself, unless Lua itself has raised it.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -197,7 +197,8 @@ const PHRASES: &[Row] = &[
 pub(super) fn kind_of_message(text: &str) -> BackendErrorKind {
     match row(text) {
         Some((_, kind, _)) => *kind,
-        None if text.contains("script") => Protocol,
+        // the error of a command in a script only has `@user_script:`
+        None if text.contains(" user_script:") => Protocol,
         None => NotReady,
     }
 }
@@ -446,6 +447,8 @@ mod tests {
             ("ERR Connection refused", NotReady),
             ("ERR Host is down", NotReady),
             ("ERR something that a later version says", NotReady),
+            ("ERR the subscription is over its quota", NotReady),
+            ("ERR try later script: 5f0c, on @user_script:12.", NotReady),
             (
                 "READONLY You can't write against a read only replica.",
                 ReadOnly,
