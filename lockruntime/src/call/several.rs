@@ -1,7 +1,8 @@
 //! Locks several keys in one call: all of them or none.
 //!
 //! The keys are locked one after the other, in the same order in all processes. While a call waits for a key, it only holds keys that come
-//! before it in that order. So two calls never wait for each other.
+//! before it in that order. So two calls never wait for each other. When its `wait` is over, the call waits for no key any more. The order
+//! doesn't matter then, so it tries the remaining keys many at a time.
 //!
 //! If a key can't be locked, the call releases the keys that it has. The function only runs with all keys. With `watchdog = false` the
 //! leases are renewed until the function starts, but not after that.
@@ -10,10 +11,12 @@
 
 use std::collections::{HashMap, HashSet};
 use std::future::poll_fn;
+use std::iter;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::{FutureExt, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::acquisition::{CallSpec, Input};
@@ -31,6 +34,8 @@ use crate::watchdog::Watchdog;
 pub(crate) const MOST_KEYS: usize = 10_000;
 /// A shorter rest of the wait counts as none.
 const ONE_TRY: Duration = Duration::from_millis(20);
+/// How many keys a call tries at a time after its wait.
+const AT_ONCE: usize = 256;
 
 /// The locks of one call with several keys.
 pub(crate) struct Several {
@@ -79,6 +84,28 @@ struct Taken {
     keys: Vec<NewEntry>,
 }
 
+impl Taken {
+    /// Keeps all keys that were locked, so that they are released together. Returns the error of the first other key.
+    fn add(
+        &mut self,
+        locks: Vec<Result<(KeyHold, LockGuard), LockError>>,
+    ) -> Result<(), LockError> {
+        let mut outcome = Ok(());
+        for lock in locks {
+            let added = lock.map(|(key, guard)| {
+                self.own.push(guard);
+                self.keys.push(NewEntry {
+                    key: key.clone(),
+                    permit: None,
+                });
+                (self.losses).push(Box::pin(async move { key.ended(key.lost().await) }));
+            });
+            outcome = outcome.and(added);
+        }
+        outcome
+    }
+}
+
 /// The leases of a call with `watchdog = false`. The call renews them itself while it waits for more keys.
 struct Unrenewed {
     lease: Duration,
@@ -122,14 +149,17 @@ async fn take(
         lease: spec.lease,
         since: begin,
     });
+    let wait = several.specs.first().and_then(|spec| spec.wait);
     let mut taken = Taken::default();
-    for mut spec in several.specs {
+    let mut specs = several.specs.into_iter().peekable();
+    while let Some(mut spec) = specs.next() {
         // all keys share one `wait`
-        spec.wait = spec.wait.map(|wait| {
+        let left = wait.map(|wait| {
             let left = (begin + wait).since(clock::now());
             // when the wait is over, there is one more attempt, with the timeout of a normal request
             if left < ONE_TRY { Duration::ZERO } else { left }
         });
+        spec.wait = left;
         // a guard that doesn't wait needs no check here: the storage replies that the key is busy
         let outer = nesting::holder(watchdog, &spec.record)
             .filter(|_| runs_function || spec.mode == Mode::Queue);
@@ -155,30 +185,29 @@ async fn take(
                         permit: permit_id,
                     });
                 }
-                Err(error) => return Err(give_up(taken, error, begin).await),
+                Err(error) => return Err(give_up(taken, error, wait).await),
             }
             continue;
         }
-        spec.stoppable = runs_function;
-        let acquiring = watchdog.acquire(Box::new(spec));
-        match next(
-            watchdog,
-            acquiring,
-            (&taken.own, &mut taken.losses),
-            unrenewed.as_mut(),
-        )
-        .await
-        {
-            Ok((acquisition, token)) => {
-                let key = KeyHold::new(acquisition, token);
-                taken.keys.push(NewEntry {
-                    key: key.clone(),
-                    permit: None,
-                });
-                (taken.own).push(LockGuard::new(key.clone(), watchdog.clone()));
-                (taken.losses).push(Box::pin(async move { key.ended(key.lost().await) }));
-            }
-            Err(error) => return Err(give_up(taken, error, begin).await),
+        // of two calls that never wait, one gets all keys only if both keep the order
+        let has_waited = spec.mode == Mode::Queue && wait >= Some(ONE_TRY);
+        let is_over = has_waited && left == Some(Duration::ZERO);
+        let is_own = |spec: &CallSpec| is_over && nesting::holder(watchdog, &spec.record).is_none();
+        let others = iter::from_fn(|| specs.next_if(is_own));
+        let each = iter::once(spec).chain(others).take(AT_ONCE);
+        let each = each.map(|spec| {
+            let spec = CallSpec {
+                wait: left,
+                stoppable: runs_function,
+                ..spec
+            };
+            lock(watchdog, Box::new(spec))
+        });
+        let acquiring = join_all(each).map(Ok);
+        let held = (&*taken.own, &mut taken.losses);
+        let added = next(watchdog, acquiring, held, unrenewed.as_mut()).await;
+        if let Err(error) = added.and_then(|locks| taken.add(locks)) {
+            return Err(give_up(taken, error, wait).await);
         }
     }
     taken.losses.clear();
@@ -189,14 +218,20 @@ async fn take(
             && clock::now().since(begin) > lease / 10
             && let Err(error) = guard.extend(lease).await
         {
-            return Err(give_up(taken, error, begin).await);
+            return Err(give_up(taken, error, wait).await);
         }
         guard.start_work();
     }
     Ok(taken)
 }
 
-/// Waits for one more key while the others are held.
+async fn lock(watchdog: &Watchdog, spec: Box<CallSpec>) -> Result<(KeyHold, LockGuard), LockError> {
+    let (acquisition, token) = watchdog.acquire(spec).await?;
+    let key = KeyHold::new(acquisition, token);
+    Ok((key.clone(), LockGuard::new(key, watchdog.clone())))
+}
+
+/// Waits for more keys while the others are held.
 async fn next<T>(
     watchdog: &Watchdog,
     acquiring: impl Future<Output = Result<T, LockError>>,
@@ -237,9 +272,9 @@ async fn next<T>(
 }
 
 /// Releases the keys that were locked. Waits for that if the storage replies.
-async fn give_up(taken: Taken, mut error: LockError, begin: Moment) -> LockError {
-    if let LockError::WaitTimedOut { waited, .. } = &mut error {
-        *waited = clock::now().since(begin);
+async fn give_up(taken: Taken, mut error: LockError, wait: Option<Duration>) -> LockError {
+    if let (LockError::WaitTimedOut { waited, .. }, Some(wait)) = (&mut error, wait) {
+        *waited = wait;
     }
     if let Some(guard) = LockGuard::joined(taken.own)
         && error.is_busy()

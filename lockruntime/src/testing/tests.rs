@@ -181,6 +181,30 @@ async fn the_keys_of_a_nested_call_share_one_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_its_wait_a_call_tries_the_other_keys_together_and_names_that_wait() {
+    let ours = TestLocks::new();
+    let theirs = ours.another_process();
+    let (wait, request) = (Duration::from_millis(500), Duration::from_millis(5));
+    let keys: Vec<_> = (0..1_000).map(|key| format!("seat:{key:03}")).collect();
+    let all = || {
+        let all = ours.manager().lock_all(keys.iter().map(String::as_str));
+        all.wait(wait).acquire()
+    };
+    let last = theirs.manager().lock("seat:999").acquire().await.unwrap();
+    ours.slow_down(request);
+    let start = Instant::now();
+    let error = all().await.unwrap_err();
+    assert!(error.to_string().ends_with("wait of 500 ms"), "{error}");
+    // one after the other, they take 5 s
+    assert!(start.elapsed() < wait * 2, "{:?}", start.elapsed());
+    assert_eq!(theirs.manager().list("*").await.unwrap().locks.len(), 1);
+
+    last.release().await.unwrap();
+    let _free_keys_need_no_wait = all().await.unwrap();
+    assert_eq!(theirs.manager().list("*").await.unwrap().locks.len(), 1_000);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_result_is_stored_although_the_function_releases_early() {
     let test = TestLocks::new();
     for replayed in [false, true] {
