@@ -215,6 +215,11 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Health::new())))
     }
 
+    /// Creates or upgrades what the storage needs, such as tables, and returns how many steps that took. By default there are none.
+    fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
+        Box::pin(std::future::ready(Ok(0)))
+    }
+
     /// Completes when all background work for earlier requests is done. Called when the manager ends. Backends without background work
     /// don't need to implement this method.
     fn finish(&self) -> BoxFuture<()> {

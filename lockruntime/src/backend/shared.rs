@@ -56,6 +56,10 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
         B::health(self)
     }
 
+    fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
+        B::migrate(self)
+    }
+
     fn finish(&self) -> BoxFuture<()> {
         B::finish(self)
     }

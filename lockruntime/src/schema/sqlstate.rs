@@ -43,6 +43,11 @@ impl ServerError<'_> {
         let role = identifier(role);
         let of_pooler = |start: &str| self.code == "08P01" && self.message.starts_with(start);
         let (kind, advice): (Kind, &str) = match (self.code, self.class()) {
+            ("42501", _) if self.message.contains("row-level security") => (
+                Kind::Permission,
+                "the role must see and change all rows of the schema `lockruntime`: disable row-level security on its tables, or add a \
+                 policy with USING (true)",
+            ),
             ("42501", _) => (
                 Kind::Permission,
                 &match task {

@@ -224,6 +224,10 @@ impl Backend for FaultyBackend {
         self.call(INSPECTION, |inner| inner.health())
     }
 
+    fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
+        self.inner.migrate()
+    }
+
     fn finish(&self) -> BoxFuture<()> {
         self.inner.finish()
     }

@@ -119,8 +119,11 @@ async fn locks_follow_a_promoted_synchronous_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() {
     let server = PostgresServer::start(&[]);
+    // a role that was set doesn't see the statements of its own login
+    (server.sql(DATABASE))
+        .run("CREATE ROLE leased LOGIN IN ROLE app; ALTER ROLE leased SET role = app");
     let url = format!(
-        "{}&connections=1&listen=no",
+        "{}&connections=1&listen=no&user=leased",
         url(&server.address(), DATABASE)
     );
     let locks = builder(&url)
@@ -145,7 +148,7 @@ async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() 
     };
     tokio::time::timeout(LONG, hangs).await.unwrap();
     let hanging: u32 = sql.value(
-        "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'app'",
+        "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'leased'",
     );
     assert!((1..=2).contains(&hanging), "{hanging}");
     server.set("synchronous_standby_names", "");
@@ -154,12 +157,14 @@ async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() 
     timing::until_async("the manager recovers", works).await;
 }
 
-/// With `local`, a commit wouldn't wait at all. After a cancellation, the server replies as if the replica had the lock.
+/// With `local`, a commit wouldn't wait at all. After a cancellation, the server replies as if the replica had the lock. Only a warning
+/// tells the difference, and `client_min_messages` hides that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_lock_that_the_synchronous_replica_lacks_is_not_granted() {
     let server = PostgresServer::start(&[
         "synchronous_standby_names=missing",
         "synchronous_commit=local",
+        "client_min_messages=error",
     ]);
     let backend = lockruntime::backend_from_url(&url(&server.address(), DATABASE)).unwrap();
     tokio::spawn(backend.run("channel", Notifier::new(|_| {})));

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use lockruntime::BackendErrorKind::{NotReady, Permission, ReadOnly, Unreachable, Unsupported};
+use lockruntime::Credentials;
 use lockruntime::backend::postgres::migrate;
 use lockruntime::schema::MIGRATIONS;
 use tests::postgres::{DATABASE, url};
@@ -46,6 +47,22 @@ async fn a_missing_schema_is_applied_once_by_replicas_that_migrate_together() {
         .run(command(&refusal(builder(&service)).await.1));
     assert_eq!(migrate(&service).await.unwrap(), 0);
     assert_works(&manager(&service)).await;
+}
+
+#[tokio::test]
+async fn a_manager_applies_the_schema_with_its_own_credentials() {
+    let mut sql = SERVER.sql("postgres");
+    sql.run("CREATE ROLE founder LOGIN");
+    sql.run("CREATE DATABASE founded OWNER founder");
+    // the URL's own user may not create the schema
+    let url = url(&SERVER.address(), "founded");
+    assert_eq!(migrate(&url).await.unwrap_err().kind(), Permission);
+    let founder = || async { Ok::<_, std::io::Error>(Credentials::new("founder", "secret")) };
+    let locks = builder(&url).credentials(founder).build().unwrap();
+    assert_eq!(locks.migrate().await.unwrap(), MIGRATIONS.len());
+    assert_works(&locks).await;
+    assert_eq!(locks.migrate().await.unwrap(), 0);
+    assert_eq!(manager("memory://").migrate().await.unwrap(), 0);
 }
 
 #[tokio::test]

@@ -2,9 +2,12 @@
 
 mod connections;
 mod crashes;
+mod doctor;
 mod errors;
 mod logins;
 mod operating;
+mod outages;
+mod settings;
 mod tables;
 
 use std::sync::LazyLock;
@@ -26,6 +29,15 @@ static POOLER: LazyLock<Pooler> = LazyLock::new(|| SERVER.pooler(&[ROLE, "postgr
 fn database(name: &str) -> (String, Sql) {
     SERVER.create(name);
     (url(&SERVER.address(), name), SERVER.sql(name))
+}
+
+/// Creates a database in which the functions that `sql` creates hide the server's own. Returns its lock URL.
+fn imitate(name: &str, sql: &str) -> String {
+    let (url, mut owner) = database(name);
+    owner.run(&format!(
+        "{sql}; ALTER DATABASE {name} SET search_path = public, pg_catalog"
+    ));
+    url
 }
 
 /// None of its times runs out on a slow machine.

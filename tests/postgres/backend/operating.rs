@@ -13,7 +13,7 @@ use tests::server::Port;
 use tests::{Child, RedisServer, logs, meters, timing};
 use tests_postgres::{ROLE, pool};
 
-use super::{LONG, POOLER, SERVER, assert_works, database, manager, waiter};
+use super::{LONG, SERVER, assert_works, database, manager, waiter};
 use crate::bank::{Bank, SERVERS, pay};
 
 #[tokio::test]
@@ -92,41 +92,6 @@ async fn lockctl_shows_releases_and_forgets() {
         [(); 2].map(|()| lockctl(&url, &["forget", "boleto:42"]).code),
         [0, 3]
     );
-}
-
-#[tokio::test]
-async fn doctor_names_what_is_wrong() {
-    let state = |url: &str, topic: &str| {
-        let report = lockctl(url, &["doctor", "--json"]).json();
-        let checks = report["servers"][0]["checks"].as_array().unwrap();
-        let check = checks.iter().find(|check| check["topic"] == topic);
-        let check = check.unwrap_or_else(|| panic!("{report}"));
-        format!("{} {}", check["state"], check["result"]).replace('"', "")
-    };
-    let (direct, pooled) = (
-        url(&SERVER.address(), DATABASE),
-        url(&POOLER.address(), DATABASE),
-    );
-    for (url, topic, start) in [
-        (&direct, "version", "good PostgreSQL 1"),
-        (&direct, "locks", "good a lock was"),
-        (&direct, "handoff messages", "good LISTEN works"),
-        (&direct, "durability", "warning fsync is off"),
-        (&pooled, "handoff messages", "warning LISTEN doesn't work"),
-        (
-            &format!("{direct}&dbname=postgres"),
-            "locks",
-            "bad a lock for this check failed",
-        ),
-        (
-            &format!("{direct}&user=nobody"),
-            "connection",
-            "bad PostgreSQL at",
-        ),
-    ] {
-        let state = state(url, topic);
-        assert!(state.starts_with(start), "{topic}: {state}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -52,6 +52,17 @@ async fn a_sweep_deletes_all_that_has_expired_and_nothing_that_is_in_use() {
     next.await.unwrap().release().await.unwrap();
 }
 
+/// Another manager's sweep has the mutexes of the keys that it deletes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_sweep_goes_on_after_the_keys_that_it_has_to_skip() {
+    let (url, mut sql) = database("skipped");
+    sql.run("INSERT INTO lockruntime.locks SELECT 1, n, sha256(n::text::bytea), 'dead' FROM generate_series(1, 500) n");
+    let mut other = SERVER.sql("skipped");
+    other.run("SELECT pg_advisory_lock(1819239275, lockruntime.mutex(id)) FROM lockruntime.locks WHERE expires <= 70");
+    let _sweeper = age_and_sweep(&url, &mut sql).await;
+    sql.until("(SELECT count(*) FROM lockruntime.locks WHERE key = 'dead') = 70");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn under_a_steady_load_of_new_keys_the_tables_stop_growing() {
     let (url, mut sql) = database("steady");

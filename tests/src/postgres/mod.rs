@@ -202,6 +202,20 @@ impl PostgresServer {
         primary.commit_durably();
     }
 
+    /// Connects a client that reads the logical changes of [`DATABASE`]. The server needs `wal_level=logical`.
+    #[must_use]
+    pub fn reader_of_changes(&self) -> Sql {
+        let mut sql = self.sql(DATABASE);
+        sql.run("CREATE PUBLICATION changes");
+        sql.run("SELECT pg_create_logical_replication_slot('changes', 'pgoutput')");
+        let login = format!("user\0postgres\0database\0{DATABASE}\0replication\0database\0");
+        let mut reader = Sql::log_in(self.port(), &login).expect("the server runs");
+        let start = b"START_REPLICATION SLOT changes LOGICAL 0/0 (proto_version '1', publication_names 'changes')\0";
+        reader.send(b"Q", start).expect("it is connected");
+        sql.until("EXISTS (SELECT FROM pg_replication_slots WHERE active)");
+        reader
+    }
+
     /// Makes this replica a primary without a replica.
     pub fn promote(&self) {
         self.set("synchronous_standby_names", "");

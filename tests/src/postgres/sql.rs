@@ -12,11 +12,16 @@ pub struct Sql(BufReader<TcpStream>);
 impl Sql {
     /// Connects to a port of 127.0.0.1.
     pub fn connect(port: u16, role: &str, database: &str) -> io::Result<Self> {
+        Self::log_in(port, &format!("user\0{role}\0database\0{database}\0"))
+    }
+
+    /// `parameters` has a zero byte after each name and each value.
+    pub(super) fn log_in(port: u16, parameters: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(timing::timeout() * 3))?;
         let mut sql = Self(BufReader::new(stream));
-        let login = format!("\0\x03\0\0user\0{role}\0database\0{database}\0\0");
+        let login = format!("\0\x03\0\0{parameters}\0");
         sql.send(b"", login.as_bytes())?;
         sql.replies().map(|_| sql)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio_postgres::Config;
 
 use super::connection::Connection;
-use super::failure::{USE_PRIMARY, at};
+use super::failure::{ONLY_PRIMARY, USE_PRIMARY, at};
 use super::login::{Refusal, Server};
 use super::tls;
 use super::url::Location;
@@ -21,10 +21,16 @@ use crate::tls::TlsSettings;
 
 const GREETING: &str = "
     SELECT current_user::text AS role, current_setting('server_version_num')::bigint AS version,
-           current_setting('transaction_read_only')::boolean AS read_only, current_setting('transaction_isolation') AS isolation";
+           current_setting('transaction_read_only')::boolean AS read_only, current_setting('transaction_isolation') AS isolation,
+           version() AS product";
+/// It looks as the role that has logged in, because a role that was set doesn't see that one's statements.
 const STILL_WORKING: &str = "
-    SELECT EXISTS (SELECT FROM pg_stat_activity WHERE state = 'active' AND starts_with(query, $1)
-                   AND wait_event_type IS DISTINCT FROM 'Client' AND query_start < now() - interval '1 second') AS working";
+    SELECT CASE WHEN set_config('role', 'none', true) <> '' THEN EXISTS (
+        SELECT FROM pg_stat_activity WHERE state = 'active' AND starts_with(query, $1)
+        AND wait_event_type IS DISTINCT FROM 'Client' AND query_start < now() - interval '1 second') END AS working";
+/// Other databases that report a version of PostgreSQL, by a part of `version()`. The algorithm relies on PostgreSQL's own snapshots,
+/// advisory locks and `ctid`.
+const LOOKALIKES: [(&str, &str); 2] = [("-YB-", "YugabyteDB"), ("CockroachDB", "CockroachDB")];
 const READ_COMMITTED: &str = r"-c default_transaction_isolation=read\ committed";
 
 /// What a connection is for.
@@ -240,15 +246,27 @@ impl Connector {
         }
         // invariant 7
         if let Some(tag) = replaces
-            && (connection
-                .row(STILL_WORKING, &[Value::text(tag)], self.timeout)
-                .await?)
-                .get("working")?
+            && self.still_works(&mut connection, tag).await?
         {
             let message = "an earlier request still hangs; check the server's disk, its synchronous replicas, and pg_stat_activity";
             return Err(server.error(Kind::NotReady, message).into());
         }
         Ok(connection)
+    }
+
+    /// Whether the server still works on a statement with this comment. A role that may not look has to reconnect all the same.
+    async fn still_works(
+        &self,
+        connection: &mut Connection,
+        tag: &str,
+    ) -> Result<bool, BackendError> {
+        match connection
+            .row(STILL_WORKING, &[Value::text(tag)], self.timeout)
+            .await
+        {
+            Err(error) if !error.kind().is_transient() => Ok(false),
+            row => row?.get("working"),
+        }
     }
 
     /// A connection to a primary, and its isolation level if that is wrong.
@@ -260,7 +278,13 @@ impl Connector {
         let mut connection = server.log_in(login).await?;
         let row = connection.row(GREETING, &[], self.timeout).await?;
         let refuse = |kind, message: &str| Err(at(&server.address(), kind, message).into());
-        if row.number("version")? < 140_000 {
+        let product: &str = row.get("product")?;
+        if let Some((_, name)) = LOOKALIKES.iter().find(|(part, _)| product.contains(part)) {
+            let message = format!(
+                "the server is {name}, where locks aren't safe; keep them in PostgreSQL itself, or in another storage"
+            );
+            return refuse(Kind::Unsupported, &message);
+        } else if row.number("version")? < 140_000 {
             return refuse(
                 Kind::Unsupported,
                 "the server is too old; locks need PostgreSQL 14 or later",
@@ -268,7 +292,7 @@ impl Connector {
         } else if row.get("read_only")? {
             return refuse(
                 Kind::ReadOnly,
-                &format!("the server is read-only; {USE_PRIMARY}"),
+                &format!("the server is read-only; {USE_PRIMARY}; {ONLY_PRIMARY}"),
             );
         }
         connection.peer.role = row.get("role")?;

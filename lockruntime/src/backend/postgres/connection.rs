@@ -16,6 +16,15 @@ use super::value::{Row, Value, odd};
 use crate::clock;
 use crate::error::{BackendError, BackendErrorKind};
 
+/// A condition for each statement that commits durably. It is always true. Only a warning says that the wait for a replica was
+/// cancelled, and the role's `client_min_messages` could hide that.
+macro_rules! show_warnings {
+    () => {
+        "set_config('client_min_messages', 'warning', true) <> ''"
+    };
+}
+pub(super) use show_warnings;
+
 pub(super) struct Connection {
     /// Before the driver, which only says goodbye to the server when the client is gone.
     client: Client,

@@ -45,6 +45,8 @@ pub(super) fn at(address: &str, kind: Kind, message: &str) -> BackendError {
 
 pub(super) const USE_PRIMARY: &str = "give the address of the primary, or of all servers (postgres://host1,host2/database), and don't \
     set default_transaction_read_only for this role";
+pub(super) const ONLY_PRIMARY: &str = "behind a pooler that sends SELECT to replicas, such as pgcat, give the manager a pool that has only \
+    the primary";
 
 impl Peer {
     pub(super) fn error(&self, kind: Kind, message: &str) -> BackendError {
@@ -93,10 +95,16 @@ impl Peer {
             _ if self.migrates => Task::Migrate,
             _ => Task::Use,
         };
+        // Some providers' proxies send XX000 for every outage. If an error doesn't pass, the call reports it when its wait is over.
+        let unknown = if task == Task::Migrate {
+            Kind::Protocol
+        } else {
+            Kind::NotReady
+        };
         match refusal.code().code() {
             "LR001" => (Kind::Unsupported, self.isolation_advice()),
-            "25006" => (Kind::ReadOnly, USE_PRIMARY.to_owned()),
-            _ => (of(refusal).meaning(task, &self.role)).unwrap_or((Kind::Protocol, String::new())),
+            "25006" => (Kind::ReadOnly, format!("{USE_PRIMARY}; {ONLY_PRIMARY}")),
+            _ => (of(refusal).meaning(task, &self.role)).unwrap_or((unknown, String::new())),
         }
     }
 }

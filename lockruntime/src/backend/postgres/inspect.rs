@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::caller;
+use super::connection::show_warnings;
 use super::pool::Pool;
 use super::value::{Id, Row, Value};
 use crate::backend::{
@@ -45,7 +46,10 @@ const LIST: &str = "
     ORDER BY page.id";
 
 const RESULT: &str = "SELECT (SELECT until FROM lockruntime.results WHERE id = $1) - now AS remaining, now FROM lockruntime.clock() now";
-const FORGET: &str = "SELECT * FROM lockruntime.forget(2000000, $1)";
+const FORGET: &str = concat!(
+    "SELECT * FROM lockruntime.forget(2000000, $1) WHERE ",
+    show_warnings!()
+);
 const MARK: &str = "
     SELECT max(expires - now) AS remaining FROM lockruntime.marks m, lockruntime.clock() now
     WHERE id = $1 AND (ended OR NOT EXISTS (SELECT FROM lockruntime.holders h WHERE h.id = $1 AND h.ticket = m.ticket AND until > now))";

@@ -1,7 +1,6 @@
 //! Applies the migrations.
 
 use super::connect::{Connector, Purpose};
-use super::connection::Connection;
 use super::url::Location;
 use super::value::odd;
 use crate::error::{BackendError, BackendErrorKind};
@@ -12,6 +11,8 @@ use crate::schema::script;
 /// `url` has the same form as a lock URL. All replicas of a service can call this at the same time: they take turns. If the database has
 /// all that the storage needs, the role only needs the right to read `lockruntime.migrations`. A role that may not apply the other
 /// migrations skips them.
+///
+/// If your manager has credentials or certificates that aren't in its URL, call [`LockManager::migrate`](crate::LockManager::migrate).
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -36,15 +37,16 @@ pub async fn migrate(url: &str) -> Result<usize, BackendError> {
     let connector = Location::of_text(url).and_then(|url| Connector::new(&url, None, None));
     let connector = connector
         .map_err(|error| BackendError::new(BackendErrorKind::Unsupported, error.to_string()))?;
-    let mut connection = connector.connect(Purpose::Other).await?;
-    connection.peer.migrates = true;
-    apply(&mut connection).await
+    apply(&connector).await
 }
 
 /// The last migration that the storage needs.
 const NEEDED: u16 = 2;
 
-async fn apply(connection: &mut Connection) -> Result<usize, BackendError> {
+/// Opens a connection of its own, because a migration may wait for longer than a request may.
+pub(super) async fn apply(connector: &Connector) -> Result<usize, BackendError> {
+    let mut connection = connector.connect(Purpose::Other).await?;
+    connection.peer.migrates = true;
     let sql = format!("{}; {}", script::BEGIN, script::script(Some(NEEDED)));
     connection.script(&sql).await?;
     let count = connection.query(script::COUNT, &[]).await?.pop();

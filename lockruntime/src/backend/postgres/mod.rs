@@ -2,7 +2,7 @@
 //!
 //! # Algorithm
 //!
-//! Holders and waiting tickets are rows, so neither needs a connection of its own. The functions in migration 2 of the
+//! Holders and waiting tickets are rows, so neither needs a connection of its own. The functions of the
 //! [`schema`](crate::schema) change these rows in the same steps as the [`memory`](super::memory) backend.
 //!
 //! ```text
@@ -23,6 +23,7 @@
 //! 3. **What a crash loses only costs time.** A ticket that was lost joins the queue again. A lock whose release was lost stays until its
 //!    lease ends.
 //! 4. **A handoff message has no token.** The handoff is lazy. The ticket sends another acquire request, which makes it durable.
+//!    A message that can't be sent is left out, and a heartbeat finds the handoff.
 //! 5. **No deadlocks.** A batch takes its mutexes in the order of the keys' hashes, and waits for them only as long as its requests last.
 //! 6. **No state in a session**, except the listener's. So a pooler may give each statement to another server process.
 //! 7. **A fixed number of connections.** One of them only serves renewals and heartbeats, unless it is the last. A silent connection is only replaced when the
@@ -150,7 +151,7 @@ impl Backend for PostgresBackend {
             join4(
                 pool.run(&notifier),
                 parts.listener.run(pool, &channel, &notifier),
-                parts.sweeper.run(pool),
+                parts.sweeper.run(pool, &notifier),
                 pool.connector().keep_credentials_fresh(),
             )
             .await;
@@ -202,6 +203,10 @@ impl Backend for PostgresBackend {
 
     fn health(&self) -> BoxFuture<Result<Health, BackendError>> {
         self.with(async move |parts| health::health(&parts.pool, &parts.listener).await)
+    }
+
+    fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
+        self.with(async move |parts| migrate::apply(parts.pool.connector()).await)
     }
 
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {

@@ -1,0 +1,183 @@
+//! What `lockctl doctor` and `health` say of servers, roles and poolers.
+
+use lockruntime::BackendErrorKind::Unsupported;
+use lockruntime::schema::MIGRATIONS;
+use tests::fault::Proxy;
+use tests::lockctl::lockctl;
+use tests::postgres::{DATABASE, PostgresServer, Sql, url};
+use tests::{logs, timing};
+
+use super::{
+    POOLER, SERVER, assert_says, assert_works, builder, database, imitate, manager, refusal, waiter,
+};
+
+/// The state and the text of one check.
+fn check(url: &str, topic: &str) -> String {
+    let report = lockctl(url, &["doctor", "--json"]).json();
+    let checks = report.pointer("/servers/0/checks").unwrap();
+    let check = (checks.as_array().unwrap().iter()).find(|check| check["topic"] == topic);
+    let check = check.unwrap_or_else(|| panic!("no {topic}: {report}"));
+    let [state, result] = ["state", "result"].map(|field| check[field].as_str().unwrap());
+    format!("{state} {result}")
+}
+
+#[track_caller]
+fn assert_check(url: &str, topic: &str, start: &str) -> String {
+    let check = check(url, topic);
+    assert!(check.starts_with(start), "{topic}: {check}");
+    check
+}
+
+#[test]
+fn doctor_names_what_is_wrong() {
+    let (direct, pooled) = (
+        url(&SERVER.address(), DATABASE),
+        url(&POOLER.address(), DATABASE),
+    );
+    for (url, topic, start) in [
+        (&direct, "version", "good PostgreSQL 1"),
+        (&direct, "locks", "good a lock was"),
+        (&direct, "handoff messages", "good LISTEN works"),
+        (&direct, "durability", "warning fsync is off"),
+        (&pooled, "handoff messages", "warning LISTEN doesn't work"),
+        (
+            &format!("{direct}&dbname=postgres"),
+            "locks",
+            "bad a lock for this check failed",
+        ),
+        (
+            &format!("{direct}&user=nobody"),
+            "connection",
+            "bad PostgreSQL at",
+        ),
+    ] {
+        assert_check(url, topic, start);
+    }
+}
+
+#[test]
+fn behind_a_pooler_doctor_asks_for_a_pool_of_the_managers_own() {
+    assert_check(&url(&SERVER.address(), DATABASE), "pooler", "good none");
+    let pooled = format!("{}&listen=no", url(&POOLER.address(), DATABASE));
+    assert!(check(&pooled, "pooler").contains("a pool of its own"));
+
+    let splits = "CREATE FUNCTION pg_is_in_recovery() RETURNS boolean RETURN true";
+    let splits = assert_check(&imitate("split", splits), "pooler", "bad ");
+    assert!(splits.contains("pgcat"), "{splits}");
+}
+
+#[test]
+fn doctor_finds_a_role_that_cannot_evict_and_its_advice_helps() {
+    let (url, mut sql) = database("evicting");
+    sql.run(
+        "CREATE ROLE payments IN ROLE app;
+         CREATE ROLE monday LOGIN NOINHERIT IN ROLE payments; ALTER ROLE monday SET role = payments;
+         CREATE ROLE tuesday LOGIN NOINHERIT IN ROLE payments; ALTER ROLE tuesday SET role = payments",
+    );
+    let monday = format!("{url}&user=monday");
+    assert_check(&monday, "eviction", "good ");
+    let mut follow_the_advice = |words: &str| {
+        let advice = assert_check(&monday, "eviction", "warning ");
+        assert!(advice.contains(words), "{advice}");
+        sql.run(advice.split_once("run: ").unwrap().1);
+        assert_check(&monday, "eviction", "good ");
+    };
+
+    let mut tuesday = Sql::connect(SERVER.port(), "tuesday", "evicting").unwrap();
+    tuesday.run("SET application_name = lockruntime");
+    follow_the_advice("tuesday");
+
+    (SERVER.sql("evicting")).run("REVOKE SELECT ON pg_stat_activity FROM PUBLIC");
+    assert_check(&monday, "locks", "good ");
+    assert_check(&monday, "oldest snapshot", "unknown ");
+    follow_the_advice("pg_stat_activity");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn without_migration_3_a_manager_works_and_warns_once() {
+    SERVER.sql("postgres").run("CREATE DATABASE earlier");
+    let mut sql = SERVER.sql("earlier");
+    for migration in &MIGRATIONS[..2] {
+        sql.run(migration.sql);
+    }
+    sql.run("GRANT USAGE ON SCHEMA lockruntime TO app; GRANT ALL ON ALL TABLES IN SCHEMA lockruntime TO app");
+    // the warnings are counted by its address
+    let proxy = Proxy::before(&SERVER.address());
+    let (direct, address) = (url(&SERVER.address(), "earlier"), proxy.address());
+    let (holder, other) = (manager(&url(&address, "earlier")), manager(&direct));
+    let guard = holder.lock("boleto:42").acquire().await.unwrap();
+    let next = waiter(&other, "boleto:42").await;
+    guard.release().await.unwrap();
+    let _next = timing::soon("the next gets the lock", next).await.unwrap();
+
+    let warnings = || {
+        let all = logs::warnings_about(&[&address]);
+        (all.iter().filter(|line| line.contains("migration 3"))).count()
+    };
+    timing::until("it warns", timing::timeout(), || warnings() > 0).await;
+    assert_works(&holder).await;
+    // a probe that passed before the upgrade still does
+    let health = format!("{:?}", holder.health().await.unwrap());
+    assert!(!health.contains("migration"), "{health}");
+    assert_check(&direct, "schema", "warning the database lacks migration 3");
+    sql.run(MIGRATIONS[2].sql);
+    assert_check(&direct, "schema", "good ");
+    assert_eq!(warnings(), 1);
+}
+
+#[tokio::test]
+async fn a_server_that_only_speaks_the_protocol_of_postgresql_is_refused() {
+    for (name, version) in [
+        ("YugabyteDB", "PostgreSQL 15.12-YB-2.25.2.0-b0 on x86_64"),
+        ("CockroachDB", "CockroachDB CCL v25.4.0"),
+    ] {
+        let says = format!("CREATE FUNCTION version() RETURNS text RETURN '{version}'");
+        let refused = refusal(builder(&imitate(&name.to_lowercase(), &says))).await;
+        assert_says(&refused, Unsupported, name);
+    }
+}
+
+#[test]
+fn doctor_knows_that_neon_needs_no_fsync_and_what_a_full_queue_does() {
+    let neon = "ALTER DATABASE neon SET neon.timeline_id = '70a96b36';
+                CREATE FUNCTION pg_notification_queue_usage() RETURNS float8 RETURN 1";
+    let url = imitate("neon", neon);
+    assert_check(&url, "durability", "good Neon");
+    assert_check(&url, "handoff messages", "warning the queue of NOTIFY");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn health_names_the_oldest_transaction_and_not_its_own_connection() {
+    // an old transaction would keep the other tests' dead rows
+    let server = PostgresServer::start(&["max_prepared_transactions=1"]);
+    let locks = manager(&url(&server.address(), DATABASE));
+    assert_works(&locks).await;
+    let (mut sql, mut old) = (server.sql(DATABASE), server.sql(DATABASE));
+    let pid: u32 = old.value("SELECT pg_backend_pid()");
+    old.run("BEGIN; SELECT pg_current_xact_id()");
+    sql.run(
+        "DO $$ BEGIN FOR i IN 1..50000 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$",
+    );
+    let findings = async || format!("{:?}", locks.health().await.unwrap().findings);
+    let open = findings().await;
+    assert!(open.contains(&format!("process {pid} ")), "{pid}: {open}");
+    old.run("PREPARE TRANSACTION 'forgotten'");
+    let prepared = findings().await;
+    assert!(prepared.contains("'forgotten'"), "{prepared}");
+}
+
+#[test]
+fn doctor_counts_the_replicas_that_can_be_promoted() {
+    let server = PostgresServer::start(&["wal_level=logical"]);
+    let (url, mut sql) = (url(&server.address(), DATABASE), server.sql(DATABASE));
+    let _reader = server.reader_of_changes();
+    assert_check(&url, "replicas", "good none");
+
+    let _first = server.replica();
+    server.set("synchronous_standby_names", "walreceiver");
+    assert_check(&url, "replicas", "good commits wait");
+    let _second = server.replica();
+    server.set("synchronous_standby_names", "walreceiver");
+    sql.until("(SELECT count(*) FROM pg_stat_replication) = 3");
+    assert_check(&url, "replicas", "warning commits don't wait for all");
+}
