@@ -87,3 +87,21 @@ async fn tokens_grow_and_waiters_enter_when_the_servers_clock_is_set() {
     assert!(tokens.iter().all(|token| *token > newest));
     tidy::end(&server, KEY, lease * 3, 1).await;
 }
+
+/// The storage has no other clock, so the table of failures names this, and its cure.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_is_set_back_prolongs_a_lease_until_somebody_releases_it() {
+    let server = RedisServer::with(Settings::default().own_clock());
+    let (hour, locks) = (Duration::from_secs(3_600), server.manager());
+    server.set_clock_ahead(hour);
+    let holder = locks.lock(KEY).lease(timing::long_lease()).acquire().await;
+    let holder = holder.unwrap();
+    server.set_clock_ahead(Duration::ZERO);
+    holder.extend(timing::long_lease()).await.unwrap();
+    let held = locks.snapshot(KEY).await.unwrap().held.unwrap();
+    assert!(held.left > hour, "{held:?}");
+    locks.evict(KEY, held.owner).await.unwrap();
+    let other = server.manager();
+    let next = other.lock(KEY).try_acquire().await.unwrap();
+    assert!(next.fencing_token() > held.token);
+}
