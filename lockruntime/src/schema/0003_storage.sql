@@ -26,9 +26,9 @@ EXCEPTION WHEN lock_not_available THEN
     FOR who IN SELECT own UNION SELECT 'none' LOOP
         BEGIN
             PERFORM set_config('role', who, true);
-            PERFORM pg_terminate_backend(a.pid) FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
-            WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 2 AND l.classid = 1819239275
-              AND l.objid = mutex::oid AND a.datname = current_database()
+            PERFORM pg_terminate_backend(a.pid) FROM pg_locks l, pg_stat_get_activity(l.pid) a
+            WHERE l.locktype = 'advisory' AND l.granted AND l.pid IS NOT NULL AND l.objsubid = 2 AND l.classid = 1819239275
+              AND l.objid = mutex::oid AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
               AND a.wait_event IN ('ClientRead', 'ClientWrite') AND a.state_change < clock_timestamp() - interval '2 seconds';
             PERFORM set_config('role', own, true);
         EXCEPTION WHEN insufficient_privilege THEN

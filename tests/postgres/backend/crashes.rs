@@ -121,7 +121,7 @@ async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() 
     let server = PostgresServer::start(&[]);
     // a role that was set doesn't see the statements of its own login
     (server.sql(DATABASE))
-        .run("CREATE ROLE leased LOGIN IN ROLE app; ALTER ROLE leased SET role = app");
+        .run("CREATE ROLE leased LOGIN IN ROLE app; ALTER ROLE leased SET role = app; REVOKE SELECT ON pg_stat_activity FROM PUBLIC");
     let url = format!(
         "{}&connections=1&listen=no&user=leased",
         url(&server.address(), DATABASE)

@@ -87,10 +87,10 @@ fn doctor_finds_a_role_that_cannot_evict_and_its_advice_helps() {
     tuesday.run("SET application_name = lockruntime");
     follow_the_advice("tuesday");
 
-    (SERVER.sql("evicting")).run("REVOKE SELECT ON pg_stat_activity FROM PUBLIC");
+    (SERVER.sql("evicting")).run("REVOKE EXECUTE ON FUNCTION pg_stat_get_activity FROM PUBLIC");
     assert_check(&monday, "locks", "good ");
     assert_check(&monday, "oldest snapshot", "unknown ");
-    follow_the_advice("pg_stat_activity");
+    follow_the_advice("pg_stat_get_activity");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -131,7 +131,9 @@ async fn a_message_that_cannot_be_sent_fails_no_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_manager_that_may_not_read_the_servers_activity_reconnects() {
     let (url, mut sql) = database("hidden");
-    sql.run("REVOKE SELECT ON pg_stat_activity FROM PUBLIC");
+    sql.run(
+        "REVOKE SELECT ON pg_stat_activity FROM PUBLIC; REVOKE EXECUTE ON FUNCTION pg_stat_get_activity FROM PUBLIC",
+    );
     let locks = manager(&format!("{url}&connections=1&listen=no"));
     let own = "FROM pg_stat_activity WHERE datname = 'hidden' AND usename = 'app'";
     assert_works(&locks).await;

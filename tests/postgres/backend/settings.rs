@@ -69,7 +69,8 @@ async fn with_each_setting_a_lock_is_handed_off_or_the_error_says_why_not() {
 async fn a_login_that_works_as_another_role_ends_a_stuck_request() {
     let (url, mut sql) = database("vault");
     sql.run(&format!(
-        "CREATE ROLE leased LOGIN NOINHERIT IN ROLE {ROLE}; ALTER ROLE leased SET role = {ROLE};
+        "REVOKE SELECT ON pg_stat_activity FROM PUBLIC;
+         CREATE ROLE leased LOGIN NOINHERIT IN ROLE {ROLE}; ALTER ROLE leased SET role = {ROLE};
          CREATE ROLE warden IN ROLE {ROLE}, pg_signal_backend, pg_read_all_stats;
          CREATE ROLE relief LOGIN NOINHERIT IN ROLE warden; ALTER ROLE relief SET role = warden"
     ));

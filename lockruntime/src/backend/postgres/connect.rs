@@ -23,10 +23,11 @@ const GREETING: &str = "
     SELECT current_user::text AS role, current_setting('server_version_num')::bigint AS version,
            current_setting('transaction_read_only')::boolean AS read_only, current_setting('transaction_isolation') AS isolation,
            version() AS product";
-/// It looks as the role that has logged in, because a role that was set doesn't see that one's statements.
+/// It looks as the role that has logged in, because a role that was set doesn't see that one's statements. The function shows them even
+/// if the view `pg_stat_activity` is revoked.
 const STILL_WORKING: &str = "
     SELECT CASE WHEN set_config('role', 'none', true) <> '' THEN EXISTS (
-        SELECT FROM pg_stat_activity WHERE state = 'active' AND starts_with(query, $1)
+        SELECT FROM pg_stat_get_activity(NULL) WHERE state = 'active' AND starts_with(query, $1)
         AND wait_event_type IS DISTINCT FROM 'Client' AND query_start < now() - interval '1 second') END AS working";
 /// Other databases that report a version of PostgreSQL, by a part of `version()`. The algorithm relies on PostgreSQL's own snapshots,
 /// advisory locks and `ctid`.

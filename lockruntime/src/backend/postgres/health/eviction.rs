@@ -10,7 +10,7 @@ const RIGHTS: &str = "
     SELECT quote_ident(current_user) AS role, session_user <> current_user AS is_set,
            pg_has_role('pg_signal_backend', 'USAGE') AND pg_has_role('pg_read_all_stats', 'USAGE') AS ends_all,
            (SELECT string_agg(format('GRANT %s TO %I;', needed, name), ' ' ORDER BY needed, name) FROM own, LATERAL (VALUES
-               ('SELECT ON pg_stat_activity', has_table_privilege(name, 'pg_stat_activity', 'SELECT')),
+               ('EXECUTE ON FUNCTION pg_stat_get_activity', has_function_privilege(name, 'pg_stat_get_activity(integer)', 'EXECUTE')),
                ('SELECT ON pg_locks', has_table_privilege(name, 'pg_locks', 'SELECT')),
                ('EXECUTE ON FUNCTION pg_terminate_backend',
                 has_function_privilege(name, 'pg_terminate_backend(integer, bigint)', 'EXECUTE'))
@@ -18,7 +18,8 @@ const RIGHTS: &str = "
 
 /// The other logins under which managers work as the same role, as with users that a vault leases.
 const OTHER_LOGINS: &str = "
-    SELECT string_agg(DISTINCT quote_ident(usename), ', ') AS logins FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
+    SELECT string_agg(DISTINCT quote_ident(rolname), ', ') AS logins
+    FROM pg_stat_get_activity(NULL) JOIN pg_roles r ON r.oid = usesysid JOIN pg_database d ON d.oid = datid
     WHERE datname = current_database() AND application_name = current_setting('application_name') AND NOT rolsuper
       AND pg_has_role(usesysid, current_user, 'MEMBER')
       AND NOT pg_has_role(session_user, usesysid, 'USAGE') AND NOT pg_has_role(current_user, usesysid, 'USAGE')";
