@@ -2,5 +2,8 @@
 
 mod old_names;
 mod process;
+mod recording;
 mod side_by_side;
+mod storage;
 mod stored_data;
+mod transactions;

@@ -4,8 +4,17 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
-use serde_json::Value;
-use tests::{Child, RedisServer, timing};
+use serde_json::{Value, json};
+use tests::{Child, timing};
+
+use crate::storage::Storage;
+
+/// Starts one of the two versions.
+pub(crate) type Version = fn(&Storage) -> Peer;
+
+/// The release as the first process, and as the second.
+pub(crate) const BOTH_DIRECTIONS: [[Version; 2]; 2] =
+    [[Peer::released, Peer::today], [Peer::today, Peer::released]];
 
 pub(crate) struct Peer {
     _process: Child,
@@ -16,19 +25,20 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// The program as it is built against today's crates.
-    pub(crate) fn today(server: &RedisServer) -> Self {
-        Self::start(env!("CARGO_BIN_EXE_peer"), server)
+    pub(crate) fn today(storage: &Storage) -> Self {
+        Self::start(env!("CARGO_BIN_EXE_peer"), storage)
     }
 
     /// The program as it is built against the last release.
-    pub(crate) fn released(server: &RedisServer) -> Self {
+    pub(crate) fn released(storage: &Storage) -> Self {
         let program = std::env::var("LOCK_RELEASED_PEER");
-        Self::start(&program.expect("tests/releases/run sets this"), server)
+        Self::start(&program.expect("tests/releases/run sets this"), storage)
     }
 
-    fn start(program: &str, server: &RedisServer) -> Self {
+    fn start(program: &str, storage: &Storage) -> Self {
         let mut command = Command::new(program);
-        command.env("LOCK_URL", server.url());
+        command.env("LOCK_URL", storage.url());
+        command.envs(storage.database.iter().map(|it| ("DATABASE_URL", it.url())));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = Child::start(command).expect("the program is built");
         let commands = process.pipes().stdin.take().expect("a pipe");
@@ -65,6 +75,19 @@ impl Peer {
         let answer = self.ask(command);
         let token = answer.as_u64();
         token.unwrap_or_else(|| panic!("{command}: {answer}"))
+    }
+
+    /// Ends a call that must succeed.
+    pub(crate) fn release(&mut self, call: &str) {
+        assert_eq!(self.ask(&format!("release {call}")), "released");
+    }
+
+    /// Retries a payment whose attempt in another process was interrupted. The payment is then made.
+    pub(crate) fn assert_finds_a_mark(&mut self, api: &str, id: &str) {
+        let refused = self.ask(&format!("retry {api} {id} refuse"));
+        assert_eq!(refused, "interrupted", "{api} {id}");
+        let ran = self.ask(&format!("retry {api} {id} run"));
+        assert_eq!(ran, json!({ "ran": true, "told": true }), "{api} {id}");
     }
 
     /// Repeats a command with `once` or an idempotency key, to which another process gave the answer `first`.

@@ -1,27 +1,30 @@
 //! A process of the last release beside one of today, on the same keys.
 
-use tests::RedisServer;
+use serde_json::json;
 
-use crate::process::Peer;
+use crate::process::{BOTH_DIRECTIONS, Peer};
+use crate::storage::Storage;
 
-const APIS: [&str; 3] = ["function", "method", "guard"];
+const APIS: [&str; 4] = ["function", "method", "guard", "transaction"];
 
-/// Runs `check` with the release as the first process, and then as the second.
+/// Runs `check` with the locks in each storage, and with the release as the first process and as the second.
 fn in_both_directions(check: impl Fn(&mut Peer, &mut Peer)) {
-    let server = RedisServer::start();
-    check(&mut Peer::released(&server), &mut Peer::today(&server));
-    let server = RedisServer::start();
-    check(&mut Peer::today(&server), &mut Peer::released(&server));
+    for start in Storage::BOTH {
+        for [first, second] in BOTH_DIRECTIONS {
+            let storage = start();
+            check(&mut first(&storage), &mut second(&storage));
+        }
+    }
 }
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
 fn each_version_keeps_the_other_out() {
     in_both_directions(|first, second| {
-        for api in ["function", "method", "guard", "read", "permit"] {
+        for api in APIS.into_iter().chain(["read", "permit"]) {
             let token = first.token(&format!("hold a {api} 1"));
             assert_eq!(second.ask("try 1"), "busy", "{api}");
-            first.ask("release a");
+            first.release("a");
             assert!(second.token("try 1") > token, "{api}");
         }
     });
@@ -36,7 +39,7 @@ fn both_versions_count_the_same_permits() {
             second.token("hold b permit 1"),
         ];
         second.ask("queue c permit 1");
-        first.ask("release a");
+        first.release("a");
         assert!(tokens[0] < tokens[1] && tokens[1] < second.token("entered c"));
     });
 }
@@ -47,17 +50,17 @@ fn calls_of_both_versions_enter_in_the_order_of_arrival_with_growing_tokens() {
     in_both_directions(|first, second| {
         let mut last = first.token("hold holder guard 1");
         let peers = [second, first];
-        let calls = || APIS.iter().cycle().take(6).enumerate();
+        let calls = || APIS.iter().flat_map(|api| [api; 2]).enumerate();
         for (call, api) in calls() {
             peers[call % 2].ask(&format!("queue {call} {api} 1"));
         }
-        peers[1].ask("release holder");
+        peers[1].release("holder");
         // a call that overtook would keep the lock, and the expected one would never enter
         for (call, _) in calls() {
             let token = peers[call % 2].token(&format!("entered {call}"));
             assert!(token > last, "call {call}: {token} after {last}");
             last = token;
-            peers[call % 2].ask(&format!("release {call}"));
+            peers[call % 2].release(&call.to_string());
         }
     });
 }
@@ -65,22 +68,31 @@ fn calls_of_both_versions_enter_in_the_order_of_arrival_with_growing_tokens() {
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
 fn competing_calls_of_both_versions_never_overlap() {
-    let server = RedisServer::start();
-    let file = format!("{}/tokens-{}", env!("CARGO_TARGET_TMPDIR"), server.port());
-    std::fs::write(&file, "").unwrap();
-    let mut peers = [Peer::released(&server), Peer::today(&server)];
+    Storage::BOTH
+        .into_iter()
+        .for_each(|start| compete(&start()));
+}
+
+#[expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a part of a test"
+)]
+fn compete(storage: &Storage) {
+    let folder = tests::server::Folder::new("tokens");
+    let file = folder.path().join("tokens").display().to_string();
+    let mut peers = [Peer::released(storage), Peer::today(storage)];
     // both have started before the first one competes
     for peer in &mut peers {
         peer.token("try 1");
     }
     for peer in &mut peers {
-        peer.send(&format!("compete 1 50 {file}"));
+        peer.send(&format!("compete function,guard,transaction 1 50 {file}"));
     }
     for peer in &peers {
         assert_eq!(peer.answer(), "done");
     }
     let lines = std::fs::read_to_string(&file).unwrap();
-    std::fs::remove_file(file).unwrap();
     let tokens: Vec<u64> = lines.lines().map(|line| line.parse().unwrap()).collect();
     assert_eq!(tokens.len(), 2 * 3 * 50 * 2);
     let calls: Vec<_> = tokens.chunks(2).collect();
@@ -92,13 +104,13 @@ fn competing_calls_of_both_versions_never_overlap() {
 #[ignore = "needs the release, which tests/releases/run builds"]
 fn neither_version_runs_a_function_whose_result_the_other_has_stored() {
     in_both_directions(|first, second| {
-        for api in ["function", "method", "guard", "job"] {
+        for api in APIS.into_iter().chain(["closure", "job"]) {
             let command = format!("once {api} {api} 100");
             second.assert_replays(&command, &first.ask(&command));
         }
         for (peer, ran) in [(first, true), (second, false)] {
             let answer = peer.ask("once ambiguous 1 0");
-            assert_eq!(answer, serde_json::json!({ "ran": ran, "value": null }));
+            assert_eq!(answer, json!({ "ran": ran, "value": null }));
         }
     });
 }
@@ -119,6 +131,20 @@ fn neither_version_runs_a_handler_whose_response_the_other_has_stored() {
                 let command = format!("http {framework} {path} {framework}{path} 100");
                 second.assert_replays(&command, &first.ask(&command));
             }
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn each_version_sees_that_an_attempt_of_the_other_was_interrupted() {
+    in_both_directions(|first, second| {
+        for api in ["guard", "transaction"] {
+            first.ask(&format!("begin {api} {api}"));
+            first.ask(&format!("drop {api}"));
+            second.assert_finds_a_mark(api, api);
+            let replay = first.ask(&format!("retry {api} {api} refuse"));
+            assert_eq!(replay, json!({ "ran": false, "told": true }), "{api}");
         }
     });
 }

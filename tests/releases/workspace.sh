@@ -1,7 +1,7 @@
 # Shared by the scripts in this folder, which source it in the repository's root.
 
 # The last release.
-release=cfaa66f
+release=5d0f2e8
 root=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 mkdir -p "$CARGO_TARGET_DIR/releases"
@@ -22,30 +22,38 @@ unpack() {
   mv "$folder/unpacking" "$folder/$1"
 }
 
-# Makes a workspace with today's packages and three more: `peer` against the given release, and the release's examples and `macro_pass`
-# against today's crates. With today's packages in it, cargo selects the same features as for the tests, and builds no dependency again.
+# Prints the section [dependencies] of the package in a folder.
+dependencies() { sed -n '/^\[dependencies\]/,/^$/p' "$1/Cargo.toml"; }
+
+# Makes a workspace with today's packages and four more: `peer` against the given release, and the release's examples, `macro_pass` and
+# tests of `transaction` against today's crates. With today's packages in it, cargo selects the same features as for the tests, and builds no
+# dependency again.
 make_workspace() {
   unpack "$1"
-  local old=$folder/$1 name
+  local old=$folder/$1 name more=
   workspace=$folder/workspace-$1
   rm -rf "$workspace"
   mkdir -p "$workspace/released/peer" "$workspace-crates"
   for name in lockmacro lockruntime examples tests README.md; do ln -s "$root/$name" "$workspace/$name"; done
   cp Cargo.lock "$workspace"
-  sed 's|^members = \[|&"released/*", |' Cargo.toml > "$workspace/Cargo.toml"
+  if [ "$1" = "$release" ]; then more='"released/examples", "released/tests", "released/tests/postgres", '; fi
+  sed 's|^members = \[|&"released/peer", '"$more"'|' Cargo.toml > "$workspace/Cargo.toml"
 
   # One lock file can't have two local packages with the same name and version.
   cp -Rp "$old"/{lockmacro,lockruntime,README.md} "$workspace-crates"
   sed -E '/^(version|lockmacro|lockruntime) = /s/"(=?)[0-9]+\.[0-9]+\.[0-9]+"/"\10.0.0"/' "$old/Cargo.toml" > "$workspace-crates/Cargo.toml"
   local features=
-  if [ -e "$old/lockruntime/src/once.rs" ]; then features='once = []'; fi
+  case $1 in
+    50c7129) ;;
+    cfaa66f) features='once = []' ;;
+    *) features="once = [], $(grep '^postgres = ' tests/releases/Cargo.toml)" ;;
+  esac
   # As an example, it is built with the features that the tests' dependencies add.
   cat > "$workspace/released/peer/Cargo.toml" << END
 package = { name = "released_peer", edition = "2024" }
 example = [{ name = "released_peer", path = "../../tests/releases/peer/main.rs" }]
 features = { $features }
-[dependencies]
-$(sed -n '/^\[dependencies\]/,/^$/p' tests/releases/Cargo.toml | grep -v -e '^\[' -e '^lockruntime')
+$(dependencies tests/releases | grep -v '^lockruntime')
 lockruntime = { path = "$workspace-crates/lockruntime", features = ["actix", "axum"] }
 END
 
@@ -53,18 +61,26 @@ END
   # The sources stay as they are. Only the names of packages and targets get a prefix.
   cp -Rp "$old/examples" "$workspace/released"
   sed -e 's/^name = "/&old_/' -e 's/^path = "web\/lib.rs"/name = "examples"\n&/' "$old/examples/Cargo.toml" > "$workspace/released/examples/Cargo.toml"
-  mkdir "$workspace/released/tests"
-  cp -Rp "$old"/tests/{macro_pass,src} "$workspace/released/tests"
-  echo 'pub mod rival; pub mod stall; pub mod timing;' > "$workspace/released/tests/src/lib.rs"
+  mkdir -p "$workspace"/released/{tests,lockruntime/src}
+  # the release's test kit includes one of its pages
+  ln -s "$old/lockruntime/src/docs" "$workspace/released/lockruntime/src"
+  cp -Rp "$old"/tests/{macro_pass,postgres,src} "$workspace/released/tests"
   cat > "$workspace/released/tests/Cargo.toml" << END
 package = { name = "old_tests", edition = "2024", autobins = false }
 lib = { name = "tests" }
 test = [{ name = "old_macro_pass", path = "macro_pass/main.rs" }]
-[dependencies]
+$(dependencies "$old/tests")
 async-trait = "0.1"
-lockruntime.workspace = true
-tokio.workspace = true
-tracing.workspace = true
+END
+  sed -E '/^mod (backend|chaos|guide|lockctl);/d' "$old/tests/postgres/main.rs" > "$workspace/released/tests/postgres/main.rs"
+  cat > "$workspace/released/tests/postgres/Cargo.toml" << END
+package = { name = "old_tests_postgres", edition = "2024", build = false }
+lib = { name = "tests_postgres", path = "kit/lib.rs" }
+test = [{ name = "old_postgres", path = "main.rs" }]
+lints.rust.dead_code = "allow"
+$(dependencies "$old/tests/postgres" | sed -e 's/^examples = { /&package = "old_examples", /' -e '/^tests\./d')
+async-trait = "0.1"
+tests = { package = "old_tests", path = ".." }
 END
 }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use lockruntime::LockManager;
 use lockruntime::web::IdempotencyKeys;
 use serde_json::{Value, json};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+use crate::once::DAY;
+
 const FORM: &str = "multipart/form-data; boundary=b0undary";
 const HEADERS: [(&str, &[u8]); 3] = [
     ("set-cookie", b"a=1"),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-const LEASE: Duration = Duration::from_secs(600);
+pub(crate) const LEASE: Duration = Duration::from_secs(600);
 
 #[distributed_lock(key = "boleto:<id>", lease = "10m")]
 async fn function(id: &str, body: impl Future<Output = ()>) -> Result<(), LockError> {
@@ -28,7 +28,7 @@ impl Service {
     }
 }
 
-fn current_token() -> u64 {
+pub(crate) fn current_token() -> u64 {
     let lock = lockruntime::current().expect("a locked function");
     lock.fencing_token().get()
 }
@@ -49,6 +49,13 @@ async fn locked<F: Future<Output = ()>>(
                 .method(id, async { body(current_token()).await })
                 .await;
         }
+        #[cfg(feature = "postgres")]
+        "transaction" => return crate::transaction::hold(id, LEASE, body).await,
+        // it ends the transaction of an earlier holder after a third of this lease
+        #[cfg(feature = "postgres")]
+        "evicting" => return crate::transaction::hold(id, Duration::from_secs(6), body).await,
+        #[cfg(feature = "postgres")]
+        "late" => return crate::transaction::write_late(request.acquire().await?, id, body).await,
         "guard" => request,
         "read" => request.read(),
         "permit" => request.permits(2),
@@ -97,7 +104,7 @@ impl Calls {
     /// Starts a call, and answers when the queue has grown.
     pub(crate) async fn queue(&mut self, name: &str, api: &str, id: &str) -> Value {
         let (manager, key) = (self.manager.clone(), format!("boleto:{id}"));
-        let waiting = async || manager.snapshot(&key).await.expect("Redis").waiting.len();
+        let waiting = async || manager.snapshot(&key).await.expect("a reply").waiting.len();
         let before = waiting().await;
         self.start(name, api, id);
         while waiting().await <= before {
@@ -121,8 +128,11 @@ impl Calls {
     pub(crate) async fn release(&mut self, name: &str) -> Value {
         let call = self.calls.remove(name).expect("a known call");
         call.release.send(()).expect("the call still runs");
-        call.task.await.expect("no panic").expect("a release");
-        json!("released")
+        match call.task.await.expect("no panic") {
+            Ok(()) => json!("released"),
+            Err(error) if error.is_lost() => json!("lost"),
+            Err(error) => json!({ "failed": error.to_string() }),
+        }
     }
 
     /// Answers with a fencing token, or with "busy".
@@ -139,8 +149,9 @@ impl Calls {
         }
     }
 
-    /// Takes the lock `times` times through each API. Each call appends its fencing token to `file` when it enters and when it leaves.
-    pub(crate) async fn compete(&self, id: &str, times: &str, file: &str) -> Value {
+    /// Takes the lock `times` times through each of three APIs. Each call appends its fencing token to `file` when it enters and when it
+    /// leaves.
+    pub(crate) async fn compete(&self, apis: &str, id: &str, times: &str, file: &str) -> Value {
         let file = OpenOptions::new().append(true).create(true).open(file);
         let file = &file.expect("a writable file");
         let note = |token| {
@@ -157,7 +168,10 @@ impl Calls {
                 locked(&self.manager, api, id, body).await.expect("a lock");
             }
         };
-        tokio::join!(calls("function"), calls("method"), calls("guard"));
+        let [first, second, third] = apis.split(',').collect::<Vec<_>>()[..] else {
+            panic!("not three APIs: {apis}")
+        };
+        tokio::join!(calls(first), calls(second), calls(third));
         json!("done")
     }
 }

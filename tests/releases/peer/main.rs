@@ -1,12 +1,17 @@
 //! A program that is built against a release and against today's crates. It reads one command a line, and answers each with a line of JSON.
 //!
-//! It takes its storage from `LOCK_URL`. At the end of its input it exits without releasing its locks, like a process that crashes.
+//! It takes its storage from `LOCK_URL`, and the database of its transactions from `DATABASE_URL`. At the end of its input it exits without
+//! releasing its locks, like a process that crashes.
 
 #[cfg(feature = "once")]
 mod http;
 mod locks;
+#[cfg(feature = "postgres")]
+mod marks;
 #[cfg(feature = "once")]
 mod once;
+#[cfg(feature = "postgres")]
+mod transaction;
 
 use lockruntime::LockManager;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -17,6 +22,8 @@ async fn main() {
     let manager = LockManager::from_env().expect("LOCK_URL");
     manager.install().expect("the first manager");
     let mut calls = locks::Calls::new(manager.clone());
+    #[cfg(feature = "postgres")]
+    let mut attempts = marks::Attempts::new(manager.clone());
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await.expect("text") {
         let answer = match *line.split(' ').collect::<Vec<_>>() {
@@ -25,13 +32,21 @@ async fn main() {
             ["entered", call] => calls.entered(call).await,
             ["release", call] => calls.release(call).await,
             ["try", id] => calls.try_lock(id).await,
-            ["compete", id, times, file] => calls.compete(id, times, file).await,
+            ["compete", apis, id, times, file] => calls.compete(apis, id, times, file).await,
             #[cfg(feature = "once")]
             ["once", api, id, amount] => once::pay(&manager, api, id, amount).await,
             #[cfg(feature = "once")]
             ["http", framework, path, key, content] => {
                 http::post(&manager, framework, path, key, content).await
             }
+            #[cfg(feature = "postgres")]
+            ["begin", api, id] => attempts.begin(api, id).await,
+            #[cfg(feature = "postgres")]
+            ["drop", id] => attempts.interrupt(id).await,
+            #[cfg(feature = "postgres")]
+            ["retry", api, id, on_interrupted] => attempts.retry(api, id, on_interrupted).await,
+            #[cfg(feature = "postgres")]
+            ["migrate", url] => transaction::migrate(url).await,
             _ => panic!("unknown command: {line}"),
         };
         println!("{answer}");

@@ -8,6 +8,11 @@ use lockruntime::{LockError, LockManager, distributed_lock};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+#[cfg(feature = "postgres")]
+use crate::transaction::{DB, book};
+
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
 static RAN: AtomicBool = AtomicBool::new(false);
 
 #[derive(Serialize, Deserialize)]
@@ -50,6 +55,13 @@ async fn ambiguous(id: &str) -> Result<Option<()>, LockError> {
     Ok(Some(()))
 }
 
+#[cfg(feature = "postgres")]
+#[distributed_lock(key = "order:<id>", once = "24h", fingerprint = "<amount>", transaction = tx, pool = db)]
+async fn transaction(db: &sqlx::PgPool, id: &str, amount: u64) -> Result<Receipt, LockError> {
+    book(tx, id).await;
+    Ok(charge(amount))
+}
+
 struct Payment;
 
 impl Payment {
@@ -72,10 +84,22 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
         "ambiguous" => ambiguous(id).await.map(|_| None),
         "guard" => {
             let key = format!("order:{id}");
-            let once = manager.lock(&key).once(Duration::from_secs(24 * 60 * 60));
+            let once = manager.lock(&key).once(DAY);
             let charge = async { Ok::<_, LockError>(charge(number)) };
             let done = once.fingerprint(amount).run(charge).await;
             done.and_then(|done| Ok(Some(done?.value)))
+        }
+        #[cfg(feature = "postgres")]
+        "transaction" => transaction(&DB, id, number).await.map(Some),
+        #[cfg(feature = "postgres")]
+        "closure" => {
+            let key = format!("order:{id}");
+            let once = manager.lock(&key).once(DAY).fingerprint(amount);
+            let done = once.transaction(&*DB, async |tx| {
+                book(tx, id).await;
+                Ok::<_, LockError>(charge(number))
+            });
+            done.await.and_then(|done| Ok(Some(done?.value)))
         }
         _ => panic!("unknown API: {api}"),
     };

@@ -1,0 +1,87 @@
+//! The commands that interrupt a payment with `once`, and retry it.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use lockruntime::{Done, LockError, LockManager, OnInterrupted};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use crate::locks::LEASE;
+use crate::once::DAY;
+use crate::transaction::DB;
+
+/// The attempts whose functions run, by their ids.
+pub(crate) struct Attempts {
+    manager: LockManager,
+    running: HashMap<String, JoinHandle<Result<Done<bool>, LockError>>>,
+}
+
+/// Its result says whether it was told of an interrupted attempt.
+async fn attempt(
+    manager: &LockManager,
+    (api, id): (&str, &str),
+    on_interrupted: OnInterrupted,
+    body: impl Future<Output = ()>,
+) -> Result<Done<bool>, LockError> {
+    let key = format!("order:{id}");
+    let once = manager.lock(&key).lease(LEASE).once(DAY);
+    let once = once.on_interrupted(on_interrupted);
+    let function = async {
+        body.await;
+        let lock = lockruntime::current().expect("a locked function");
+        Ok(lock.was_interrupted())
+    };
+    match api {
+        "guard" => once.run(function).await?,
+        "transaction" => once.transaction(&*DB, async |_| function.await).await?,
+        _ => panic!("unknown API: {api}"),
+    }
+}
+
+impl Attempts {
+    pub(crate) fn new(manager: LockManager) -> Self {
+        let running = HashMap::new();
+        Self { manager, running }
+    }
+
+    /// Starts a function that never ends, and answers when it runs.
+    pub(crate) async fn begin(&mut self, api: &str, id: &str) -> Value {
+        let (enter, entered) = oneshot::channel();
+        let body = async move {
+            enter.send(()).expect("the command waits");
+            std::future::pending().await
+        };
+        let (manager, api, own) = (self.manager.clone(), api.to_owned(), id.to_owned());
+        let call = async move { attempt(&manager, (&api, &own), OnInterrupted::Run, body).await };
+        self.running.insert(id.to_owned(), tokio::spawn(call));
+        entered.await.expect("the function runs");
+        json!("begun")
+    }
+
+    /// Drops the call, and answers when its lock is free.
+    pub(crate) async fn interrupt(&mut self, id: &str) -> Value {
+        self.running.remove(id).expect("a known call").abort();
+        let key = format!("order:{id}");
+        let snapshot = async || self.manager.snapshot(&key).await.expect("a reply");
+        while snapshot().await.held.is_some() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        json!("dropped")
+    }
+
+    /// Answers with "interrupted", or with the result and whether the function ran.
+    pub(crate) async fn retry(&self, api: &str, id: &str, on_interrupted: &str) -> Value {
+        let on_interrupted = match on_interrupted {
+            "refuse" => OnInterrupted::Refuse,
+            "run" => OnInterrupted::Run,
+            _ => panic!("neither refuse nor run: {on_interrupted}"),
+        };
+        match attempt(&self.manager, (api, id), on_interrupted, async {}).await {
+            Ok(done) => json!({ "ran": !done.replayed, "told": done.value }),
+            Err(LockError::Interrupted { .. }) => json!("interrupted"),
+            Err(error) => panic!("{error}"),
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Puts what a release has stored into a server. The script `record` has made the files in `stored/`.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+use tests::{RedisServer, wire};
+
+use crate::storage::{Database, Storage};
+
+/// The data of a release.
+pub(crate) struct Recording {
+    /// For messages.
+    pub(crate) name: String,
+    pub(crate) storage: Storage,
+    /// The release's answer to each command.
+    pub(crate) answers: BTreeMap<String, Value>,
+}
+
+/// A Redis key, as `record` found it.
+#[derive(Deserialize)]
+struct Entry {
+    key: String,
+    kind: String,
+    /// The server's time in milliseconds.
+    at: u64,
+    ttl: u64,
+    /// A string, or the fields and values of a hash, or the members and scores of a sorted set.
+    content: Vec<String>,
+}
+
+/// A row in PostgreSQL, as `record` found it.
+#[derive(Deserialize)]
+struct Row {
+    table: String,
+    /// The server's time in microseconds.
+    at: u64,
+    row: Value,
+}
+
+impl Recording {
+    /// All releases, in all their storages.
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        let in_redis = ["50c7129", "cfaa66f", "5d0f2e8"]
+            .into_iter()
+            .map(Self::in_redis);
+        in_redis.chain(Self::in_postgres())
+    }
+
+    fn in_redis(release: &str) -> Self {
+        let server = RedisServer::start();
+        restore_keys(&server, &read(release, "keys.jsonl"));
+        Self::new(release, "", Storage::new(Some(server), None))
+    }
+
+    /// Each release on its own schema, and with today's migrations on top of its rows.
+    pub(crate) fn in_postgres() -> impl Iterator<Item = Self> {
+        let folders = ["5d0f2e8/postgres"].into_iter();
+        let cases = folders.flat_map(|folder| [(folder, false), (folder, true)]);
+        cases.map(|(folder, upgrades)| {
+            let database = restore_rows(&read(folder, "rows.jsonl"));
+            if upgrades {
+                database.upgrade();
+            }
+            let state = if upgrades { ", upgraded" } else { "" };
+            Self::new(folder, state, Storage::new(None, Some(database)))
+        })
+    }
+
+    fn new(folder: &str, state: &str, storage: Storage) -> Self {
+        let (commands, answers) = (read(folder, "commands"), read(folder, "answers.jsonl"));
+        assert_eq!(commands.lines().count(), answers.lines().count());
+        let answers = (answers.lines()).map(|line| serde_json::from_str(line).expect("JSON"));
+        Self {
+            name: format!("{folder}{state}"),
+            storage,
+            answers: commands.lines().map(str::to_owned).zip(answers).collect(),
+        }
+    }
+
+    /// Ends the lease of the dead process that holds this key, and its presence in the queue.
+    pub(crate) fn end_lease(&self, key: &str) {
+        if let Some(redis) = &self.storage.redis {
+            redis.raw().run::<()>(&["DEL", &wire::record(key)]);
+        } else if let Some(database) = &self.storage.database {
+            for table in ["holders", "presence"] {
+                database.sql().run(&format!(
+                    "UPDATE lockruntime.{table} SET until = lockruntime.clock() WHERE id = sha256('lib_lock:tests:kit:{key}')"
+                ));
+            }
+        }
+    }
+}
+
+fn read(folder: &str, name: &str) -> String {
+    let path = format!("{}/stored/{folder}/{name}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).expect("a recorded release")
+}
+
+fn restore_keys(server: &RedisServer, keys: &str) {
+    let raw = server.raw();
+    let now = u64::try_from(raw.time().as_millis()).expect("a time");
+    for line in keys.lines() {
+        let entry: Entry = serde_json::from_str(line).expect("JSON");
+        let key = &*entry.key;
+        for part in entry.content.chunks(2) {
+            match (&*entry.kind, part) {
+                ("string", [value]) => raw.run::<()>(&["SET", key, value]),
+                ("hash", [field, value]) => raw.run(&["HSET", key, field, value]),
+                // The scores are the ends of leases, which go on from now.
+                ("zset", [member, end]) if key.ends_with(":h") => {
+                    let end = end.parse::<u64>().expect("a time") - entry.at + now;
+                    raw.run(&["ZADD", key, &end.to_string(), member])
+                }
+                ("zset", [member, score]) => raw.run(&["ZADD", key, score, member]),
+                _ => panic!("{line}"),
+            }
+        }
+        // the queue's few seconds could pass before a busy machine looks at it
+        raw.run::<()>(&["PEXPIRE", key, &entry.ttl.max(600_000).to_string()]);
+    }
+}
+
+/// Creates a database with the recorded migrations and rows. All times go on from now.
+fn restore_rows(lines: &str) -> Database {
+    let rows = lines
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("JSON"));
+    let (migrations, rows): (Vec<Row>, _) = rows.partition(|row: &Row| row.table == "migrations");
+    let database = Database::at(migrations.len());
+    let mut sql = database.sql();
+    for Row { table, row, .. } in &rows {
+        sql.run(&format!(
+            "INSERT INTO lockruntime.{table} SELECT * FROM json_populate_record(NULL::lockruntime.{table}, $row${row}$row$)"
+        ));
+    }
+    let age = sql.value::<i64>(&format!(
+        "SELECT lockruntime.clock() - {}",
+        rows.first().expect("rows").at
+    ));
+    // the queue's few seconds could pass before a busy machine looks at it
+    sql.run(&format!(
+        "SET search_path = lockruntime;
+         UPDATE commits SET expires = expires + '{age} microseconds', result_until = result_until + '{age} microseconds';
+         UPDATE locks SET expires = expires + {age};
+         UPDATE holders SET until = until + {age};
+         UPDATE presence SET until = until + {age} + 600000000;
+         UPDATE results SET until = until + {age}, expires = expires + {age};
+         UPDATE marks SET expires = expires + {age}"
+    ));
+    database
+}
