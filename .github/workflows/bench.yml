@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server valgrind
       # the benchmarks start servers of their own
       - run: sudo systemctl stop redis-server || true
       - run: cargo bench -p lockruntime --features quorum --bench lock -- --gate

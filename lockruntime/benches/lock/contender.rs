@@ -20,6 +20,8 @@ pub(crate) enum Contender {
     Guard(LockManager),
     /// An annotated function.
     Attribute(LockManager),
+    /// The same, with all requests going through the watchdog's thread.
+    Indirect(LockManager),
 }
 
 #[distributed_lock(key = "<key>", lease = "30s", manager = manager)]
@@ -42,7 +44,15 @@ impl Contender {
             Self::Floor(_) => FLOOR,
             Self::Guard(_) => "guard",
             Self::Attribute(_) => "attribute",
+            Self::Indirect(_) => "direct(false)",
         }
+    }
+
+    pub(crate) fn indirect(address: &str) -> Self {
+        let builder = LockManager::builder()
+            .url(&work::url(address))
+            .direct(false);
+        Self::Indirect(builder.build().expect("the test server's address is valid"))
     }
 
     /// Connects the raw commands to `plain` (`127.0.0.1:port`), and the others to `address`.
@@ -78,7 +88,7 @@ impl Locks for Contender {
                 leaving();
                 drop(guard.release().await);
             }
-            Self::Attribute(manager) => {
+            Self::Attribute(manager) | Self::Indirect(manager) => {
                 let mut calls = Some((entered, leaving));
                 let mut body = async || {
                     if let Some((entered, leaving)) = calls.take() {

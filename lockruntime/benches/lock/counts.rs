@@ -27,10 +27,9 @@ pub(crate) fn run(bench: &mut Bench) {
     let answer = lines
         .lines()
         .find_map(|line| serde_json::from_str::<Answer>(line).ok());
-    let Some(answer) = answer else {
-        say("the program that counts didn't run: its rows are left out");
-        return;
-    };
+    if answer.is_none() {
+        say("the program that counts didn't run");
+    }
     let allocations = "allocations of an uncontended call";
     let one = "instructions of an uncontended call, one task";
     let many = "instructions of an uncontended call, 64 tasks";
@@ -39,16 +38,16 @@ pub(crate) fn run(bench: &mut Bench) {
     for (row, name, goal) in [
         (allocations, "allocations, raw commands", None),
         (allocations, "allocations, guard", None),
-        (allocations, "allocations, attribute", limit(31.0, 31.0)),
+        (allocations, "allocations, attribute", limit(25.0, 27.0)),
         (allocations, "allocations, in memory", limit(14.0, 14.0)),
         (one, "instructions, raw commands, 1", None),
         (one, "instructions, guard, 1", None),
-        (one, "instructions, attribute, 1", limit(46e3, 46e3)),
-        (one, "instructions, Unix socket, 1", limit(46e3, 46e3)),
+        (one, "instructions, attribute, 1", limit(38e3, 41e3)),
+        (one, "instructions, Unix socket, 1", limit(40e3, 43e3)),
         (one, "instructions, in memory, 1", limit(17e3, 17e3)),
         (many, "instructions, raw commands, 64", None),
         (many, "instructions, guard, 64", None),
-        (many, "instructions, attribute, 64", limit(38e3, 38e3)),
+        (many, "instructions, attribute, 64", limit(32e3, 34.5e3)),
         (many, "instructions, Unix socket, 64", limit(38e3, 38e3)),
         (server, "instructions of the server, raw commands", None),
         (
@@ -59,21 +58,20 @@ pub(crate) fn run(bench: &mut Bench) {
         (
             server,
             "instructions of the server, 64 tasks",
-            limit(68e3, 72e3),
+            limit(59e3, 63e3),
         ),
         (
             server,
             "instructions of the server, 16 waiters",
-            limit(300e3, 310e3),
+            limit(285e3, 305e3),
         ),
     ] {
-        let (count, side) = (
-            number(name)(&answer),
-            name.split(", ").nth(1).unwrap_or(name),
-        );
-        // without valgrind there are no instructions
-        if !count.is_nan() {
-            (bench.report).row(row, side, count, "", String::new(), goal);
-        }
+        let count = answer.as_ref().map_or(f64::NAN, number(name));
+        let side = name.split(", ").nth(1).unwrap_or(name);
+        let detail = match count.is_nan() && row != allocations {
+            true => "needs valgrind".to_owned(),
+            false => String::new(),
+        };
+        (bench.report).row(row, side, count, "", detail, goal);
     }
 }

@@ -18,6 +18,8 @@ pub(crate) const FLOOR: &str = "raw commands";
 pub(crate) struct Field {
     runtime: Arc<Runtime>,
     address: String,
+    /// The address for this crate, which may have parameters that the peers don't know.
+    own_address: String,
     here: Vec<Arc<Contender>>,
     peers: Option<Driver>,
     names: Vec<&'static str>,
@@ -26,7 +28,7 @@ pub(crate) struct Field {
 impl Field {
     pub(crate) fn new(runtime: &Arc<Runtime>, address: &str, peers: Option<&Peers>) -> Self {
         let here = runtime.block_on(Contender::all(address, address));
-        Self::of(runtime, here, address, peers.map(Peers::start))
+        Self::of(runtime, here, [address; 2], peers.map(Peers::start))
     }
 
     /// All contenders use TLS, except for the raw commands.
@@ -37,17 +39,20 @@ impl Field {
     ) -> Self {
         let (address, certificates) = server.tls();
         let (url, ca) = (format!("rediss://{address}"), certificates.file("ca.pem"));
-        let here = runtime.block_on(Contender::all(
-            &server.address(),
-            &format!("{url}?tls_ca={ca}"),
-        ));
-        Self::of(runtime, here, &url, peers.map(|peers| peers.trusting(&ca)))
+        let own = format!("{url}?tls_ca={ca}");
+        let here = runtime.block_on(Contender::all(&server.address(), &own));
+        Self::of(
+            runtime,
+            here,
+            [&url, &own],
+            peers.map(|peers| peers.trusting(&ca)),
+        )
     }
 
     fn of(
         runtime: &Arc<Runtime>,
         here: Vec<Contender>,
-        address: &str,
+        [address, own_address]: [&str; 2],
         peers: Option<Driver>,
     ) -> Self {
         let here: Vec<_> = here.into_iter().map(Arc::new).collect();
@@ -58,10 +63,18 @@ impl Field {
         Self {
             runtime: Arc::clone(runtime),
             address: address.to_owned(),
+            own_address: own_address.to_owned(),
             here,
             peers,
             names,
         }
+    }
+
+    /// Adds the attribute with `direct(false)`, which shows what a runtime's own connection gains.
+    pub(crate) fn add_indirect(&mut self) {
+        let contender = Contender::indirect(&self.own_address);
+        self.names.insert(self.here.len(), contender.name());
+        self.here.push(Arc::new(contender));
     }
 
     /// Creates a job. The contender's name is filled in later.

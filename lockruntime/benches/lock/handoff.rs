@@ -5,7 +5,7 @@ use tests::RedisServer;
 use crate::bench::Bench;
 use crate::field::{FLOOR, Field, Windows, number};
 use crate::passing::Passing;
-use crate::peers::TUNED;
+use crate::peers::{DEFAULTS, TUNED};
 use crate::report::Goal;
 use crate::statistics::median;
 use crate::work::Work;
@@ -40,6 +40,22 @@ fn burst_rows(bench: &mut Bench, windows: &Windows) {
         bench
             .report
             .row(what, name, all / pair, "raw pairs", detail, goal);
+    }
+    // the peers mostly sleep, so these ratios are halved on a machine of half the speed
+    let goals = [Goal::at_least(50.0, 25.0), Goal::at_least(350.0, 175.0)];
+    for (peer, goal) in DEFAULTS.into_iter().zip(goals) {
+        if windows.names().contains(&peer) {
+            let [theirs, own] = [peer, "attribute"].map(|name| windows.median(name, number("all")));
+            let what = format!("burst of 16, against {peer}");
+            (bench.report).row(
+                &what,
+                "attribute",
+                theirs / own,
+                "x faster",
+                String::new(),
+                Some(goal),
+            );
+        }
     }
     let best = TUNED.map(|peer| windows.median(peer, number("all")));
     let best = best.into_iter().filter(|all| all.is_finite());

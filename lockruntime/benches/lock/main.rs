@@ -36,7 +36,7 @@ use std::process::ExitCode;
 
 use bench::Bench;
 use peers::Peers;
-use report::Report;
+use report::{Goal, Report};
 
 /// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
@@ -86,6 +86,14 @@ fn measure(words: &[String]) -> ExitCode {
         report: Report::default(),
         quick: has("--quick"),
     };
+    if with_peers && bench.peers.is_none() {
+        // the gates against them can't be checked, which must not pass for a success
+        let (detail, goal) = (
+            "they couldn't be built".to_owned(),
+            Goal::at_least(1.0, 1.0),
+        );
+        (bench.report).row("all ratios", "the peers", f64::NAN, "", detail, Some(goal));
+    }
     for Section(_, _, run) in sections() {
         run(&mut bench);
     }

@@ -12,26 +12,40 @@ use crate::report::Goal;
 use crate::statistics::median;
 use crate::work::{Answer, Work};
 
-/// For each number of tasks: its name, and the goals against async-redis-lock and rslock.
-fn loads() -> [(usize, &'static str, [Option<Goal>; 2]); 4] {
-    let at_least = |goal, gate| Some(Goal::at_least(goal, gate));
-    [
-        (1, "one task", [at_least(1.0, 0.95), None]),
-        (16, "16 tasks", [at_least(1.0, 0.7), None]),
-        (64, "64 tasks", [at_least(1.0, 0.9), at_least(0.95, 0.8)]),
-        (256, "256 tasks", [at_least(1.0, 0.95), at_least(1.0, 0.9)]),
-    ]
-}
+/// The numbers of tasks, and their names.
+const LOADS: [(usize, &str); 4] = [
+    (1, "one task"),
+    (16, "16 tasks"),
+    (64, "64 tasks"),
+    (256, "256 tasks"),
+];
+const PEERS: [&str; 2] = ["async-redis-lock", "rslock"];
+
+/// For each load, the goal and the gate against each peer. The gates are about a tenth below the figures in `results.md`.
+type Limits = [[(f64, f64); 2]; 4];
+const PLAIN: Limits = [
+    [(1.1, 1.0), (0.85, 0.75)],
+    [(1.0, 0.76), (0.7, 0.57)],
+    [(1.0, 0.9), (0.95, 0.8)],
+    [(1.1, 1.0), (1.0, 0.9)],
+];
+const OVER_TLS: Limits = [
+    [(1.0, 0.95), (0.8, 0.71)],
+    [(1.8, 1.65), (1.5, 1.33)],
+    [(2.6, 2.4), (2.0, 1.77)],
+    [(4.3, 3.9), (2.9, 2.63)],
+];
 
 pub(crate) fn over_tls(bench: &mut Bench) {
     let server = RedisServer::with(Settings::default().tls(ClientCertificate::Unasked));
     let mut field = Field::over_tls(&bench.runtime, &server, bench.peers.as_ref());
-    compare(bench, &mut field, "over TLS", 21);
+    compare(bench, &mut field, "over TLS", 21, OVER_TLS);
 }
 
 /// Adds the rows of each load.
-fn compare(bench: &mut Bench, field: &mut Field, section: &str, rounds: usize) {
-    for (tasks, load, goals) in loads() {
+fn compare(bench: &mut Bench, field: &mut Field, section: &str, rounds: usize, limits: Limits) {
+    field.add_indirect();
+    for ((tasks, load), limits) in LOADS.into_iter().zip(limits) {
         let (work, what) = match tasks {
             1 => (Work::Alone, format!("{section}, {load}, p50")),
             _ => (Work::Many, format!("{section}, {load}, own keys")),
@@ -49,13 +63,13 @@ fn compare(bench: &mut Bench, field: &mut Field, section: &str, rounds: usize) {
             plain(name).then(|| job.clone())
         });
         rows(bench, &what, &windows, speed, None);
-        for (peer, goal) in ["async-redis-lock", "rslock"].into_iter().zip(goals) {
+        for (peer, (goal, gate)) in PEERS.into_iter().zip(limits) {
             against(
                 bench,
                 (&format!("{section}, {load}"), peer),
                 &windows,
                 speed,
-                goal,
+                Goal::at_least(goal, gate),
             );
         }
     }
@@ -64,7 +78,7 @@ fn compare(bench: &mut Bench, field: &mut Field, section: &str, rounds: usize) {
 pub(crate) fn run(bench: &mut Bench) {
     let server = RedisServer::start();
     let mut field = Field::new(&bench.runtime, &server.address(), bench.peers.as_ref());
-    compare(bench, &mut field, "uncontended", 31);
+    compare(bench, &mut field, "uncontended", 31, PLAIN);
 
     let long = field.job(Work::Many, "bench-own", 64, bench.length(3_000));
     let (before, start) = (processor_time(&server), Instant::now());
@@ -80,7 +94,11 @@ pub(crate) fn run(bench: &mut Bench) {
     let far = field.job(Work::Alone, "bench-alone", 1, bench.length(120));
     let windows = field.windows(bench.windows(21), |name| plain(name).then(|| far.clone()));
     let what = "one task through a slow proxy";
-    rows(bench, what, &windows, one, Some(Goal::at_least(0.98, 0.95)));
+    let goal = Goal::at_least(0.98, 0.95);
+    rows(bench, what, &windows, one, Some(goal));
+    for peer in PEERS {
+        against(bench, (what, peer), &windows, one, goal);
+    }
 }
 
 /// The seconds for which the server has used a processor.
@@ -96,7 +114,7 @@ fn against(
     (what, peer): (&str, &str),
     windows: &Windows,
     speed: impl Fn(&Answer) -> f64,
-    goal: Option<Goal>,
+    goal: Goal,
 ) {
     let [own, theirs] = ["attribute", peer].map(|name| windows.of(name, &speed));
     if !theirs.is_empty() {
@@ -107,7 +125,7 @@ fn against(
                 .collect(),
         );
         let what = format!("{what}, against {peer}");
-        (bench.report).row(&what, "attribute", ratio, "x", String::new(), goal);
+        (bench.report).row(&what, "attribute", ratio, "x", String::new(), Some(goal));
     }
 }
 

@@ -94,7 +94,7 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
         );
         // with only a thousand locks, the connection's buffers are a noticeable part of the memory
         let limit = (locks > 1_000)
-            .then(|| goal(Goal::at_most(1.1, 1.3)))
+            .then(|| goal(Goal::at_most(1.1, 1.2)))
             .flatten();
         let memory = get("memory") / 1_024.0;
         bench

@@ -49,9 +49,9 @@ impl Goal {
             }
         };
         match (reaches(self.goal), reaches(self.gate)) {
-            (true, _) => Verdict::Met,
+            (true, true) => Verdict::Met,
             (false, true) => Verdict::WithinGate,
-            (false, false) => Verdict::Missed,
+            (_, false) => Verdict::Missed,
         }
     }
 
