@@ -115,11 +115,30 @@ async fn one_connection_is_enough() {
 /// A network that fails before the last bytes of a request leaves such a transaction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_transaction_that_keeps_a_mutex_delays_no_other_key_and_is_ended() {
-    let (url, _sql) = database("stuck");
+    let (url, mut sql) = database("stuck");
     let mut stuck = Sql::connect(SERVER.port(), ROLE, "stuck").unwrap();
+    let pid: u32 = stuck.value("SELECT pg_backend_pid()");
     stuck.run("BEGIN; SELECT lockruntime.open_key(sha256('lib_lock:app:prod:boleto:42'), 0)");
+    // nobody ends a transaction while its statement runs, so this one keeps the mutex until the test lets that statement finish
+    sql.run("SELECT pg_advisory_lock(1)");
+    stuck
+        .send(b"Q", b"SELECT pg_advisory_xact_lock(1)\0")
+        .unwrap();
+    let is_there = format!("EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})");
+    sql.until(&format!("pg_backend_pid() = ANY (pg_blocking_pids({pid}))"));
+
     let locks = manager(&url);
-    assert_works(&locks).await;
-    locks.lock("boleto:42").run(async {}).await.unwrap();
-    assert!(stuck.attempt("COMMIT").is_err());
+    let own = locks.clone();
+    let delayed = tokio::spawn(async move { own.lock("boleto:42").run(async {}).await });
+    sql.until(&format!(
+        "EXISTS (SELECT FROM pg_stat_activity WHERE {pid} = ANY (pg_blocking_pids(pid)))"
+    ));
+    timing::soon("another key is free", assert_works(&locks)).await;
+    assert!(!delayed.is_finished());
+    assert_eq!(sql.run(&format!("SELECT {is_there}")), ["t"]);
+
+    sql.run("SELECT pg_advisory_unlock(1)");
+    let delayed = timing::soon("the key is free again", delayed).await;
+    delayed.unwrap().unwrap();
+    sql.until(&format!("NOT {is_there}"));
 }

@@ -149,16 +149,38 @@ mod tests {
         text.0
     }
 
+    /// The text in single quotes that follows `start` in the same line of a script.
+    fn literals<'a>(script: &'a str, start: &str) -> Vec<&'a str> {
+        let line = script.lines().find_map(|line| line.split_once(start));
+        line.unwrap().1.split('\'').skip(1).step_by(2).collect()
+    }
+
+    fn as_the_scripts_write_it(owner: OwnerToken, token: FencingToken, rest: &str) -> String {
+        let text = literals(include_str!("scripts/prelude.lua"), "redis.call('SET', L,");
+        format!("{}{owner}{}{}{rest}", text[0], text[1], digits(token))
+    }
+
+    #[test]
+    fn a_renewal_finds_owner_and_token_at_the_positions_that_its_script_reads() {
+        let request = request(Sharing::Alone);
+        let range = literals(include_str!("scripts/renew.lua"), "'GETRANGE', L,");
+        let [first, last] = [range[0], range[1]].map(|end| end.parse::<usize>().unwrap());
+        for token in [7, 1_796_000_000_000_000].map(FencingToken::new) {
+            let record = as_the_scripts_write_it(request.ticket, token, &written(&request));
+            assert_eq!(record[first..=last], owned_by(request.ticket, token));
+        }
+    }
+
     #[test]
     fn the_record_is_json_with_its_fields_in_order() {
         let request = request(Sharing::Alone);
         let (owner, rest) = (request.ticket, written(&request));
-        let record = format!("{{\"owner\":\"{owner}\",\"fencingToken\":1796000000000000{rest}");
-        assert_eq!(&record[59..75], "1796000000000000");
+        let token = FencingToken::new(1_796_000_000_000_000);
+        let record = as_the_scripts_write_it(owner, token, &rest);
         let left = Duration::from_secs(20);
         let read = Held {
             owner,
-            token: FencingToken::new(1_796_000_000_000_000),
+            token,
             sharing: Sharing::Alone,
             left,
             holder: Some(request.holder.clone()),
