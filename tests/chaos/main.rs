@@ -1,5 +1,6 @@
 //! Short runs of the program `chaos`: every kind of fault once, and the control run that must fail.
 
+use std::io::Write;
 use std::process::Command;
 use std::sync::{PoisonError, RwLock};
 
@@ -28,6 +29,13 @@ fn promises_hold_in_parallel(topology: &str, seconds: &str) {
 
 fn assert_promises_hold(topology: &str, seconds: &str) {
     let (held, report) = chaos(&["--topology", topology, "--seconds", seconds, "--seed", "1"]);
+    // the run has broken no rule, and has used up its overtime
+    if report.contains("\nINCONCLUSIVE") && !tests::timing::is_long() {
+        // `eprintln!` would only be shown for a test that fails
+        return std::io::stderr()
+            .write_all(report.as_bytes())
+            .expect("it is open");
+    }
     assert!(held, "{report}");
 }
 
@@ -57,9 +65,8 @@ fn promises_hold_in_a_cluster() {
 }
 
 #[test]
-#[ignore = "long"]
 fn promises_hold_on_postgres() {
-    promises_hold("postgres", "60");
+    promises_hold_in_parallel("postgres", "40");
 }
 
 /// The control run: the same work without locks overlaps and loses updates, and the same judge sees it.

@@ -127,6 +127,8 @@ pub struct Body {
     pub last_poll: u64,
     /// When its last poll ended, as far as known.
     pub last_sign: u64,
+    /// When the last poll ended in which its thread didn't run, or 0.
+    pub stood_until: u64,
     /// Whether it ran to its end. Otherwise it was dropped or killed.
     pub ended: bool,
     /// Polls that began after the deadline: when, and how many microseconds after.
@@ -280,6 +282,7 @@ impl Call {
                     begin: at,
                     last_poll: at,
                     last_sign: at,
+                    stood_until: 0,
                     ended: false,
                     late: Vec::new(),
                 });
@@ -292,6 +295,7 @@ impl Call {
                 }
             }
             (What::Long { .. }, Some(body)) => body.last_sign = body.last_sign.max(at),
+            (What::Stood, Some(body)) => body.stood_until = at,
             (What::End, Some(body)) => {
                 body.last_sign = body.last_sign.max(at);
                 body.ended = true;
@@ -305,6 +309,7 @@ impl Call {
                 | What::Begin { .. }
                 | What::Poll { .. }
                 | What::Long { .. }
+                | What::Stood
                 | What::End,
                 _,
             ) => {
@@ -324,6 +329,24 @@ impl Call {
 }
 
 impl Run {
+    /// Whether it lasts ten minutes or more. Such a run has to show more, and doesn't go on if it hasn't.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        self.seconds >= 600
+    }
+
+    /// Whether faults of this kind were selected.
+    #[must_use]
+    pub fn selects(&self, kind: Kind) -> bool {
+        self.only.is_empty() || self.only.contains(&kind)
+    }
+
+    /// How long waiters keep their places without a heartbeat, in nanoseconds.
+    #[must_use]
+    pub fn presence(&self) -> u64 {
+        self.heartbeat * 4
+    }
+
     /// The text of `run.txt`.
     #[must_use]
     pub fn text(&self) -> String {

@@ -93,6 +93,8 @@ pub enum What {
         /// When it began.
         from: u64,
     },
+    /// The poll that ends here took long only because its thread didn't run.
+    Stood,
     /// Its function has run to its end.
     End,
     /// Its function was dropped before its end.
@@ -137,6 +139,7 @@ impl Entry {
             What::Begin { token, owner } => format!("begin {token} {owner}"),
             What::Poll { late } => format!("poll {late}"),
             What::Long { from } => format!("long {from}"),
+            What::Stood => "stood".to_owned(),
             What::End => "end".to_owned(),
             What::Cut => "cut".to_owned(),
             What::Left { how } => format!("left {how}"),
@@ -171,6 +174,7 @@ impl Entry {
             "long" => What::Long {
                 from: words.next()?.parse().ok()?,
             },
+            "stood" => What::Stood,
             "end" => What::End,
             "cut" => What::Cut,
             "left" => What::Left {
@@ -235,6 +239,7 @@ mod tests {
             What::Begin { token: 7, owner },
             What::Poll { late: 3 },
             What::Long { from: 5 },
+            What::Stood,
             What::End,
             What::Cut,
             What::Left {

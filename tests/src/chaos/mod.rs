@@ -21,6 +21,9 @@ pub mod report;
 pub mod stalls;
 pub mod topology;
 
+/// A poll that takes more nanoseconds than this is recorded.
+pub const LONG_POLL: u64 = 2_000_000;
+
 /// Now, in nanoseconds of the boot-time clock.
 #[must_use]
 pub fn now() -> u64 {
@@ -28,6 +31,16 @@ pub fn now() -> u64 {
     let clock = rustix::time::ClockId::Boottime;
     #[cfg(not(target_os = "linux"))]
     let clock = rustix::time::ClockId::Monotonic;
+    read(clock)
+}
+
+/// For how many nanoseconds this thread has run.
+#[must_use]
+pub fn thread_time() -> u64 {
+    read(rustix::time::ClockId::ThreadCPUTime)
+}
+
+fn read(clock: rustix::time::ClockId) -> u64 {
     let time = rustix::time::clock_gettime(clock);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     seconds * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)

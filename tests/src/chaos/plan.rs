@@ -171,6 +171,12 @@ impl Kind {
         )
     }
 
+    /// Whether it can hold up a request for more than one more round trip.
+    #[must_use]
+    pub fn delays_requests(self) -> bool {
+        !matches!(self, Self::AnnouncementsLost | Self::ScriptsFlushed)
+    }
+
     /// Whether a call may fail because of this fault. Short faults don't affect calls that can wait. A broken connection to a reachable
     /// server only needs a reconnect, and doesn't affect any call.
     #[must_use]

@@ -124,20 +124,41 @@ fn write_page(page: &mut String, evidence: &Evidence, verdicts: &[Verdict]) -> s
         )?;
     }
 
+    write_verdicts(page, verdicts)
+}
+
+fn write_verdicts(page: &mut String, verdicts: &[Verdict]) -> std::fmt::Result {
     writeln!(
         page,
-        "\n{:<36}{:>9}{:>9}{:>7}",
-        "promise", "checked", "excused", "wrong"
+        "\n{:<36}  checked  unexcused  excused  wrong",
+        "promise"
     )?;
     for verdict in verdicts {
+        let Verdict {
+            promise,
+            checked,
+            unexcused,
+            ..
+        } = verdict;
+        let (excused, wrong) = (verdict.excuses(), verdict.wrong.len());
         writeln!(
             page,
-            "{:<36}{:>9}{:>9}{:>7}",
-            verdict.promise,
-            verdict.checked,
-            verdict.excused,
-            verdict.wrong.len()
+            "{promise:<36}{checked:>9}{unexcused:>11}{excused:>9}{wrong:>7}"
         )?;
+        let kinds = verdict.excused.iter();
+        let kinds: Vec<_> = kinds
+            .map(|(kind, count)| format!("{kind} {count}"))
+            .collect();
+        for row in kinds.chunks(4) {
+            writeln!(page, "    excused by {}", row.join(", "))?;
+        }
+        if verdict.is_inconclusive() {
+            writeln!(
+                page,
+                "    inconclusive: it needs {} unexcused cases",
+                verdict.least
+            )?;
+        }
     }
     for verdict in verdicts.iter().filter(|verdict| !verdict.wrong.is_empty()) {
         writeln!(page, "\n{}:", verdict.promise)?;

@@ -1,9 +1,11 @@
 //! One run: servers, workers, faults, and the end.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tests::chaos::evidence::{Fault, Run};
+use tests::chaos::evidence::{Evidence, Fault, Run};
+use tests::chaos::judge::{Verdict, judge};
 use tests::chaos::plan::{Kind, OF_PACKETS, QUIET_FROM};
 use tests::chaos::{nanos, now, payments, plan};
 use tests::fault::Firewall;
@@ -18,6 +20,8 @@ use crate::worker::Setup;
 use crate::{rotation, stage};
 
 const TASKS: u64 = 3;
+/// For how long a short run goes on at most, without faults, while it is inconclusive.
+const OVERTIME: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(arguments: &Arguments) {
     let Arguments {
@@ -117,6 +121,21 @@ pub(crate) fn run(arguments: &Arguments) {
         workers.iter().for_each(Worker::deafen);
     }
     timing::block(left * 2 / 5);
+    let write_down = |run: &Run, outcome: &[String]| {
+        let lines = |lines: &[String]| lines.iter().flat_map(|line| [line, "\n"]).collect();
+        write("run.txt", run.text());
+        write("outcome.txt", lines(outcome));
+        write("store.txt", lines(&register.store_log()));
+        stage.write_order(folder);
+    };
+    let planned_end = Instant::now();
+    while run.locked && !run.is_long() && planned_end.elapsed() < OVERTIME {
+        write_down(&run, &[]);
+        if has_enough(folder) {
+            break;
+        }
+        timing::block(Duration::from_secs(2));
+    }
     run.stopped = now();
     let mut outcome: Vec<String> = workers
         .iter_mut()
@@ -132,11 +151,16 @@ pub(crate) fn run(arguments: &Arguments) {
         });
     }
     outcome.extend(stage.masters().flat_map(left_behind));
-    outcome.extend(stage.end(folder));
-    outcome.push(String::new());
-    write("run.txt", run.text());
-    write("outcome.txt", outcome.join("\n"));
-    write("store.txt", register.store_log().join("\n") + "\n");
+    outcome.extend(stage.end());
+    write_down(&run, &outcome);
+}
+
+/// Whether a run that still goes on is conclusive, with some cases to spare: a stall that is under way may yet excuse the latest.
+fn has_enough(folder: &Path) -> bool {
+    let is_enough =
+        |verdict: &Verdict| verdict.unexcused >= verdict.least + verdict.least.div_ceil(2);
+    // a line may be half written
+    Evidence::read(folder).is_ok_and(|evidence| judge(&evidence).iter().all(is_enough))
 }
 
 /// Keys that are on the server for longer than allowed.

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 
 use arguments::{Arguments, Task};
 use tests::chaos::evidence::Evidence;
-use tests::chaos::judge::{judge, overlaps};
+use tests::chaos::judge::{Verdict, judge, overlaps};
 use tests::chaos::report;
 
 fn main() -> ExitCode {
@@ -90,16 +90,18 @@ fn verdict_on(folder: &Path) -> ExitCode {
             ExitCode::FAILURE
         };
     }
-    say(if wrong == 0 {
-        "all promises held"
+    let (sentence, code) = if wrong > 0 {
+        ("PROMISES BROKEN", 1)
+    } else if verdicts.iter().any(Verdict::is_inconclusive) {
+        (
+            "INCONCLUSIVE: too few cases had no excuse; give the run more time, or a quieter machine",
+            3,
+        )
     } else {
-        "PROMISES BROKEN"
-    });
-    if wrong == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
+        ("all promises held", 0)
+    };
+    say(sentence);
+    ExitCode::from(code)
 }
 
 #[expect(

@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 use tests::chaos::journal::{CallOptions, Journal, Share, What};
-use tests::chaos::{key, nanos, now};
+use tests::chaos::{LONG_POLL, key, nanos, now, thread_time};
 use tests::register::Witness;
 use tests::timing;
 use tokio::sync::watch;
@@ -39,9 +39,6 @@ const READ: u64 = KEYS + 1;
 /// The key with permits.
 const COUNTED: u64 = KEYS + 2;
 const PERMITS: u32 = 2;
-
-/// A poll that takes longer than this is recorded.
-const LONG_POLL: u64 = 2_000_000;
 
 pub(crate) fn main(setup: &str) {
     let setup: Setup =
@@ -454,7 +451,7 @@ impl<F: Future> Future for Watched<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let from = now();
+        let (ran, from) = (thread_time(), now());
         let left = self
             .held_lock
             .as_ref()
@@ -478,6 +475,10 @@ impl<F: Future> Future for Watched<F> {
             .note_at(from, &self.name, What::Poll { late });
         let polled = self.body.as_mut().poll(context);
         let to = now();
+        // one thread can stand still for too short a time, or too alone, for `watch_for_stalls`
+        if to - from > LONG_POLL && thread_time() - ran < LONG_POLL {
+            self.shared.journal.note_at(to, &self.name, What::Stood);
+        }
         if polled.is_ready() {
             self.ended = true;
             self.shared.journal.note_at(to, &self.name, What::End);

@@ -1,6 +1,8 @@
 //! Functions of one key don't run at the same time, and not after their deadline.
 
-use super::{Verdict, bodies, forgotten, millis, paused_before_it_began, stood_still};
+use super::excuses::{Excuse, Stalls};
+use super::{Verdict, bodies, forgotten, millis, paused_before_it_began};
+use crate::chaos::LONG_POLL;
 use crate::chaos::evidence::{Body, Call, Evidence};
 
 /// How late a poll may be, because the lock and the journal read the clock separately.
@@ -67,18 +69,18 @@ fn is_forgotten(evidence: &Evidence, first: (&Call, &Body), second: (&Call, &Bod
 /// R1: two functions with one key only run at the same time if they share the lock, or if the server lost the lock. If a process was
 /// paused, its function may finish the poll that it was in.
 pub(super) fn one_body_at_a_time(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R1 one body at a time");
+    let mut verdict = Verdict::new("R1 one body at a time").needs(50);
     verdict.checked = bodies(evidence).values().map(Vec::len).sum();
     for overlap in overlaps(evidence) {
         let ((first, a), (second, b)) = (overlap.first, overlap.second);
-        let in_its_poll = overlap.within_a_poll
-            && (stood_still(evidence, first.worker, a.last_poll, a.last_sign)
-                || a.last_sign - b.begin <= evidence.run.moment);
+        let in_its_poll =
+            overlap.within_a_poll && stood_to_its_end(evidence, overlap.first, b.begin);
         let comes_late = b.token < a.token && paused_before_it_began(evidence, overlap.second);
-        if in_its_poll || comes_late || is_forgotten(evidence, overlap.first, overlap.second) {
-            verdict.excused += 1;
-        } else {
-            verdict.wrong.push(format!(
+        let excuse = (is_forgotten(evidence, overlap.first, overlap.second)
+            .then_some(Excuse::LostData))
+        .or((in_its_poll || comes_late).then_some(Excuse::PausedPoll));
+        verdict.blame(excuse, || {
+            format!(
                 "{}: {} (token {}) began at {} while {} (token {}) ran, which went on for {} ms",
                 first.options.key,
                 second.id,
@@ -87,10 +89,18 @@ pub(super) fn one_body_at_a_time(evidence: &Evidence) -> Verdict {
                 first.id,
                 a.token,
                 millis(a.last_sign - b.begin)
-            ));
-        }
+            )
+        });
     }
-    verdict
+    verdict.rest_is_unexcused()
+}
+
+/// Whether a function stood still from this moment to the end of its last poll, but for the time that a poll takes.
+fn stood_to_its_end(evidence: &Evidence, (call, body): (&Call, &Body), from: u64) -> bool {
+    let own = (evidence.stalls.iter()).filter(|stall| stall.worker == Some(call.worker));
+    let stalls = Stalls::new(own);
+    let stood = stalls.sum(from.saturating_sub(LONG_POLL), body.last_sign);
+    body.stood_until == body.last_sign || stood >= body.last_sign - from
 }
 
 /// Whether a process, or the whole machine, was paused for the whole time between two moments.
@@ -103,22 +113,21 @@ fn stood_throughout(evidence: &Evidence, worker: usize, from: u64, to: u64) -> b
 
 /// R7: no poll of a function begins after its deadline.
 pub(super) fn no_poll_after_the_deadline(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R7 no poll after the deadline");
+    let mut verdict = Verdict::new("R7 no poll after the deadline").needs(50);
     for call in &evidence.calls {
         let Some(body) = &call.body else { continue };
         verdict.checked += 1;
         for (at, late) in &body.late {
             // on a busy machine, the process may be paused between the lock's reading of the clock and the journal's
             let due = at.saturating_sub(*late * 1_000);
-            if *late > RAZOR && !stood_throughout(evidence, call.worker, due, *at) {
-                verdict.wrong.push(format!(
-                    "{}: a poll of {} began at {at}, {late} us after the deadline",
-                    call.options.key, call.id
-                ));
-            } else {
-                verdict.excused += 1;
-            }
+            let excuse = (*late <= RAZOR).then_some(Excuse::TwoReadings);
+            let stood =
+                || stood_throughout(evidence, call.worker, due, *at).then_some(Excuse::PausedPoll);
+            verdict.blame(excuse.or_else(stood), || {
+                let (key, id) = (&call.options.key, &call.id);
+                format!("{key}: a poll of {id} began at {at}, {late} us after the deadline")
+            });
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }

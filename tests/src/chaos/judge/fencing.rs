@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Verdict, bodies, forgotten, paused_before_it_began, stood_still};
+use super::{Excuse, Verdict, bodies, forgotten, paused_before_it_began, stood_still};
 use crate::chaos::evidence::{Body, Call, Evidence, StoreAccess};
 
 /// R2: the store accepted no write from an old holder, lost no update, and refused no valid holder.
 pub(super) fn no_stale_write(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R2 no stale write, no lost update");
+    let mut verdict = Verdict::new("R2 no stale write, no lost update").needs(50);
     verdict.checked = evidence.store.len();
     let calls: HashMap<&str, &Call> = evidence
         .calls
@@ -22,13 +22,10 @@ pub(super) fn no_stale_write(evidence: &Evidence) -> Verdict {
         } = access;
         let newest = newest.entry(key).or_default();
         if !access.accepted {
-            if refusal_is_due(evidence, calls.get(call.as_str()).copied()) {
-                verdict.excused += 1;
-            } else {
-                verdict.wrong.push(format!(
-                    "{key}: {call} (token {token}) was refused, and never lost its lock"
-                ));
-            }
+            let excuse = for_a_refusal(evidence, calls.get(call.as_str()).copied());
+            verdict.blame(excuse, || {
+                format!("{key}: {call} (token {token}) was refused, and never lost its lock")
+            });
             continue;
         }
         if *token < *newest {
@@ -48,28 +45,31 @@ pub(super) fn no_stale_write(evidence: &Evidence) -> Verdict {
             *value = access.value;
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }
 
-/// Whether the store may refuse this call: its function was stopped, the server lost its lock, or its process was paused in a poll.
-fn refusal_is_due(evidence: &Evidence, call: Option<&Call>) -> bool {
-    let Some((call, body)) = call.and_then(|call| Some((call, call.body.as_ref()?))) else {
-        return false;
-    };
-    !body.ended
-        || stood_still(evidence, call.worker, body.last_poll, body.last_sign)
-        || evidence.calls.iter().any(|other| {
-            other.options.key == call.options.key
-                && other.body.as_ref().is_some_and(|newer| {
-                    newer.token > body.token && forgotten(evidence, (call, body), newer)
-                })
-        })
+/// Why the store may refuse this call: its function was stopped, its process was paused in a poll, or the server lost its lock.
+fn for_a_refusal(evidence: &Evidence, call: Option<&Call>) -> Option<Excuse> {
+    let (call, body) = (call?, call?.body.as_ref()?);
+    if !body.ended {
+        return Some(Excuse::Stopped);
+    }
+    if stood_still(evidence, call.worker, body.last_poll, body.last_sign) {
+        return Some(Excuse::PausedPoll);
+    }
+    let is_forgotten = evidence.calls.iter().any(|other| {
+        other.options.key == call.options.key
+            && other.body.as_ref().is_some_and(|newer| {
+                newer.token > body.token && forgotten(evidence, (call, body), newer)
+            })
+    });
+    is_forgotten.then_some(Excuse::LostData)
 }
 
 /// R3: no token is used twice, and later functions have greater tokens. If the server lost a lock, its function may begin after the next
 /// holder's until it notices, but its token is still smaller. The same is true if its process was paused just before it began.
 pub(super) fn tokens_grow(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R3 tokens grow");
+    let mut verdict = Verdict::new("R3 tokens grow").needs(50);
     for (key, bodies) in bodies(evidence) {
         let mut last: Option<(&Call, &Body)> = None;
         for (call, body) in bodies {
@@ -78,23 +78,24 @@ pub(super) fn tokens_grow(evidence: &Evidence) -> Verdict {
                 && body.token <= newest.token
             {
                 let shares = call.options.share.shares_with(before.options.share);
-                if shares && body.token < newest.token {
-                    // granted earlier or at the same time, but started later
-                } else if body.token < newest.token
-                    && (forgotten(evidence, (call, body), newest)
-                        || paused_before_it_began(evidence, (call, body)))
-                {
-                    verdict.excused += 1;
-                } else {
-                    verdict.wrong.push(format!(
-                        "{key}: {} began at {} with token {}, after {} with {}",
-                        call.id, body.begin, body.token, before.id, newest.token
-                    ));
+                let is_older = body.token < newest.token;
+                // a function that shares the lock may have got it earlier, and started later
+                if !(shares && is_older) {
+                    let excuse = (forgotten(evidence, (call, body), newest)
+                        .then_some(Excuse::LostData))
+                    .or(paused_before_it_began(evidence, (call, body))
+                        .then_some(Excuse::PausedPoll));
+                    verdict.blame(excuse.filter(|_| is_older), || {
+                        format!(
+                            "{key}: {} began at {} with token {}, after {} with {}",
+                            call.id, body.begin, body.token, before.id, newest.token
+                        )
+                    });
                 }
                 continue;
             }
             last = Some((call, body));
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }

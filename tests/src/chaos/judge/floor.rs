@@ -8,10 +8,8 @@ use crate::chaos::payments::Step;
 use crate::chaos::plan::Kind;
 use crate::chaos::topology::Topology;
 
-/// From this length on, in seconds, a run must have every kind of fault ten times, and also stale writes.
-const LONG: u64 = 600;
-
-/// R9: enough functions ran, every kind of fault happened, and the lock worked after each.
+/// R9: enough functions ran, every kind of fault happened, and the lock worked after each. A long run must have every kind
+/// ten times, and also stale writes.
 pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::new("R9 enough happened");
     let run = &evidence.run;
@@ -33,10 +31,9 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
     for fault in &evidence.faults {
         *counts.entry(fault.kind).or_default() += 1;
     }
-    let selected = |kind: &Kind| run.only.is_empty() || run.only.contains(kind);
-    for kind in run.topology.kinds().filter(selected) {
+    for kind in run.topology.kinds().filter(|kind| run.selects(*kind)) {
         let rare = run.topology.rare().contains(&kind);
-        let each = match (run.seconds >= LONG, rare) {
+        let each = match (run.is_long(), rare) {
             (true, false) => 10,
             (true, true) => 3,
             (false, false) => 1,
@@ -72,12 +69,12 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
         .iter()
         .filter(|access| !access.accepted)
         .count();
-    if run.seconds >= LONG && run.only.is_empty() && refused == 0 {
+    if run.is_long() && run.only.is_empty() && refused == 0 {
         verdict
             .wrong
             .push("the store had nothing to refuse: no stale holder ever came to it".to_owned());
     }
-    if run.seconds >= LONG && run.only.is_empty() && run.topology != Topology::Quorum {
+    if run.is_long() && run.only.is_empty() && run.topology != Topology::Quorum {
         let steps = || evidence.payments.values().flatten().map(|entry| entry.step);
         for (what, count) in [
             (
@@ -108,7 +105,7 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
             }
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }
 
 /// One lease of a dead process, and the time to reconnect.

@@ -1,6 +1,7 @@
 //! Waiters get their locks, and nothing is left behind.
 
-use super::{MILLI, SECOND, Verdict, bodies, millis, stalled};
+use super::excuses::{Excuse, Stalls, StallsByWorker};
+use super::{MILLI, SECOND, Verdict, bodies, millis};
 use crate::chaos::evidence::{Body, Call, Evidence};
 use crate::chaos::plan::Kind;
 
@@ -55,10 +56,17 @@ pub fn handoffs(evidence: &Evidence) -> Vec<Handoff> {
         .collect()
 }
 
-/// R5: after the last fault, a waiter gets a free lock within one heartbeat (on a quorum two), and all calls end. Without a fault, no call
-/// ever fails because of the storage.
+/// R5: after the last fault, a waiter gets a free lock within one heartbeat (on a quorum two), and all calls end.
 pub(super) fn nobody_is_left_waiting(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R5 nobody is left waiting");
+    let mut verdict = Verdict::new("R5 nobody is left waiting").needs(20);
+    // the lock may have gone to a waiter of any worker
+    let delays = [
+        (Excuse::Stall, Stalls::new(&evidence.stalls)),
+        (
+            Excuse::Starved,
+            Stalls::new(evidence.stalls.iter().chain(&evidence.starved)),
+        ),
+    ];
     let quiet = settled(evidence);
     // on a quorum, several callers may get some nodes each; then the next request succeeds
     let attempts = u64::from(evidence.run.topology.attempts_for_a_free_lock());
@@ -87,42 +95,31 @@ pub(super) fn nobody_is_left_waiting(evidence: &Evidence) -> Verdict {
     departures.sort_unstable();
     for call in &evidence.calls {
         let ended = gone(evidence, call).min(end);
-        if let Some((at, how)) = &call.left
-            && !OWN_ENDS.contains(&how.as_str())
-            && !excused(evidence, call, (*at, how))
-        {
-            verdict.wrong.push(format!(
-                "{}: {} failed at {at} without a fault that may cost it: {how}",
-                call.options.key, call.id
-            ));
-        }
-        if ended < quiet {
-            continue;
-        }
-        verdict.checked += 1;
-        if !call.options.queues {
-            continue;
-        }
         let waits_until = call.body.as_ref().map_or(ended, |body| body.begin);
+        if waits_until < quiet || !call.options.queues {
+            continue;
+        }
         for (key, free, next) in &idle {
             let from = (*free).max(call.want).max(quiet);
             let to = (*next).min(waits_until);
-            if *key != call.options.key
-                || to <= from
-                || longest_wait(&departures, key, from, to) <= bound
-            {
+            if *key != call.options.key || to <= from {
                 continue;
             }
-            let mut stalls = evidence.stalls.iter().chain(&evidence.starved);
-            if stalls.any(|stall| stall.touches(from, to)) {
-                verdict.excused += 1;
-            } else {
-                verdict.wrong.push(format!(
-                    "{key}: {} waited from {from} for {} ms, and nobody had the lock",
-                    call.id,
-                    millis(to - from)
-                ));
+            verdict.checked += 1;
+            let mut waits = waits(&departures, key, from, to);
+            waits.retain(|(from, to)| to - from > bound);
+            if waits.is_empty() {
+                verdict.unexcused += 1;
+                continue;
             }
+            let explains = |stalls: &Stalls| {
+                (waits.iter()).all(|(from, to)| to - from <= bound + stalls.sum(*from, *to))
+            };
+            let excuse = delays.iter().find(|(_, stalls)| explains(stalls));
+            verdict.blame(excuse.map(|(excuse, _)| *excuse), || {
+                let (id, idle) = (&call.id, millis(to - from));
+                format!("{key}: {id} waited from {from} for {idle} ms, and nobody had the lock")
+            });
         }
     }
     verdict.wrong.extend(
@@ -133,38 +130,6 @@ pub(super) fn nobody_is_left_waiting(evidence: &Evidence) -> Verdict {
             .cloned(),
     );
     verdict
-}
-
-/// The results of calls that need no fault as an excuse.
-const OWN_ENDS: [&str; 6] = [
-    "ok",
-    "early",
-    "cancelled",
-    "panicked",
-    "Busy",
-    "WaitTimedOut",
-];
-
-/// Whether a fault or a pause explains why a call failed. Any fault may last longer than a lease, and so cause a lost lock.
-fn excused(evidence: &Evidence, call: &Call, (to, how): (u64, &str)) -> bool {
-    let from = call.want.saturating_sub(SECOND);
-    // a call gives up after the storage has failed for its `wait` or its lease; its last request may have been sent during the fault
-    let waited = to.saturating_sub(call.want) >= call.options.tries_for * MILLI;
-    let request = call.options.lease * MILLI / 3;
-    // a process that has never reached the storage doesn't try again
-    let process = call.id.split('/').next();
-    let mut others = (evidence.calls.iter()).filter(|call| call.id.split('/').next() == process);
-    let reached = others.any(|other| other.body.as_ref().is_some_and(|body| body.begin < to));
-    let mut faults = evidence.faults.iter();
-    faults.any(|fault| {
-        let outlasts = waited && fault.touches(to.saturating_sub(request), to);
-        (how == "Lost"
-            || fault
-                .kind
-                .costs_calls(call.options.queues && !outlasts && reached))
-            && fault.concerns(call.worker)
-            && fault.touches(from, to)
-    }) || stalled(evidence, call.worker, from, to)
 }
 
 /// When a call ended, or its process was killed. `u64::MAX` if neither happened.
@@ -180,20 +145,14 @@ fn gone(evidence: &Evidence, call: &Call) -> u64 {
     deaths.map(|death| death.from).min().unwrap_or(u64::MAX)
 }
 
-/// The longest time between two moments in which no call ended. Each ending call may hand the lock to a waiter that hasn't noticed yet.
-fn longest_wait(departures: &[(u64, &str)], key: &str, from: u64, to: u64) -> u64 {
+/// Splits the time between two moments wherever a call ended. Each ending call may hand the lock to a waiter that hasn't noticed yet.
+fn waits(departures: &[(u64, &str)], key: &str, from: u64, to: u64) -> Vec<(u64, u64)> {
     let first = departures.partition_point(|(at, _)| *at <= from);
-    let (mut longest, mut last) = (0, from);
-    for (at, of) in departures.iter().skip(first) {
-        if *at >= to {
-            break;
-        }
-        if *of == key {
-            longest = longest.max(at - last);
-            last = *at;
-        }
-    }
-    longest.max(to - last)
+    let between = departures.iter().skip(first).take_while(|(at, _)| *at < to);
+    let ends = between.filter(|(_, of)| *of == key).map(|(at, _)| *at);
+    let mut last = from;
+    let wait = |end| (std::mem::replace(&mut last, end), end);
+    ends.chain([to]).map(wait).collect()
 }
 
 fn last_uses(evidence: &Evidence) -> Vec<(&str, u64)> {
@@ -215,8 +174,10 @@ fn last_uses(evidence: &Evidence) -> Vec<(&str, u64)> {
 /// R6: after a holder was killed, a waiter gets the lock within a lease and a second. If a fault stops its requests, that adds the length
 /// of the fault, and a second to reconnect. If the dead process shared the lock, the waiter may have to wait for the other holders.
 pub(super) fn freed_after_a_death(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R6 freed after a death");
-    let bodies = bodies(evidence);
+    // the few deaths of a short run may all miss the holders
+    let least = usize::from(evidence.run.is_long() && evidence.run.selects(Kind::WorkerKilled));
+    let mut verdict = Verdict::new("R6 freed after a death").needs(least);
+    let (bodies, stalls) = (bodies(evidence), StallsByWorker::new(evidence));
     for death in evidence
         .faults
         .iter()
@@ -233,14 +194,8 @@ pub(super) fn freed_after_a_death(evidence: &Evidence) -> Verdict {
                     && gone(evidence, call) == death.from
             });
         for (call, body) in dead {
-            let until = |worker| {
-                put_off(
-                    evidence,
-                    worker,
-                    death.from,
-                    death.from + call.options.lease * MILLI + SECOND,
-                )
-            };
+            let due = death.from + call.options.lease * MILLI + SECOND;
+            let until = |worker| put_off(evidence, worker, death.from, due);
             let waits = evidence
                 .calls
                 .iter()
@@ -263,31 +218,31 @@ pub(super) fn freed_after_a_death(evidence: &Evidence) -> Verdict {
                 })
             });
             let Some(waits) = waits.filter(|_| !shared) else {
-                verdict.excused += 1;
                 continue;
             };
             verdict.checked += 1;
             let until = until(waits.worker);
-            let entered = bodies.get(call.options.key.as_str()).is_some_and(|bodies| {
-                bodies
-                    .iter()
-                    .any(|(_, next)| next.begin > body.begin && next.begin <= until)
-            });
-            if entered {
+            let later = bodies.get(call.options.key.as_str()).into_iter().flatten();
+            let entered = later
+                .map(|(_, next)| next.begin)
+                .find(|next| *next > body.begin);
+            if entered.is_some_and(|entered| entered <= until) {
                 continue;
             }
             // the dead holder's last renewal, or the waiter's request, may have been slow
-            if stalled(evidence, waits.worker, death.from, until) {
-                verdict.excused += 1;
-            } else {
-                verdict.wrong.push(format!(
+            let end = entered.unwrap_or(u64::MAX).min(gone(evidence, waits));
+            let stood = stalls.of(waits.worker).sum(death.from, end);
+            let is_slow =
+                stood > 0 && end <= put_off(evidence, waits.worker, death.from, due + stood);
+            verdict.blame(is_slow.then_some(Excuse::Stall), || {
+                format!(
                     "{}: {} was killed at {} and nobody had entered by {until}, though {} waited",
                     call.options.key, call.id, death.from, waits.id
-                ));
-            }
+                )
+            });
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }
 
 fn put_off(evidence: &Evidence, worker: usize, from: u64, mut until: u64) -> u64 {
@@ -310,5 +265,5 @@ pub(super) fn nothing_is_left(evidence: &Evidence) -> Verdict {
             .filter(|line| !line.starts_with("hung "))
             .cloned(),
     );
-    verdict
+    verdict.rest_is_unexcused()
 }

@@ -1,6 +1,8 @@
 //! Checks the promises with the records of one run. There is no I/O here.
 
 mod exclusion;
+mod excuses;
+mod failures;
 mod fencing;
 mod floor;
 mod liveness;
@@ -15,6 +17,7 @@ use super::evidence::{Body, Call, Evidence};
 use super::plan::Kind;
 
 pub use exclusion::overlaps;
+pub use excuses::Excuse;
 pub use liveness::{Handoff, handoffs};
 
 const MILLI: u64 = 1_000_000;
@@ -27,8 +30,12 @@ pub struct Verdict {
     pub promise: &'static str,
     /// The number of checked cases.
     pub checked: usize,
-    /// The number of cases that a fault excuses.
-    pub excused: usize,
+    /// The number of cases that held, and that needed no excuse. For a lost lock and for the order, only those that had none either.
+    pub unexcused: usize,
+    /// How many of those the run needs.
+    pub least: usize,
+    /// The violations that are excused, by kind.
+    pub excused: BTreeMap<Excuse, usize>,
     /// The problems, with a sentence for each.
     pub wrong: Vec<String>,
 }
@@ -38,9 +45,42 @@ impl Verdict {
         Self {
             promise,
             checked: 0,
-            excused: 0,
+            unexcused: 0,
+            least: 0,
+            excused: BTreeMap::new(),
             wrong: Vec::new(),
         }
+    }
+
+    /// Sets how many unexcused cases a short run needs. A long one needs ten times as many.
+    fn needs(self, least: usize) -> Self {
+        Self { least, ..self }
+    }
+
+    /// Counts a violation.
+    fn blame(&mut self, excuse: Option<Excuse>, sentence: impl FnOnce() -> String) {
+        match excuse {
+            Some(excuse) => *self.excused.entry(excuse).or_default() += 1,
+            None => self.wrong.push(sentence()),
+        }
+    }
+
+    /// Ends the check of a rule for which each case without a violation counts.
+    fn rest_is_unexcused(mut self) -> Self {
+        self.unexcused = (self.checked).saturating_sub(self.excuses() + self.wrong.len());
+        self
+    }
+
+    /// The number of excused violations.
+    #[must_use]
+    pub fn excuses(&self) -> usize {
+        self.excused.values().sum()
+    }
+
+    /// Whether the run has too few unexcused cases to say that the promise holds.
+    #[must_use]
+    pub fn is_inconclusive(&self) -> bool {
+        self.unexcused < self.least
     }
 }
 
@@ -52,6 +92,7 @@ pub fn judge(evidence: &Evidence) -> Vec<Verdict> {
         fencing::no_stale_write(evidence),
         fencing::tokens_grow(evidence),
         liveness::nobody_is_left_waiting(evidence),
+        failures::no_call_fails_without_a_cause(evidence),
         liveness::freed_after_a_death(evidence),
         exclusion::no_poll_after_the_deadline(evidence),
         liveness::nothing_is_left(evidence),
@@ -66,6 +107,9 @@ pub fn judge(evidence: &Evidence) -> Vec<Verdict> {
         verdicts.push(once::no_run_while_a_result_is_stored(evidence));
         verdicts.push(once::a_repeated_run_is_told(evidence));
         verdicts.push(once::refuse_pays_at_most_once(evidence));
+    }
+    if evidence.run.is_long() {
+        verdicts.iter_mut().for_each(|verdict| verdict.least *= 10);
     }
     verdicts
 }
@@ -118,14 +162,6 @@ fn paused_before_it_began(evidence: &Evidence, (call, body): (&Call, &Body)) -> 
     body.last_poll == body.begin
         && body.late.iter().any(|(at, _)| *at == body.begin)
         && stood_still(evidence, call.worker, body.begin - AWAKE, body.begin)
-}
-
-/// Whether a busy machine paused a process or the server.
-fn stalled(evidence: &Evidence, worker: usize, from: u64, to: u64) -> bool {
-    evidence
-        .stalls
-        .iter()
-        .any(|stall| stall.worker.is_none_or(|of| of == worker) && stall.touches(from, to))
 }
 
 fn millis(nanos: u64) -> u64 {

@@ -1,5 +1,6 @@
 //! A boleto is paid once, or the second payment knows of the first.
 
+use super::excuses::{Excuse, Stalls};
 use super::{SECOND, Verdict};
 use crate::chaos::evidence::Evidence;
 use crate::chaos::payments::{Entry, Step};
@@ -51,18 +52,9 @@ fn forgotten(evidence: &Evidence, first: &Run, second: &Run) -> bool {
     })
 }
 
-/// Counts a case that breaks a rule unless the storage has lost data.
-fn blame(verdict: &mut Verdict, excused: bool, sentence: String) {
-    if excused {
-        verdict.excused += 1;
-    } else {
-        verdict.wrong.push(sentence);
-    }
-}
-
 /// R10: a replay has the value of a payment, and no function starts while that result is stored.
 pub(super) fn no_run_while_a_result_is_stored(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R10 no run while a result is stored");
+    let mut verdict = Verdict::new("R10 no run while a result is stored").needs(5);
     for (boleto, entries) in &evidence.payments {
         let runs = runs(entries);
         for entry in entries {
@@ -81,16 +73,20 @@ pub(super) fn no_run_while_a_result_is_stored(evidence: &Evidence) -> Verdict {
                     "boleto {boleto}: run {} began after the result of {token} was replayed at {}",
                     late.token, entry.at
                 );
-                blame(&mut verdict, forgotten(evidence, paid, late), sentence);
+                verdict.blame(
+                    forgotten(evidence, paid, late).then_some(Excuse::LostData),
+                    || sentence,
+                );
             }
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }
 
 /// R11: a run after a payment was told of it. Without a fault, no other run is told of one.
 pub(super) fn a_repeated_run_is_told(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R11 a repeated run is told");
+    let mut verdict = Verdict::new("R11 a repeated run is told").needs(2);
+    let stalls = Stalls::new(&evidence.stalls);
     for (boleto, entries) in &evidence.payments {
         let runs = runs(entries);
         for run in &runs {
@@ -101,14 +97,12 @@ pub(super) fn a_repeated_run_is_told(evidence: &Evidence) -> Verdict {
             verdict.checked += usize::from(run.told || !paid.is_empty());
             if !paid.is_empty() && !run.told {
                 let excused = paid.iter().all(|earlier| forgotten(evidence, earlier, run));
-                blame(
-                    &mut verdict,
-                    excused,
+                verdict.blame(excused.then_some(Excuse::LostData), || {
                     format!(
                         "boleto {boleto}: run {} wasn't told of an earlier payment",
                         run.token
-                    ),
-                );
+                    )
+                });
             } else if paid.is_empty() && run.told {
                 // an orderly end may not have reached the storage, also of a call that never began
                 let first = runs
@@ -117,25 +111,25 @@ pub(super) fn a_repeated_run_is_told(evidence: &Evidence) -> Verdict {
                     .min()
                     .unwrap_or(run.called);
                 let (from, to) = (first.saturating_sub(10 * SECOND), run.begin);
-                let excused = evidence.faults.iter().any(|fault| fault.touches(from, to))
-                    || evidence.stalls.iter().any(|stall| stall.touches(from, to));
-                blame(
-                    &mut verdict,
-                    excused,
+                let fault = evidence.faults.iter().find(|fault| fault.touches(from, to));
+                // the shortest timeout of a request
+                let timed_out = stalls.exhaust(evidence.run.presence() / 5, from, to);
+                let excuse = fault.map(|fault| Excuse::Fault(fault.kind));
+                verdict.blame(excuse.or(timed_out.then_some(Excuse::Stall)), || {
                     format!(
                         "boleto {boleto}: run {} was told of an attempt that wasn't interrupted",
                         run.token
-                    ),
-                );
+                    )
+                });
             }
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }
 
 /// R12: a call with `on_interrupted = "refuse"` never runs after a payment.
 pub(super) fn refuse_pays_at_most_once(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R12 refuse pays at most once");
+    let mut verdict = Verdict::new("R12 refuse pays at most once").needs(1);
     for (boleto, entries) in &evidence.payments {
         verdict.checked += entries
             .iter()
@@ -151,11 +145,14 @@ pub(super) fn refuse_pays_at_most_once(evidence: &Evidence) -> Verdict {
                     "boleto {boleto}: run {} refuses to repeat, and began after run {}",
                     run.token, earlier.token
                 );
-                blame(&mut verdict, forgotten(evidence, earlier, run), sentence);
+                verdict.blame(
+                    forgotten(evidence, earlier, run).then_some(Excuse::LostData),
+                    || sentence,
+                );
             }
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }
 
 #[cfg(test)]

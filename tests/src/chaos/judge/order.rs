@@ -2,16 +2,28 @@
 
 use std::collections::HashMap;
 
-use super::{SECOND, Verdict, bodies, millis, stalled};
-use crate::chaos::evidence::{Evidence, Fault};
+use super::excuses::{Excuse, Stalls, StallsByWorker};
+use super::{SECOND, Verdict, bodies, millis};
+use crate::chaos::evidence::{Call, Evidence};
 use crate::chaos::journal::Share;
 use crate::chaos::plan::Kind;
 
-/// R4: calls get the lock in the order of their arrival, unless a fault explains why a call lost its place.
+/// R4: calls get the lock in the order of their arrival, unless a fault or stalls explain why a call lost its place.
 ///
 /// Calls that never got the lock are ignored, because their tickets are unknown.
 pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R4 first come, first served");
+    let mut verdict = Verdict::new("R4 first come, first served").needs(20);
+    let stalls = StallsByWorker::new(evidence);
+    let excuse = |call: &Call, arrived: u64, to: u64| {
+        // a request before the fault keeps the place for a while
+        let from = arrived.saturating_sub(SECOND);
+        let fault = evidence.faults.iter().find(|fault| {
+            fault.touches(from, to) && fault.kind.costs_places() && fault.concerns(call.worker)
+        });
+        let is_gone = || (stalls.of(call.worker)).exhaust(evidence.run.presence(), from, to);
+        (fault.map(|fault| Excuse::Fault(fault.kind)))
+            .or_else(|| is_gone().then_some(Excuse::Stall))
+    };
     let mut places: HashMap<&str, (usize, u64)> = HashMap::new();
     for (place, (at, _, ticket)) in evidence.arrivals.iter().enumerate() {
         places.entry(ticket).or_insert((place, *at));
@@ -33,6 +45,7 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
             verdict.checked += 1;
             if *place >= last {
                 last = *place;
+                verdict.unexcused += usize::from(excuse(call, *at, body.begin).is_none());
                 continue;
             }
             // the first call that overtook it, for the shortest time in which a fault must have happened
@@ -43,19 +56,12 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
             let Some((other, entered, _)) = overtook else {
                 continue;
             };
-            // a request before the fault keeps the place for a while
-            let (from, to) = (at.saturating_sub(SECOND), entered.begin);
-            let cost = evidence.faults.iter().any(|fault| {
-                fault.kind.costs_places() && fault.concerns(call.worker) && fault.touches(from, to)
-            });
-            if cost || stalled(evidence, call.worker, from, to) {
-                verdict.excused += 1;
-            } else {
-                verdict.wrong.push(format!(
+            verdict.blame(excuse(call, *at, entered.begin), || {
+                format!(
                     "{key}: {} entered at {} before {}, which had arrived before it and entered at {}",
                     other.id, entered.begin, call.id, body.begin
-                ));
-            }
+                )
+            });
         }
     }
     verdict
@@ -63,8 +69,14 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
 
 /// R4b: a ticket lives for four heartbeats of its process. The lock isn't given to a ticket that has been dead for long.
 pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
-    let mut verdict = Verdict::new("R4b the dead are passed over");
-    let expiry = evidence.run.heartbeat * 4 + evidence.run.moment;
+    let mut verdict = Verdict::new("R4b the dead are passed over").needs(20);
+    let expiry = evidence.run.presence() + evidence.run.moment;
+    let stalls = Stalls::new(
+        evidence
+            .stalls
+            .iter()
+            .filter(|stall| stall.worker.is_none()),
+    );
     let deaths: HashMap<u32, u64> = evidence
         .deaths
         .iter()
@@ -86,25 +98,18 @@ pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
                 Kind::Latency,
                 Kind::SlowThenSilent,
             ];
-            let clock = |fault: &&Fault| longer.contains(&fault.kind);
-            let mut steps = evidence.faults.iter().filter(clock);
             let from = death.saturating_sub(expiry);
-            let mut stalls = evidence
-                .stalls
-                .iter()
-                .filter(|stall| stall.worker.is_none());
+            let mut faults = evidence.faults.iter();
+            let fault =
+                faults.find(|fault| longer.contains(&fault.kind) && fault.touches(from, *at));
             // a server that is slow executes the last heartbeat late too
-            if steps.any(|step| step.touches(from, *at))
-                || stalls.any(|stall| stall.touches(from, *at - expiry))
-            {
-                verdict.excused += 1;
-                continue;
-            }
-            verdict.wrong.push(format!(
-                "{key}: given to a ticket of process {process}, which had been dead for {} ms",
-                millis(at - death)
-            ));
+            let is_slow = stalls.sum(from, at - expiry) >= at - expiry - death;
+            let excuse = fault.map(|fault| Excuse::Fault(fault.kind));
+            verdict.blame(excuse.or(is_slow.then_some(Excuse::Stall)), || {
+                let dead = millis(at - death);
+                format!("{key}: given to a ticket of process {process}, which had been dead for {dead} ms")
+            });
         }
     }
-    verdict
+    verdict.rest_is_unexcused()
 }

@@ -78,6 +78,7 @@ fn history(turns: &[Turn]) -> Evidence {
                 begin,
                 last_poll: end - MILLI / 2,
                 last_sign: end,
+                stood_until: 0,
                 ended: true,
                 late: Vec::new(),
             }),
@@ -91,11 +92,13 @@ fn history(turns: &[Turn]) -> Evidence {
 
 /// The rules that found a problem. Without R9, because these runs are short.
 fn found(evidence: &Evidence) -> Vec<&'static str> {
-    judge(evidence)
+    let mut rules: Vec<_> = judge(evidence)
         .into_iter()
         .filter(|verdict| !verdict.wrong.is_empty() && !verdict.promise.starts_with("R9"))
         .map(|verdict| verdict.promise.get(..2).unwrap())
-        .collect()
+        .collect();
+    rules.dedup();
+    rules
 }
 
 /// The `pick`th pair of functions that followed each other on a key, as indexes in the list of calls.
@@ -176,6 +179,8 @@ proptest! {
         old.last_sign = entered + SECOND;
         let from = old.last_poll;
         prop_assert!(found(&evidence).contains(&"R1"), "nothing stood still");
+        evidence.stalls.push(Stall { worker: Some(worker), from, to: entered + 990 * MILLI });
+        prop_assert!(found(&evidence).contains(&"R1"), "it went on after the stall");
         evidence.stalls.push(Stall { worker: Some(worker), from, to: entered + SECOND });
         prop_assert!(!found(&evidence).contains(&"R1"));
         body(&mut evidence, first).last_poll = entered + 1;
@@ -264,6 +269,11 @@ proptest! {
         }
         prop_assert_eq!(found(&evidence), ["R5"]);
         evidence.starved.push(Stall { worker: None, from: 0, to: 1 });
+        prop_assert_eq!(found(&evidence), ["R5"]);
+        // it is late by all that exceeds a heartbeat and a moment
+        let enough = free + (by - 220) * MILLI;
+        evidence.starved.push(Stall { worker: None, from: 0, to: enough - 1 });
+        evidence.stalls.push(Stall { worker: None, from: 0, to: enough - 1 });
         prop_assert_eq!(found(&evidence), ["R5"]);
         evidence.starved.push(Stall { worker: None, from: 0, to: u64::MAX });
         prop_assert!(found(&evidence).is_empty());
@@ -355,7 +365,9 @@ proptest! {
         // a stall explains it only while the waiter waits for the dead holder
         evidence.stalls.push(Stall { worker: None, from: 0, to: death - 1 });
         prop_assert!(found(&evidence).contains(&"R6"));
-        evidence.stalls.push(Stall { worker: None, from: death, to: free });
+        evidence.stalls.push(Stall { worker: None, from: death, to: death + over * MILLI - 1 });
+        prop_assert!(found(&evidence).contains(&"R6"), "the stall is shorter than the delay");
+        evidence.stalls.push(Stall { worker: None, from: death, to: death + over * MILLI });
         prop_assert!(!found(&evidence).contains(&"R6"));
         evidence.stalls.clear();
         // unless somebody else shares the lock
@@ -410,6 +422,7 @@ fn a_call_that_fails_for_too_little_is_found() {
         (Kind::ClientsRefused, true, 1, "Backend", true),
         (Kind::ForgottenSilently, false, 600, "Backend", false),
         (Kind::ForgottenSilently, false, 600, "Lost", true),
+        (Kind::AnnouncementsLost, true, 600, "Lost", false),
     ] {
         let mut evidence = history(&[(1, 5, 5), (2, 5, 5)]);
         let call = evidence.calls.last_mut().unwrap();
@@ -421,6 +434,99 @@ fn a_call_that_fails_for_too_little_is_found() {
         let expected: &[&str] = if excused { &[] } else { &["R5"] };
         assert_eq!(found(&evidence), expected, "{kind:?}, {queues}, {how}");
     }
+}
+
+/// Stalls of a server: for each, how many milliseconds before `end` it began, and its length.
+fn stalls_before(end: u64, stalls: &[(u64, u64)]) -> Vec<Stall> {
+    let stall = |(before, length): &(u64, u64)| Stall {
+        worker: None,
+        from: end - before * MILLI,
+        to: end - (before - length) * MILLI,
+    };
+    stalls.iter().map(stall).collect()
+}
+
+fn verdict(evidence: &Evidence, rule: &str) -> Verdict {
+    let mut verdicts = judge(evidence).into_iter();
+    (verdicts.find(|verdict| verdict.promise.starts_with(rule))).unwrap()
+}
+
+/// The lease is 600 ms, and the timeout of a request 200 ms.
+#[test]
+fn stalls_excuse_a_failed_call_only_if_they_fill_half_of_the_time_that_ran_out() {
+    for (how, stalls, excused) in [
+        ("Lost", &[(100, 60)][..], false),
+        ("Lost", &[(400, 299)], false),
+        ("Lost", &[(400, 300)], true),
+        ("Lost", &[(500, 100), (300, 100), (100, 100)], true),
+        // two servers saw the same stall
+        ("Lost", &[(400, 200), (390, 200)], false),
+        // the lease was renewed after it
+        ("Lost", &[(2_000, 1_000)], false),
+        ("Backend", &[(100, 60)], false),
+        ("Backend", &[(900, 60), (500, 60), (100, 60)], false),
+        ("Backend", &[(200, 60), (100, 60)], true),
+    ] {
+        let mut evidence = history(&[(1, 3_000, 5)]);
+        let left = evidence.calls[0].left.as_mut().unwrap();
+        left.1 = how.to_owned();
+        evidence.stalls = stalls_before(left.0, stalls);
+        let verdict = verdict(&evidence, "R5b");
+        let counts = (verdict.excused.get(&Excuse::Stall), verdict.wrong.len());
+        assert_eq!(
+            counts,
+            if excused { (Some(&1), 0) } else { (None, 1) },
+            "{how}: {stalls:?}"
+        );
+    }
+}
+
+/// A waiter keeps its place for 480 ms.
+#[test]
+fn stalls_excuse_a_broken_order_only_if_they_fill_half_of_a_presence() {
+    let mut evidence = history(&[(1, 3_000, 5), (1, 5, 5), (1, 5, 5)]);
+    evidence.arrivals[2].0 = evidence.arrivals[1].0;
+    evidence.arrivals.swap(1, 2);
+    let overtaken = body(&mut evidence, 1).begin;
+    for (stalls, expected) in [
+        (&[(100, 60)][..], &["R4"][..]),
+        (&[(2_500, 200), (1_500, 200), (500, 200)], &["R4"]),
+        (&[(1_500, 120), (1_300, 120)], &[]),
+    ] {
+        evidence.stalls = stalls_before(overtaken, stalls);
+        assert_eq!(found(&evidence), expected, "{stalls:?}");
+    }
+}
+
+#[test]
+fn a_short_overlap_in_a_last_poll_needs_a_thread_that_stood_still() {
+    let mut evidence = history(&[(1, 5, 5), (1, 50, 5)]);
+    let end = body(&mut evidence, 1).begin + 10 * MILLI;
+    body(&mut evidence, 0).last_sign = end;
+    assert_eq!(found(&evidence), ["R1"]);
+    body(&mut evidence, 0).stood_until = end;
+    let excused = verdict(&evidence, "R1").excused;
+    assert_eq!(excused, [(Excuse::PausedPoll, 1)].into());
+}
+
+#[test]
+fn a_run_is_inconclusive_if_stalls_would_have_excused_nearly_everything() {
+    let inconclusive = |evidence: &Evidence| -> Vec<_> {
+        let verdicts = judge(evidence).into_iter().filter(Verdict::is_inconclusive);
+        (verdicts.map(|verdict| verdict.promise.split(' ').next().unwrap())).collect()
+    };
+    let mut evidence = history(&[(1, 100, 5); 60]);
+    evidence.grants = vec![(SECOND, "chaos:1".to_owned(), 77); 20];
+    assert_eq!(inconclusive(&evidence), [""; 0]);
+    evidence.stalls = stalls_before(16 * SECOND, &[(7_000, 7_000)]);
+    assert_eq!(found(&evidence), [""; 0]);
+    assert_eq!(inconclusive(&evidence), ["R4", "R5b"]);
+    let page = crate::chaos::report::page(&evidence, &judge(&evidence));
+    assert_eq!(page.matches("inconclusive").count(), 2, "{page}");
+    evidence.stalls.clear();
+    evidence.run.seconds = 600;
+    let all = ["R1", "R2", "R3", "R4", "R4b", "R5", "R5b", "R6", "R7"];
+    assert_eq!(inconclusive(&evidence), all, "a long run needs more");
 }
 
 /// It hasn't reached the storage yet, and gives up at once.

@@ -74,8 +74,11 @@ pub(crate) trait Stage: Send {
     /// Causes a fault. Returns when it began and ended.
     fn disturb(&mut self, planned: &Planned) -> (u64, u64);
 
-    /// For other servers than Redis: writes the arrivals and grants into the run's folder, and returns what is left on the servers.
-    fn end(&self, _folder: &Path) -> Vec<String> {
+    /// For other servers than Redis: writes the arrivals and grants so far into the run's folder.
+    fn write_order(&self, _folder: &Path) {}
+
+    /// For other servers than Redis: what is left on the servers.
+    fn end(&self) -> Vec<String> {
         Vec::new()
     }
 }

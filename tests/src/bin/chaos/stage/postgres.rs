@@ -184,7 +184,7 @@ impl Stage for Postgres {
         (from, to)
     }
 
-    fn end(&self, folder: &Path) -> Vec<String> {
+    fn write_order(&self, folder: &Path) {
         let (mut arrivals, mut grants) = (String::new(), String::new());
         let (mut known, mut waiting) = (HashSet::new(), HashMap::new());
         for row in self.primary.sql(DATABASE).run(HISTORY) {
@@ -205,6 +205,9 @@ impl Stage for Postgres {
         for (name, text) in [("arrivals.txt", arrivals), ("grants.txt", grants)] {
             std::fs::write(folder.join(name), text).expect("the run's folder is writable");
         }
+    }
+
+    fn end(&self) -> Vec<String> {
         // the longest lease of a worker, because one may have died
         timing::block(timing::millis(2_000).max(timing::presence() * 2) + timing::millis(1_000));
         let left = self.primary.left_behind(DATABASE, "");

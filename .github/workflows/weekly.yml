@@ -1,0 +1,44 @@
+# The checks that take too long for a pull request. Each job is one command that you can run on your own machine.
+name: weekly
+
+on:
+  schedule:
+    - cron: "17 3 * * 0"
+  workflow_dispatch:
+
+env:
+  CARGO_TERM_COLOR: always
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    name: ${{ matrix.command }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - tests/run --long
+          - tests/mutants/run
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # the releases are taken from the history
+          fetch-depth: 0
+      - uses: dtolnay/rust-toolchain@stable
+        with:
+          components: clippy
+      - uses: mamba-org/setup-micromamba@v2
+      # only ./tests/run installs the servers by itself
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql pgbouncer
+      # the tests start servers of their own
+      - run: sudo systemctl stop redis-server postgresql pgbouncer || true
+      - run: ${{ matrix.command }}
+      - uses: actions/upload-artifact@v4
+        if: failure() && matrix.command == 'tests/mutants/run'
+        with:
+          name: mutants
+          path: target/mutants/logs
