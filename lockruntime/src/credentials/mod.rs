@@ -17,6 +17,9 @@ const FILE_INTERVAL: Duration = Duration::from_secs(5);
 /// A shorter password may be a word of any message, and replacing that would show the password.
 const SHORTEST_SECRET: usize = 9;
 
+/// For the message about a wrong password: a URL with `%41` in its password is valid, and means `A`.
+pub(crate) const PERCENT: &str = "; in a URL, write a % of the password as %25";
+
 /// User and password for the storage, and how long they last. The function of
 /// [`LockManagerBuilder::credentials`](crate::LockManagerBuilder::credentials) returns them. `Debug` shows neither.
 ///
@@ -46,7 +49,8 @@ impl Credentials {
         }
     }
 
-    /// A password or token for the user in the URL. If the URL names no user, the user is `default`.
+    /// A password or token for the user in the URL. If the URL names no user, the user is `default` on Redis, and that of the
+    /// operating system on PostgreSQL.
     pub fn password(password: impl Into<String>) -> Self {
         Self::new("", password)
     }
@@ -121,8 +125,9 @@ impl CredentialsSource {
     pub(crate) fn file(parameter: &str, path: &str) -> Result<Self, String> {
         let (name, path) = (format!("the {parameter} {path:?}"), PathBuf::from(path));
         let read = move || {
-            let text = std::fs::read_to_string(&path);
-            password_in(&text.map_err(|error| format!("it can't be read: {error}"))?)
+            let bytes =
+                std::fs::read(&path).map_err(|error| format!("it can't be read: {error}"))?;
+            password_in(&text_of(bytes).ok_or("it isn't text in UTF-8; save it as that")?)
         };
         drop(read().map_err(|reason| format!("{name} failed: {reason}"))?);
         Ok(Self {
@@ -168,6 +173,23 @@ pub(crate) fn without_secret(text: &str, password: &str) -> String {
     text.replace(password, "<password>")
 }
 
+/// A file in UTF-8, or in UTF-16 with a byte order mark, which PowerShell writes.
+fn text_of(bytes: Vec<u8>) -> Option<String> {
+    let text = match bytes.as_chunks() {
+        (pairs @ [[0xff, 0xfe], ..], []) => String::from_utf16(&Vec::from_iter(
+            pairs.iter().copied().map(u16::from_le_bytes),
+        ))
+        .ok(),
+        (pairs @ [[0xfe, 0xff], ..], []) => String::from_utf16(&Vec::from_iter(
+            pairs.iter().copied().map(u16::from_be_bytes),
+        ))
+        .ok(),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    // UTF-16 without a mark is often valid UTF-8
+    text.filter(|text| !text.contains('\0'))
+}
+
 /// The password in a file's text, without what editors and `echo` add.
 fn password_in(text: &str) -> Result<Credentials, String> {
     let password = text.trim_start_matches('\u{feff}');
@@ -191,6 +213,16 @@ mod tests {
             format!("{credentials:?}"),
             "Credentials { valid_for: Some(1s), .. }"
         );
+    }
+
+    #[test]
+    fn a_file_in_utf_16_is_read_by_its_mark_and_refused_without() {
+        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let file = |text: &str| text_of(text.encode_utf16().flat_map(bytes).collect());
+            let text = file("\u{feff}sénha\r\n").unwrap();
+            assert_eq!(password_in(&text).unwrap().password, "sénha");
+            assert_eq!(file("word"), None);
+        }
     }
 
     #[test]

@@ -23,8 +23,8 @@ pub(crate) struct LockUrl {
     pub(crate) environment: Option<String>,
     /// What follows the first `#`.
     pub(crate) fragment: Option<String>,
-    /// The path or the parameters contain an `@` that isn't escaped.
-    has_late_at: bool,
+    /// The parameters whose values have an `@` that isn't escaped. An empty name stands for any other place behind the hosts.
+    late_ats: Vec<String>,
 }
 
 impl LockUrl {
@@ -55,8 +55,12 @@ impl LockUrl {
             app: None,
             environment: None,
             fragment,
-            has_late_at: place.contains('@'),
+            late_ats: Vec::from_iter(path.contains('@').then(String::new)),
         };
+        for pair in query.split('&').filter(|pair| pair.contains('@')) {
+            let name = pair.split_once('=').map_or("", |(name, _)| name);
+            url.late_ats.push(name.to_owned());
+        }
         // the parser would read a `+` as a space
         let query = query.replace('+', "%2B");
         for (name, value) in url::form_urlencoded::parse(query.as_bytes()).into_owned() {
@@ -68,6 +72,14 @@ impl LockUrl {
             }
         }
         Ok(url)
+    }
+
+    /// SQLAlchemy adds its driver to the scheme, as in `postgresql+asyncpg`.
+    pub(crate) fn is_of_postgres(&self) -> bool {
+        matches!(
+            self.scheme.split('+').next(),
+            Some("postgres" | "postgresql")
+        )
     }
 
     /// Removes these parameters if they have no value. Shells write an unset variable like this.
@@ -82,8 +94,13 @@ impl LockUrl {
 
     /// Refuses a URL in which a part of a password may have become a host, a path or a parameter, and hosts that can't be right.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        self.check_with_at_in(&[])
+    }
+
+    /// The same, but the values of these parameters may have an `@`.
+    pub(crate) fn check_with_at_in(&self, names: &[&str]) -> Result<(), ConfigError> {
         self.check_fragment()?;
-        if self.has_late_at {
+        if self.late_ats.iter().any(|name| !names.contains(&&**name)) {
             return Err(ambiguous("an @ behind a / or a ?"));
         }
         if self.authority.matches('@').count() > 1 {
@@ -119,11 +136,13 @@ fn ambiguous(what: &str) -> ConfigError {
 /// The error for a parameter that this URL can't have. `known`: the backend's own parameters. `may_be_secret`: another parameter has a
 /// password, so this one may be its rest.
 pub(crate) fn unknown_parameter(name: &str, known: &[&str], may_be_secret: bool) -> ConfigError {
-    let plain = !may_be_secret && name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
-    let shown = if plain && name.len() < 20 {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    let shown = if may_be_secret {
+        "an unknown parameter behind a password (an & in a password is written %26)".to_owned()
+    } else if name.bytes().all(is_plain) && name.len() <= 40 {
         format!("the unknown parameter {name:?}")
     } else {
-        "an unknown parameter (an & in a password is written %26)".to_owned()
+        "a parameter that isn't name=value".to_owned()
     };
     let mut known = [&["app", "env"], known].concat();
     let last = known.pop().unwrap_or_default();

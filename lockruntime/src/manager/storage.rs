@@ -18,8 +18,8 @@ const EXAMPLES: &str = "memory://, redis://host:6379, rediss://host:6379, redis+
                         redis+sentinel://host:26379,host:26379,host:26379/mymaster, redis+cluster://host:6379,host:6379, \
                         redlock://host:6379,host:6379,host:6379 or postgres://user@host:5432/database";
 
-/// Commands that people copy together with a URL.
-const COMMANDS: [&str; 3] = ["redis-cli -u ", "valkey-cli -u ", "psql "];
+/// What people copy together with a URL.
+const COMMANDS: [&str; 4] = ["redis-cli -u ", "valkey-cli -u ", "psql ", "jdbc:"];
 
 /// Texts that aren't URLs: a part that shows it, and the error.
 const OTHER_FORMS: [(&str, &str); 2] = [
@@ -67,7 +67,7 @@ impl Storage {
         match (self.given()?, self.url.take().transpose()?) {
             (Some(_), Some(_)) => Err(ConfigError::new("give a backend or a URL, not both")),
             (None, None) => Err(ConfigError::new(
-                "a manager needs a backend or a URL, such as redis://host:6379 or memory://",
+                "a manager needs a backend or a URL, such as redis://host:6379, postgres://user@host/database or memory://",
             )),
             (Some(_), None) if self.sentinel_credentials.is_some() => Err(ConfigError::new(
                 "sentinel_credentials needs a redis+sentinel:// URL",
@@ -95,7 +95,7 @@ impl Storage {
             }
             "redis" | "rediss" | "redis+unix" | "redis+sentinel" | "rediss+sentinel"
             | "redis+cluster" | "rediss+cluster" | "redlock" | "rediss+redlock" => self.redis(url),
-            "postgres" | "postgresql" => self.postgres(url),
+            _ if url.is_of_postgres() => self.postgres(url),
             scheme => Err(ConfigError::new(format!(
                 "{scheme}:// is not a lock URL; write {EXAMPLES}"
             ))),

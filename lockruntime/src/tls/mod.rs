@@ -1,11 +1,16 @@
 //! Certificates for storages with TLS.
 
+mod certificate;
+mod pem;
 mod trust;
+mod verifier;
 
 use std::fmt;
 
 use crate::error::ConfigError;
-pub(crate) use trust::{Scrutiny, Tls, Trust, refusal};
+pub(crate) use trust::{Tls, Trust, refusal};
+#[cfg(feature = "postgres")]
+pub(crate) use {certificate::Certificate, verifier::Scrutiny};
 
 /// Certificates for `rediss://` and `postgres://` as PEM text, for [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls). You can also name files in
 /// the URL: `rediss://host:6380?tls_ca=/etc/ca.pem&tls_cert=/etc/client.pem&tls_key=/etc/client.key`. The manager reads these

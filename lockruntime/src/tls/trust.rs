@@ -9,31 +9,17 @@ use std::sync::{Arc, Mutex};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use tokio_rustls::rustls::{
-    self, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-    crypto,
-};
+use tokio_rustls::rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
+use tokio_rustls::rustls::crypto::{self, CryptoProvider};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::sign::CertifiedKey;
+use tokio_rustls::rustls::{self, ClientConfig, RootCertStore, SignatureScheme};
 
-use super::{TlsFiles, TlsSettings};
+use super::certificate::Certificate;
+use super::verifier::{Scrutiny, Verifier};
+use super::{TlsFiles, TlsSettings, pem};
 use crate::error::ConfigError;
 use crate::mutex::lock;
-
-/// What is checked of a server's certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scrutiny {
-    /// The connection is encrypted, but the server may be anybody.
-    Nothing,
-    /// A trusted authority has signed the certificate.
-    Authority,
-    /// It is also for the server's name.
-    Name,
-}
 
 /// The trusted certificates and our own, for any server.
 #[derive(Clone)]
@@ -83,7 +69,7 @@ impl Loaded {
             given,
             others: Vec::new(),
         });
-        let builder = ClientConfig::builder_with_provider(provider)
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&error))?
             .dangerous()
@@ -91,18 +77,8 @@ impl Loaded {
         let config = match &settings.client {
             None => builder.with_no_client_auth(),
             Some((certificates, key)) => {
-                let key = PrivateKeyDer::from_pem_slice(&tidy(key)).map_err(|_may_show_the_key| {
-                    ConfigError::new(
-                        "the TLS client key can't be read; give it as PEM, unencrypted, from -----BEGIN to the end of the -----END line",
-                    )
-                })?;
-                builder
-                    .with_client_auth_cert(read("client certificate", certificates)?, key)
-                    .map_err(|error| {
-                        ConfigError::new(format!(
-                            "the TLS client certificate can't be used with its key: {error}"
-                        ))
-                    })?
+                let identity = Identity::new(certificates, key, &provider)?;
+                builder.with_client_cert_resolver(Arc::new(identity))
             }
         };
         Ok(Self {
@@ -199,6 +175,11 @@ impl Tls {
         Ok(tls)
     }
 
+    #[cfg(feature = "postgres")]
+    pub(crate) fn scrutiny(&self) -> Scrutiny {
+        lock(&self.trust.loaded).verifier.scrutiny
+    }
+
     pub(crate) async fn secure(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let Loaded {
             mut config,
@@ -218,88 +199,84 @@ impl Tls {
     }
 }
 
-/// Why rustls refused the handshake. `None` if the error is one of the network.
+/// Why rustls refused the handshake, and the cure if the reason doesn't show it. `None` if the error is one of the network.
 pub(crate) fn refusal(error: &io::Error) -> Option<String> {
-    Some(
-        error
-            .get_ref()?
-            .downcast_ref::<rustls::Error>()?
-            .to_string(),
-    )
+    let error = error
+        .get_ref()?
+        .downcast_ref::<rustls::Error>()?
+        .to_string();
+    let cure = CURES
+        .iter()
+        .find(|(words, _)| words.iter().any(|it| error.contains(it)));
+    Some(match cure {
+        Some((_, cure)) => format!("{error}: {cure}"),
+        None => error,
+    })
 }
 
-/// Accepts certificates from the authorities, and any certificate that is itself in `tls_ca`.
-///
-/// `openssl req -x509` makes self-signed certificates that are authorities and often lack the server's name. Rustls rejects those as
-/// server certificates. If the user trusts exactly this certificate, neither matters: the handshake proves that the server has its key.
-#[derive(Clone, Debug)]
-struct Verifier {
-    scrutiny: Scrutiny,
-    algorithms: crypto::WebPkiSupportedAlgorithms,
-    /// `None` with [`Scrutiny::Nothing`].
-    authorities: Option<Arc<WebPkiServerVerifier>>,
-    /// The certificates in `tls_ca`.
-    given: Vec<CertificateDer<'static>>,
-    /// See [`Tls::others`].
-    others: Vec<ServerName<'static>>,
-}
+/// By the text of the error, because rustls hides the type of most of these reasons.
+const CURES: [(&[&str], &str); 5] = [
+    (
+        &["UnsupportedCertVersion"],
+        "a certificate of X.509 version 1 can't be verified; issue it again with a subjectAltName, as in `openssl x509 -req -extfile`",
+    ),
+    (
+        &["not valid for any names"],
+        "a Common Name isn't enough; issue the certificate again with the host as its subjectAltName",
+    ),
+    (
+        &["CaUsedAsEndEntity"],
+        "the server's certificate is its own authority; trust that certificate itself",
+    ),
+    (
+        &[
+            "HandshakeFailure",
+            "ProtocolVersion",
+            "peer is incompatible",
+        ],
+        "the server may have nothing in common with rustls; give it TLS 1.2 or later with ECDHE, and a key of RSA, P-256 or P-384, not P-521",
+    ),
+    (
+        &["BadSignature", "UnsupportedSignatureAlgorithm"],
+        "a signature is wrong or too weak; RSA needs 2048 bits or more, and SHA-1 isn't accepted",
+    ),
+];
 
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        server: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(authorities) = &self.authorities else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        let verify = |name: &ServerName<'_>| {
-            authorities.verify_server_cert(server, intermediates, name, ocsp, now)
-        };
-        let verified = verify(name).or_else(|error| {
-            let mut others = self.others.iter();
-            others.find_map(|other| verify(other).ok()).ok_or(error)
-        });
-        match verified {
-            // rustls checks the dates first, so they are wrong even if the certificate is in `tls_ca`
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::Expired
-                | CertificateError::ExpiredContext { .. }
-                | CertificateError::NotValidYet
-                | CertificateError::NotValidYetContext { .. },
-            )) => verified,
-            // rustls checks the name last
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if self.scrutiny == Scrutiny::Authority => Ok(ServerCertVerified::assertion()),
-            Err(_) if self.given.contains(server) => Ok(ServerCertVerified::assertion()),
-            _ => verified,
+/// Our own certificate. Rustls' resolver refuses X.509 version 1, which servers accept.
+#[derive(Debug)]
+struct Identity(Arc<CertifiedKey>);
+
+impl Identity {
+    fn new(
+        certificates: &[u8],
+        key: &[u8],
+        provider: &CryptoProvider,
+    ) -> Result<Self, ConfigError> {
+        let key = provider.key_provider.load_private_key(pem::key(key)?);
+        let key = key.map_err(|_only_says_that_it_failed| {
+            ConfigError::new(
+                "the TLS client key is damaged, or of a kind that rustls can't use here, such as P-521; use RSA with 2048 to 4096 bits, \
+                 P-256, P-384 or Ed25519",
+            )
+        })?;
+        let chain = pem::certificates("client certificate", certificates)?;
+        let own = chain.first().and_then(|der| Certificate::read(der));
+        if own.is_none_or(|own| key.public_key().is_some_and(|it| *it != *own.key_info)) {
+            return Err(ConfigError::new(
+                "the TLS client certificate can't be used with its key; give the key's own certificate first, and then the intermediate ones",
+            ));
         }
+        Ok(Self(Arc::new(CertifiedKey::new(chain, key))))
+    }
+}
+
+impl ResolvesClientCert for Identity {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.0))
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        server: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls12_signature(message, server, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        server: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls13_signature(message, server, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+    fn has_certs(&self) -> bool {
+        true
     }
 }
 
@@ -310,8 +287,8 @@ fn roots(
     let mut roots = RootCertStore::empty();
     let mut given = Vec::new();
     match &settings.ca {
-        Some(pem) => {
-            given = read("CA", pem)?;
+        Some(text) => {
+            given = pem::certificates("CA", text)?;
             for certificate in &given {
                 roots.add(certificate.clone()).map_err(|error| {
                     ConfigError::new(format!(
@@ -332,39 +309,4 @@ fn roots(
         }
     }
     Ok((roots, given))
-}
-
-fn read(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(&tidy(pem))
-        .collect::<Result<_, _>>()
-        .map_err(|_shows_bytes| {
-            ConfigError::new(format!(
-                "the TLS {what} isn't PEM, or is cut off; give it from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----"
-            ))
-        })?;
-    if certificates.is_empty() {
-        return Err(ConfigError::new(format!(
-            "the TLS {what} has no certificate; give PEM that begins with -----BEGIN CERTIFICATE-----"
-        )));
-    }
-    Ok(certificates)
-}
-
-/// PEM with its line breaks. An environment variable often has `\n` written out instead, or spaces, and quotes around it.
-fn tidy(pem: &[u8]) -> Vec<u8> {
-    let text = String::from_utf8_lossy(pem).replace('\\', "\n\\");
-    let text = text.replace("\\n", "").replace("\\r", "").replace('\\', "");
-    let mut tidy = String::new();
-    let mut rest = text.as_str();
-    while let Some((_, section)) = rest.split_once("-----BEGIN ")
-        && let Some((label, section)) = section.split_once("-----")
-        && let end = format!("-----END {label}-----")
-        && let Some((content, after)) = section.split_once(&end)
-    {
-        let content: String = content.split_whitespace().collect();
-        tidy.extend(["-----BEGIN ", label, "-----\n", &content, "\n", &end, "\n"]);
-        rest = after;
-    }
-    // what is left may be a section without an end, which is an error
-    (tidy + rest).into_bytes()
 }

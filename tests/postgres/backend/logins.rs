@@ -80,6 +80,34 @@ async fn each_sslmode_encrypts_as_in_libpq() {
         ),
         (at("client", "127.0.0.1", &client), "t"),
         (
+            at("anyhow", "127.0.0.1", "ssl=true&supa=base-pooler.x"),
+            "t",
+        ),
+        (
+            at(
+                "anyhow",
+                "127.0.0.1",
+                "ssl=false&options=-c+search_path%3Dx",
+            ),
+            "f",
+        ),
+        (
+            at(
+                "anyhow",
+                "127.0.0.1",
+                "sslmode=no-verify&ssl_min_protocol_version=TLSv1.3",
+            ),
+            "t",
+        ),
+        (
+            at(
+                "anyhow",
+                "localhost",
+                &format!("hostaddr=127.0.0.1&sslmode=verify-full&{ca}"),
+            ),
+            "t",
+        ),
+        (
             at(
                 "word:secret-0",
                 "127.0.0.1",
@@ -139,6 +167,10 @@ async fn a_server_that_is_not_trusted_is_refused() {
             format!("{}&sslmode=require", url(&SERVER.address(), DATABASE)),
             "the server has no TLS",
         ),
+        (
+            format!("postgres://app@{}/{DATABASE}?ssl=true", SERVER.address()),
+            "the server has no TLS",
+        ),
     ] {
         assert_says(&refusal(builder(&url)).await, Tls, words);
     }
@@ -153,9 +185,123 @@ async fn a_server_that_is_not_trusted_is_refused() {
             "use sslmode=verify-full",
         ),
         ("sslrootcert=/no/such.pem", "the file of sslrootcert"),
+        ("ssl=true&sslmode=disable", "remove one of them"),
         ("sslcert=/a.pem", "both sslcert and sslkey"),
     ] {
         let error = LockManager::from_url(&at("anyhow", "localhost", parameters)).unwrap_err();
+        assert!(error.to_string().contains(words), "{error}");
+    }
+}
+
+/// The findings of a manager that works.
+async fn findings(url: &str) -> String {
+    let locks = manager(url);
+    assert_works(&locks).await;
+    let findings = locks.health().await.unwrap().findings;
+    findings.iter().map(ToString::to_string).collect()
+}
+
+#[tokio::test]
+async fn less_protection_than_the_url_asks_for_is_a_finding() {
+    for (role, parameters, expected) in [
+        ("plain", "", Some("isn't encrypted")),
+        ("anyhow", "gssencmode=require", Some("no GSSAPI")),
+        ("plain", "sslmode=disable&gssencmode=prefer", None),
+        ("anyhow", "", None),
+    ] {
+        let found = findings(&at(role, "127.0.0.1", parameters)).await;
+        for words in ["isn't encrypted", "no GSSAPI"] {
+            assert_eq!(
+                found.contains(words),
+                expected == Some(words),
+                "{role} {parameters}: {found}"
+            );
+        }
+    }
+}
+
+/// Rcgen can't make these certificates. `certificates/make` has made them.
+#[tokio::test]
+async fn a_certificate_that_psql_takes_encrypts_or_is_refused_with_its_cure() {
+    let file = |name: &str| format!("{}/backend/certificates/{name}", env!("CARGO_MANIFEST_DIR"));
+    let mut server = PostgresServer::start(&[]);
+    server.sql(DATABASE).run("CREATE ROLE word LOGIN IN ROLE app PASSWORD 'secret-0'; CREATE ROLE localhost LOGIN IN ROLE app");
+    server.write(
+        "pg_hba.conf",
+        &format!("hostssl all localhost 127.0.0.1/32 cert\n{RULES}"),
+    );
+    let port = server.port();
+    let at = |login: &str, parameters: &str| {
+        format!(
+            "postgres://{login}@localhost:{port}/{DATABASE}?connections=1&listen=no&{parameters}"
+        )
+    };
+    let word = |parameters: &str| at("word:secret-0", parameters);
+    let mut serve = |certificate: &str, key: &str, version: &str| {
+        for (name, of) in [
+            ("server.crt", certificate),
+            ("server.key", key),
+            ("ca.pem", "root.crt"),
+        ] {
+            server.write(name, &std::fs::read_to_string(file(of)).unwrap());
+        }
+        let settings =
+            format!("ssl = on\nssl_ca_file = 'ca.pem'\nssl_max_protocol_version = '{version}'\n");
+        server.write("postgresql.auto.conf", &settings);
+        server.crash();
+        server.restart();
+    };
+    let bound = word("channel_binding=require");
+    let verified = word(&format!(
+        "sslmode=verify-full&sslrootcert={}",
+        file("root.crt")
+    ));
+    let client = |certificate, key| {
+        at(
+            "localhost",
+            &format!("sslcert={}&sslkey={}", file(certificate), file(key)),
+        )
+    };
+
+    for version in ["TLSv1.3", "TLSv1.2"] {
+        serve("version_1.crt", "p256.key", version);
+        assert_works(&manager(&bound)).await;
+        assert_works(&manager(&client("version_1.crt", "p256.key"))).await;
+        assert_says(&refusal(builder(&verified)).await, Tls, "version 1");
+    }
+    let newest = word("sslmode=require&ssl_min_protocol_version=TLSv1.3");
+    assert_says(&refusal(builder(&newest)).await, Tls, "only has TLS 1.2");
+
+    serve("only_common_name.crt", "p256.key", "TLSv1.3");
+    assert_says(
+        &refusal(builder(&verified)).await,
+        Tls,
+        "a Common Name isn't enough",
+    );
+
+    serve("pss.crt", "p256.key", "TLSv1.3");
+    assert_works(&manager(&bound)).await;
+
+    serve("p521.crt", "p521.key", "TLSv1.3");
+    assert_says(
+        &refusal(builder(&word("sslmode=require"))).await,
+        Tls,
+        "P-521",
+    );
+    let found = findings(&word("")).await;
+    assert!(
+        found.contains("isn't encrypted") && found.contains("P-521"),
+        "{found}"
+    );
+    let mut warnings = logs::warnings_about(&[&format!("localhost:{port}")]);
+    warnings.retain(|line| line.contains("isn't encrypted"));
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+
+    for (url, words) in [
+        (client("p521.crt", "p521.key"), "such as P-521"),
+        (client("p521.crt", "p256.key"), "the key's own certificate"),
+    ] {
+        let error = LockManager::from_url(&url).unwrap_err();
         assert!(error.to_string().contains(words), "{error}");
     }
 }
@@ -164,6 +310,7 @@ async fn a_server_that_is_not_trusted_is_refused() {
 async fn a_refused_login_shows_no_password() {
     for (login, parameters, words) in [
         ("word:secret-wrong", "", "password authentication failed"),
+        ("word:secret%41", "", "as %25"),
         ("word", "", "password missing"),
         (
             "word:secret-0",

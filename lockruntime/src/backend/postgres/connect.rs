@@ -45,7 +45,7 @@ pub(super) enum Purpose<'a> {
 }
 
 pub(super) struct Connector {
-    servers: Vec<Server>,
+    pub(super) servers: Vec<Server>,
     name: String,
     login: Config,
     supplier: Option<Arc<Supplier>>,

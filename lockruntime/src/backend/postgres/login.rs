@@ -2,27 +2,46 @@
 
 use std::error::Error as _;
 use std::io;
+use std::sync::Mutex;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_postgres::config::{SslMode as DriverMode, SslNegotiation};
+use tokio::net::{TcpStream, lookup_host};
+use tokio_postgres::config::{ChannelBinding, SslMode as DriverMode, SslNegotiation};
 use tokio_postgres::tls::TlsConnect;
 use tokio_postgres::{Config, NoTls};
 
+use super::addresses::first_of;
 use super::connection::Connection;
 use super::failure::{self, Peer};
-use super::tls::{self, Done, Secured};
-use super::url::{Host, SslMode};
-use crate::credentials::without_secret;
+use super::tls::{self, Done, Secured, Wishes};
+use super::url::Host;
+use crate::clock::{self, Moment};
+use crate::credentials::{PERCENT, without_secret};
 use crate::error::{BackendError, BackendErrorKind as Kind, ConfigError};
-use crate::tls::{Tls, Trust, refusal};
+use crate::health::Finding;
+use crate::mutex::lock;
+use crate::telemetry::{self, Event};
+use crate::tls::{Scrutiny, Tls, Trust, refusal};
 
 /// One host of the URL.
 pub(super) struct Server {
     host: Host,
-    mode: SslMode,
+    wishes: Wishes,
     /// `None` if TLS is disabled, and for a Unix socket.
     tls: Option<Tls>,
+    /// Of the latest connection.
+    protection: Mutex<Option<(Moment, Protection)>>,
+}
+
+/// How a connection is protected, and the finding if that is less than its URL asks for.
+type Protection = (&'static str, Option<Finding>);
+
+/// The protection of the latest connection to any of these servers.
+pub(super) fn protection(servers: &[Server]) -> Result<String, Finding> {
+    let all = servers.iter().filter_map(|it| lock(&it.protection).clone());
+    let latest = all.max_by_key(|(at, _)| *at);
+    let (protection, finding) = latest.map_or(("unknown", None), |(_, latest)| latest);
+    finding.map_or_else(|| Ok(protection.to_owned()), Err)
 }
 
 /// Why there is no connection.
@@ -47,12 +66,17 @@ impl From<BackendError> for Refusal {
 impl Server {
     pub(super) fn new(
         host: Host,
-        mode: SslMode,
+        wishes: Wishes,
         trust: Option<&Trust>,
     ) -> Result<Self, ConfigError> {
         let trust = trust.filter(|_| !host.is_socket());
         let tls = trust.map(|trust| trust.server(&host.name)).transpose()?;
-        Ok(Self { host, mode, tls })
+        Ok(Self {
+            host,
+            wishes,
+            tls,
+            protection: Mutex::default(),
+        })
     }
 
     pub(super) fn address(&self) -> String {
@@ -65,42 +89,98 @@ impl Server {
 
     pub(super) async fn log_in(&self, login: &Config) -> Result<Connection, Refusal> {
         if self.host.is_socket() {
-            return self.over_socket(login).await;
+            let connection = self.over_socket(login).await?;
+            self.note("none, over a Unix socket", None);
+            return Ok(connection);
         }
-        let (with_tls, may_differ) = tls::attempts(self.mode);
-        let mut stream = self.dial().await?;
-        let is_secure = with_tls && self.offer(&mut stream).await?;
+        let (with_tls, may_differ) = tls::attempts(self.wishes.mode);
+        let (stream, is_secure) = self.dial(with_tls).await?;
         if with_tls && !is_secure && !may_differ {
             let message = "the server has no TLS; set ssl = on there, or use sslmode=disable on a network that you trust";
             return Err(self.error(Kind::Tls, message).into());
         }
         let first = match self.start(stream, is_secure, login).await {
             Err(first) if first.of_transport && may_differ && is_secure == with_tls => first,
-            outcome => return outcome,
+            Err(refusal) => return Err(refusal),
+            Ok(connection) => {
+                self.note(self.described(with_tls, is_secure), None);
+                return Ok(connection);
+            }
         };
-        let mut stream = self.dial().await?;
-        if !with_tls && !self.offer(&mut stream).await? {
+        let (stream, is_secure) = self.dial(!with_tls).await?;
+        if !with_tls && !is_secure {
             return Err(first);
         }
-        let second = self.start(stream, !with_tls, login).await;
-        second.map_err(|second| {
-            let how = if with_tls { "without" } else { "with" };
-            let message = format!("{}; and {how} TLS: {}", first.error, second.error);
-            let error = BackendError::new(second.error.kind(), message);
-            Refusal { error, ..second }
-        })
-    }
-
-    async fn dial(&self) -> Result<TcpStream, BackendError> {
-        let stream = TcpStream::connect((&*self.host.name, self.host.port)).await;
-        let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-        stream.map_err(|error| self.unreachable(&error))
-    }
-
-    async fn offer(&self, stream: &mut TcpStream) -> Result<bool, BackendError> {
-        tls::offer(stream)
+        let connection = self
+            .start(stream, is_secure, login)
             .await
-            .map_err(|error| self.unreachable(&error))
+            .map_err(|second| {
+                let how = if with_tls { "without" } else { "with" };
+                let message = format!("{}; and {how} TLS: {}", first.error, second.error);
+                let error = BackendError::new(second.error.kind(), message);
+                Refusal { error, ..second }
+            })?;
+        let fallback = with_tls.then(|| {
+            format!(
+                "the connection isn't encrypted, because TLS failed ({}); sslmode=require refuses such a connection, and sslmode=disable \
+                 accepts it",
+                first.error
+            )
+        });
+        self.note(self.described(true, is_secure), fallback);
+        Ok(connection)
+    }
+
+    fn described(&self, was_offered: bool, is_secure: bool) -> &'static str {
+        match self.tls.as_ref().filter(|_| is_secure).map(Tls::scrutiny) {
+            Some(Scrutiny::Name) => "TLS; the server's authority and name are verified",
+            Some(Scrutiny::Authority) => {
+                "TLS; the server's authority is verified, but not its name"
+            }
+            Some(Scrutiny::Nothing) => "TLS; the server isn't verified",
+            None if was_offered => "none, because the server has no TLS",
+            None => "none, as the URL says",
+        }
+    }
+
+    /// Keeps the protection of a new connection, and warns when it begins to fall short.
+    fn note(&self, protection: &'static str, problem: Option<String>) {
+        let gssapi = self.wishes.gssapi.then(|| {
+            format!(
+                "the URL has gssencmode=require, but the manager has no GSSAPI (encryption: {protection}); write sslmode=verify-full instead"
+            )
+        });
+        let finding = problem
+            .into_iter()
+            .chain(gssapi)
+            .reduce(|one, other| format!("{one}; {other}"));
+        let finding = finding.map(Finding::other);
+        let before = lock(&self.protection).replace((clock::now(), (protection, finding.clone())));
+        if let Some(finding) = &finding
+            && before.is_none_or(|(_, (_, finding))| finding.is_none())
+        {
+            let address = &self.address();
+            telemetry::emit(&Event::Found { address, finding });
+        }
+    }
+
+    /// A socket to one of the host's addresses, and whether the server agrees to TLS if it is asked for it.
+    async fn dial(&self, asks_for_tls: bool) -> Result<(TcpStream, bool), BackendError> {
+        let attempt = |address| async move {
+            let mut stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            let is_secure = asks_for_tls && tls::offer(&mut stream).await?;
+            Ok((stream, is_secure))
+        };
+        let Host { name, port, ip } = &self.host;
+        let dialed = match ip {
+            Some(ip) => attempt((*ip, *port).into()).await,
+            None => match lookup_host((&**name, *port)).await {
+                Ok(addresses) => first_of(addresses, attempt).await,
+                Err(error) => Err(error),
+            },
+        };
+        dialed.map_err(|error| self.unreachable(&error))
     }
 
     #[cfg(unix)]
@@ -133,11 +213,17 @@ impl Server {
             .secure(stream)
             .await
             .map_err(|error| self.unreachable(&error))?;
+        let must_bind = login.get_channel_binding() == ChannelBinding::Require;
+        let stream = Secured { stream, must_bind };
+        if self.wishes.tls_1_3 && !stream.is_tls_1_3() {
+            let message = "the server only has TLS 1.2; raise its ssl_max_protocol_version, or lower the URL's ssl_min_protocol_version";
+            return Err(self.error(Kind::Tls, message).into());
+        }
         // so the driver doesn't ask for TLS again
         login
             .ssl_mode(DriverMode::Require)
             .ssl_negotiation(SslNegotiation::Direct);
-        self.greet(Secured(stream), Done, &login).await
+        self.greet(stream, Done, &login).await
     }
 
     async fn greet<S, T>(&self, stream: S, tls: T, login: &Config) -> Result<Connection, Refusal>
@@ -159,7 +245,7 @@ impl Server {
             (None, Some(cause)) => match cause.downcast_ref() {
                 Some(cause) => self.unreachable(cause),
                 None => {
-                    let advice = "check the password and channel_binding; the server must ask for SCRAM, MD5, a password or a certificate";
+                    let advice = login_advice(&cause.to_string());
                     peer.error(
                         Kind::Permission,
                         &format!("the login failed: {cause}; {advice}"),
@@ -171,9 +257,11 @@ impl Server {
         // a server that asks another service may quote what it was given
         let password = String::from_utf8_lossy(login.get_password().unwrap_or_default());
         let is_password = error.code().is_some_and(|code| code.code() == "28P01");
+        let hint = if is_password { PERCENT } else { "" };
+        let message = without_secret(&format!("{told}{hint}"), &password);
         Err(Refusal {
             of_transport: told.kind() == Kind::Tls || of_login && !is_password,
-            error: BackendError::new(told.kind(), without_secret(&told.to_string(), &password)),
+            error: BackendError::new(told.kind(), message),
             of_login,
         })
     }
@@ -192,5 +280,16 @@ impl Server {
                 &format!("there is no connection: {error}"),
             ),
         }
+    }
+}
+
+/// What to do if the driver itself ends a login. Its errors differ only in their texts.
+fn login_advice(cause: &str) -> &'static str {
+    if cause.contains("iteration count") {
+        "set scram_iterations to 100000 or less, and then set the role's password again"
+    } else if cause.contains("channel binding") {
+        "channel_binding=require needs TLS, a password with SCRAM, and a certificate that is signed with RSA or ECDSA"
+    } else {
+        "check the password; the server must ask for SCRAM, MD5, a password or a certificate"
     }
 }

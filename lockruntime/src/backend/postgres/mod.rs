@@ -36,6 +36,7 @@
 //! A request that is dropped in the queue is never sent. One that was sent belongs to its connection, which reads the reply. The backend
 //! never cancels a statement: a cancelled commit would be visible before a synchronous replica has it.
 
+mod addresses;
 mod caller;
 mod connect;
 mod connection;
@@ -45,6 +46,7 @@ mod inspect;
 mod listener;
 mod login;
 mod migrate;
+mod parameters;
 mod pool;
 mod queue;
 mod requests;

@@ -9,32 +9,52 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
+use tokio_rustls::rustls::ProtocolVersion;
 
 use super::url::{SslMode, TlsParameters};
 use crate::error::ConfigError;
-use crate::tls::{Scrutiny, TlsFiles, TlsSettings, Trust};
+use crate::tls::{Certificate, Scrutiny, TlsFiles, TlsSettings, Trust};
 
-/// The mode, and the certificates unless TLS is disabled. `given`: those of the builder.
+/// The protection that a URL asks for.
+#[derive(Clone, Copy)]
+pub(super) struct Wishes {
+    pub(super) mode: SslMode,
+    pub(super) tls_1_3: bool,
+    pub(super) gssapi: bool,
+}
+
+/// The wishes, and the certificates unless TLS is disabled. `given`: those of the builder.
 pub(super) fn trust(
     url: &TlsParameters,
     given: Option<&TlsSettings>,
-) -> Result<(SslMode, Option<Trust>), ConfigError> {
+) -> Result<(Wishes, Option<Trust>), ConfigError> {
     let wrong = |message: &str| Err(ConfigError::new(message));
     let of_system = url.root.as_deref() == Some("system");
     let has_files = url.root.is_some() || url.certificate.is_some() || url.key.is_some();
-    let mode = url
-        .mode
-        .unwrap_or(match (of_system || given.is_some(), has_files) {
-            (true, _) => SslMode::VerifyFull,
-            (false, true) => SslMode::Require,
-            (false, false) => SslMode::Prefer,
-        });
+    let default = match (of_system || given.is_some(), has_files, url.switch) {
+        (_, _, Some(mode)) if mode != SslMode::Require => mode,
+        (true, ..) => SslMode::VerifyFull,
+        (false, true, _) | (false, _, Some(_)) => SslMode::Require,
+        (false, false, None) => SslMode::Prefer,
+    };
+    let mode = url.mode.unwrap_or(default);
+    if url
+        .switch
+        .is_some_and(|it| it >= SslMode::Require && it > mode)
+    {
+        return wrong("the lock URL's ssl asks for more than its sslmode; remove one of them");
+    }
+    let wishes = Wishes {
+        mode,
+        tls_1_3: url.tls_1_3,
+        gssapi: url.gssapi,
+    };
     if given.is_some() && (has_files || mode == SslMode::Disable) {
         return wrong(
             "with LockManagerBuilder::tls, the lock URL can't name certificates or have sslmode=disable",
         );
     } else if mode == SslMode::Disable {
-        return Ok((mode, None));
+        return Ok((wishes, None));
     } else if url.certificate.is_some() != url.key.is_some() {
         return wrong("the lock URL needs both sslcert and sslkey, or neither");
     }
@@ -56,7 +76,7 @@ pub(super) fn trust(
         Scrutiny::Nothing
     };
     let trust = Trust::with(scrutiny, settings, has_files.then_some(files))?;
-    Ok((mode, Some(trust)))
+    Ok((wishes, Some(trust)))
 }
 
 /// Whether the first attempt has TLS, and whether a second one may do the opposite.
@@ -80,7 +100,29 @@ pub(super) async fn offer(stream: &mut TcpStream) -> io::Result<bool> {
 }
 
 /// A connection whose handshake is done.
-pub(super) struct Secured(pub(super) tokio_rustls::client::TlsStream<TcpStream>);
+pub(super) struct Secured {
+    pub(super) stream: tokio_rustls::client::TlsStream<TcpStream>,
+    /// The URL has `channel_binding=require`. Only then is a certificate of RSA-PSS bound, because older servers fail at that.
+    pub(super) must_bind: bool,
+}
+
+impl Secured {
+    pub(super) fn is_tls_1_3(&self) -> bool {
+        self.stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3)
+    }
+
+    /// The hash of the server's certificate.
+    fn end_point(&self) -> Option<Vec<u8>> {
+        let der = self.stream.get_ref().1.peer_certificates()?.first()?;
+        Some(
+            match Certificate::read(der)?.binding_bits(self.must_bind)? {
+                256 => Sha256::digest(der).to_vec(),
+                384 => Sha384::digest(der).to_vec(),
+                _ => Sha512::digest(der).to_vec(),
+            },
+        )
+    }
+}
 
 /// Hands a [`Secured`] to the driver.
 pub(super) struct Done;
@@ -97,39 +139,9 @@ impl TlsConnect<Secured> for Done {
 
 impl TlsStream for Secured {
     fn channel_binding(&self) -> ChannelBinding {
-        let certificates = self.0.get_ref().1.peer_certificates();
-        let hash = certificates.and_then(|all| end_point(all.first()?));
+        let hash = self.end_point();
         hash.map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
     }
-}
-
-/// The certificate's hash by the function of its signature, as RFC 5929 defines it. `None` for other signatures than RSA and ECDSA.
-fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
-    let (content, _) = element(certificate)?;
-    let (_signed, rest) = element(content)?;
-    let (algorithm, _) = element(element(rest)?.0)?;
-    let of_rsa = algorithm.strip_prefix(b"\x2a\x86\x48\x86\xf7\x0d\x01\x01");
-    let of_ecdsa = algorithm.strip_prefix(b"\x2a\x86\x48\xce\x3d\x04");
-    match (of_rsa, of_ecdsa) {
-        // SHA-256 also stands in for MD5 and SHA-1
-        (Some([4 | 5 | 11]), _) | (_, Some([1] | [3, 2])) => {
-            Some(Sha256::digest(certificate).to_vec())
-        }
-        (Some([12]), _) | (_, Some([3, 3])) => Some(Sha384::digest(certificate).to_vec()),
-        (Some([13]), _) | (_, Some([3, 4])) => Some(Sha512::digest(certificate).to_vec()),
-        _ => None,
-    }
-}
-
-/// The content of the first element in DER, and what follows the element.
-fn element(der: &[u8]) -> Option<(&[u8], &[u8])> {
-    let ([_tag, first], rest) = der.split_first_chunk()?;
-    if *first < 0x80 {
-        return rest.split_at_checked(usize::from(*first));
-    }
-    let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-    let add = |length: usize, digit: &u8| Some(length.checked_mul(256)? | usize::from(*digit));
-    rest.split_at_checked(digits.iter().try_fold(0, add)?)
 }
 
 impl AsyncRead for Secured {
@@ -138,7 +150,7 @@ impl AsyncRead for Secured {
         context: &mut Context<'_>,
         to: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, to)
+        Pin::new(&mut self.stream).poll_read(context, to)
     }
 }
 
@@ -148,14 +160,14 @@ impl AsyncWrite for Secured {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -1,51 +1,17 @@
 //! Reads `postgres://user:password@host:5432,host:5432/database?parameters`, with the parameters that libpq has.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
 use tokio_postgres::config::ChannelBinding;
 
+use super::parameters::{self, KNOWN};
 use crate::error::ConfigError;
-use crate::lock_url::{LockUrl, number, unknown_parameter};
+use crate::lock_url::{LockUrl, number, unknown_parameter, url_alone};
 
 pub(super) const EXAMPLE: &str = "postgres://user:password@host:5432/database";
-
-const PARAMETERS: [&str; 17] = [
-    "application_name",
-    "channel_binding",
-    "connect_timeout",
-    "connections",
-    "dbname",
-    "host",
-    "listen",
-    "options",
-    "password",
-    "password_file",
-    "port",
-    "sslcert",
-    "sslkey",
-    "sslmode",
-    "sslrootcert",
-    "target_session_attrs",
-    "user",
-];
-
-/// Parameters of other clients that mean nothing here, so that a service can use the URL of its own pool.
-const IGNORED: [&str; 12] = [
-    "client_encoding",
-    "gssencmode",
-    "keepalives",
-    "keepalives_count",
-    "keepalives_idle",
-    "keepalives_interval",
-    "load_balance_hosts",
-    "pgbouncer",
-    "schema",
-    "sslnegotiation",
-    "statement-cache-capacity",
-    "tcp_user_timeout",
-];
 
 const PORT: u16 = 5_432;
 
@@ -68,14 +34,28 @@ pub(super) struct Host {
     /// A host name, an IP address, or the folder of a Unix socket.
     pub(super) name: String,
     pub(super) port: u16,
+    /// From `hostaddr`. The name is then only for the certificate.
+    pub(super) ip: Option<IpAddr>,
 }
 
-#[derive(Clone, Default, PartialEq)]
+#[derive(Clone, Default)]
 pub(super) struct TlsParameters {
     pub(super) mode: Option<SslMode>,
+    /// From `ssl`, which other clients have instead of `sslmode`.
+    pub(super) switch: Option<SslMode>,
+    pub(super) tls_1_3: bool,
+    /// From `gssencmode=require`.
+    pub(super) gssapi: bool,
     pub(super) root: Option<String>,
     pub(super) certificate: Option<String>,
     pub(super) key: Option<String>,
+}
+
+impl TlsParameters {
+    fn is_unset(&self) -> bool {
+        let files = [&self.root, &self.certificate, &self.key];
+        self.mode.or(self.switch).is_none() && files.iter().all(|file| file.is_none())
+    }
 }
 
 /// From the weakest to the strongest.
@@ -105,7 +85,10 @@ impl Host {
     }
 
     pub(super) fn address(&self) -> String {
-        let Self { name, port } = self;
+        let name = self
+            .ip
+            .map_or_else(|| self.name.clone(), |ip| ip.to_string());
+        let port = self.port;
         if self.is_socket() {
             format!("{}/.s.PGSQL.{port}", name.trim_end_matches('/'))
         } else if name.contains(':') {
@@ -122,8 +105,8 @@ fn wrong(what: &str) -> ConfigError {
 
 impl Location {
     pub(super) fn of_text(text: &str) -> Result<Self, ConfigError> {
-        let url = LockUrl::parse(text, EXAMPLE)?;
-        if !matches!(&*url.scheme, "postgres" | "postgresql") {
+        let url = LockUrl::parse(url_alone(text, &["psql ", "jdbc:"]), EXAMPLE)?;
+        if !url.is_of_postgres() {
             return Err(wrong(&format!(
                 "scheme isn't PostgreSQL's; write {EXAMPLE}"
             )));
@@ -132,16 +115,16 @@ impl Location {
     }
 
     pub(super) fn of(url: &LockUrl) -> Result<Self, ConfigError> {
-        url.check()?;
+        url.check_with_at_in(&parameters::WITH_AT)?;
         let (login, authority) = url.login_and_hosts();
         let login = login.strip_suffix('@').unwrap_or(login);
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let database = url.path.strip_prefix('/').unwrap_or(&url.path);
-        let mut parameters = Vec::new();
+        let mut all = Vec::new();
         for (name, value) in [("user", user), ("password", password), ("dbname", database)] {
-            parameters.push((name.to_owned(), decoded(value)?));
+            all.push((name.to_owned(), decoded(value)?));
         }
-        parameters.extend(url.parameters.iter().cloned());
+        all.extend(url.parameters.iter().cloned());
         let mut location = Self {
             hosts: Vec::new(),
             login: Config::new(),
@@ -152,29 +135,49 @@ impl Location {
             listen: Listen::LikeRequests,
         };
         location.login.application_name("lockruntime");
-        let (mut names, mut ports) = (decoded(authority)?, None);
-        let may_be_secret = url.parameters.iter().any(|(name, _)| name == "password");
-        for (name, value) in parameters {
-            match as_in_libpq(&name) {
-                name if IGNORED.contains(&name) || name.starts_with("options[") => {}
-                name if !PARAMETERS.contains(&name) => {
-                    return Err(unknown_parameter(name, &PARAMETERS, may_be_secret));
+        let (mut names, mut ports, mut ips) = (decoded(authority)?, None, None);
+        let password = url
+            .parameters
+            .iter()
+            .position(|(name, _)| name == "password");
+        // the rest of a password with an `&` looks like the parameters behind it
+        let first_secret = password.map_or(usize::MAX, |at| all.len() - url.parameters.len() + at);
+        for (place, (name, value)) in all.into_iter().enumerate() {
+            match parameters::as_in_libpq(&name, &value) {
+                name if parameters::is_ignored(name, &value) => {}
+                "gssencmode" => location.tls.gssapi = value == "require",
+                name if !KNOWN.contains(&name) => {
+                    return Err(match parameters::instead_of(name) {
+                        Some(cure) => wrong(&format!("{name} isn't supported; {cure}")),
+                        None => unknown_parameter(name, &KNOWN, place > first_secret),
+                    });
                 }
                 name if value.contains('\0') => return Err(wrong(&format!("{name} contains %00"))),
                 _ if value.is_empty() => {}
                 "host" => names = value,
+                "hostaddr" => ips = Some(value),
                 "port" => ports = Some(value),
                 name => location.set(name, value)?,
             }
         }
         // `host` replaces the hosts before the path, but not their only port
         let port = split_port(authority).1.filter(|_| !authority.contains(','));
+        if let Some(ips) = ips.as_ref().filter(|_| split_port(&names).0.is_empty()) {
+            names.clone_from(ips);
+        }
         location.hosts = hosts(&names, ports.as_deref().or(port))?;
+        if let Some(ips) = ips {
+            set_ips(&mut location.hosts, &ips)?;
+        }
         // the listener gets the same credentials, so it must check its server as closely
         if let Listen::Url(listener) = &mut location.listen
-            && listener.tls == TlsParameters::default()
+            && listener.tls.is_unset()
         {
-            listener.tls = location.tls.clone();
+            let tls_1_3 = listener.tls.tls_1_3 || location.tls.tls_1_3;
+            listener.tls = TlsParameters {
+                tls_1_3,
+                ..location.tls.clone()
+            };
         }
         Ok(location)
     }
@@ -185,12 +188,24 @@ impl Location {
             ("password", _) => _ = self.login.password(value),
             ("dbname", _) => _ = self.login.dbname(value),
             ("application_name", _) => _ = self.login.application_name(value),
-            ("options", _) => _ = self.login.options(value),
+            ("options", _) => _ = self.login.options(parameters::options(value)),
             ("password_file", _) => self.password_file = Some(value),
             ("sslrootcert", _) => self.tls.root = Some(value),
             ("sslcert", _) => self.tls.certificate = Some(value),
             ("sslkey", _) => self.tls.key = Some(value),
             ("sslmode", mode) => self.tls.mode = Some(ssl_mode(mode)?),
+            ("ssl", "true" | "1" | "on") => self.tls.switch = Some(SslMode::Require),
+            ("ssl", "false" | "0" | "off") => self.tls.switch = Some(SslMode::Disable),
+            ("ssl", mode) => {
+                let unknown =
+                    |_names_the_modes| wrong("ssl is true or false; for more, use sslmode");
+                self.tls.switch = Some(ssl_mode(mode).map_err(unknown)?);
+            }
+            ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2") => {}
+            ("ssl_min_protocol_version", "TLSv1.3") => self.tls.tls_1_3 = true,
+            ("ssl_min_protocol_version", _) => {
+                return Err(wrong("ssl_min_protocol_version is TLSv1.2 or TLSv1.3"));
+            }
             ("channel_binding", "disable") => {
                 _ = self.login.channel_binding(ChannelBinding::Disable)
             }
@@ -218,20 +233,9 @@ impl Location {
                 _ => return Err(wrong("connections is 1 to 24")),
             },
             ("listen", place) => self.listen = listen(place)?,
-            _ => return Err(unknown_parameter(name, &PARAMETERS, true)),
+            _ => return Err(unknown_parameter(name, &KNOWN, true)),
         }
         Ok(())
-    }
-}
-
-/// The name of a parameter, if sqlx has another one for it.
-fn as_in_libpq(name: &str) -> &str {
-    match name {
-        "ssl-mode" => "sslmode",
-        "ssl-root-cert" | "ssl-ca" => "sslrootcert",
-        "ssl-cert" => "sslcert",
-        "ssl-key" => "sslkey",
-        name => name,
     }
 }
 
@@ -245,7 +249,8 @@ fn ssl_mode(mode: &str) -> Result<SslMode, ConfigError> {
         "disable" => SslMode::Disable,
         "allow" => SslMode::Allow,
         "prefer" => SslMode::Prefer,
-        "require" => SslMode::Require,
+        // the second is how node-postgres says it
+        "require" | "no-verify" => SslMode::Require,
         "verify-ca" => SslMode::VerifyCa,
         "verify-full" => SslMode::VerifyFull,
         _ => {
@@ -307,9 +312,29 @@ fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
             ))
         })?;
         let name = name.to_owned();
-        Ok(Host { name, port })
+        Ok(Host {
+            name,
+            port,
+            ip: None,
+        })
     };
     names.split(',').enumerate().map(host).collect()
+}
+
+fn set_ips(hosts: &mut [Host], ips: &str) -> Result<(), ConfigError> {
+    let wrong = || wrong("hostaddr is an IP address, one for each host");
+    if ips.split(',').count() != hosts.len() {
+        return Err(wrong());
+    }
+    for (host, ip) in hosts.iter_mut().zip(ips.split(',')) {
+        if !ip.is_empty() {
+            host.ip = Some(ip.parse().ok().ok_or_else(wrong)?);
+            if host.name.starts_with('/') {
+                ip.clone_into(&mut host.name);
+            }
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -330,6 +355,14 @@ mod tests {
                 "a:5432",
             ),
             ("postgres://u@:7/db?host=b", "b:7"),
+            ("postgres://a:7,b/db?hostaddr=::1,", "[::1]:7 b:5432"),
+            ("postgres://u@:7/db?hostaddr=127.0.0.1", "127.0.0.1:7"),
+            ("jdbc:postgresql://a/db?currentSchema=x", "a:5432"),
+            ("postgresql+asyncpg://a/db?ssl=require", "a:5432"),
+            (
+                "postgres://a/db?supa=base-pooler.x&connection_limit=1&pool_timeout=0&sslcrl=",
+                "a:5432",
+            ),
             (
                 "postgres://u@/db?host=/run/pg/&port=1",
                 "/run/pg/.s.PGSQL.1",
@@ -375,6 +408,30 @@ mod tests {
     }
 
     #[test]
+    fn a_user_in_a_parameter_may_have_an_at() {
+        let login = Location::of_text("postgres://a/db?user=pay@project.iam")
+            .unwrap()
+            .login;
+        assert_eq!(login.get_user(), Some("pay@project.iam"));
+    }
+
+    #[test]
+    fn a_plus_is_a_space_only_between_options_without_spaces() {
+        for (written, sent) in [
+            ("-c+a%3Db+-c+c%3Dd%2B3", "-c a=b -c c=d+3"),
+            ("-c+a%3Db%5C+c+--d=e", "-c a=b\\ c --d=e"),
+            ("-c%20a=b+-c", "-c a=b+-c"),
+            ("-cTimeZone=Etc/GMT+3", "-cTimeZone=Etc/GMT+3"),
+        ] {
+            let url = format!("postgres://a?options={written}");
+            assert_eq!(
+                Location::of_text(&url).unwrap().login.get_options(),
+                Some(sent)
+            );
+        }
+    }
+
+    #[test]
     fn a_wrong_url_is_refused_with_the_cause_and_without_its_password() {
         for (url, cause) in [
             ("postgres://u:secret", "port is a number"),
@@ -387,6 +444,25 @@ mod tests {
             ("postgres://u:secret%00@a", "%00"),
             ("postgres://a?password=x&secret", "%26"),
             ("postgres://u:secret@a?ssl_mode=require", "\"ssl_mode\""),
+            ("postgres://u:secret@a?sslMode=require", "\"sslMode\""),
+            (
+                "postgres://a?a_long-name_of_2_clients=1&password=secret",
+                "\"a_long-name_of_2_clients\"",
+            ),
+            ("postgres://u:1?secret@a&user=b", "%3F"),
+            (
+                "postgres://u:secret@a?sslcrl=/a.crl",
+                "sslcrl isn't supported",
+            ),
+            (
+                "postgres://u:secret@a?sslaccept=strict",
+                "sslmode=verify-full",
+            ),
+            (
+                "postgres://u:secret@a?hostaddr=b",
+                "hostaddr is an IP address",
+            ),
+            ("postgres://u:secret@a,b?hostaddr=::1", "one for each host"),
             ("postgres://u:secret@a?sslmode=on", "verify-full"),
             ("postgres://u:secret@a?connections=0", "1 to 24"),
             ("postgres://u:secret@a?connect_timeout=soon", "is a number"),

@@ -8,6 +8,7 @@ mod server;
 use std::time::Duration;
 
 use super::listener::Listener;
+use super::login::protection;
 use super::pool::Pool;
 use super::requests;
 use super::value::Row;
@@ -105,6 +106,7 @@ async fn outcomes(
         ("durability", server::durability(settings)?),
         ("vacuum", server::vacuum(settings)?),
         outcome("oldest snapshot", server::oldest_snapshot(pool).await)?,
+        ("encryption", protection(&pool.connector().servers)),
     ];
     let credentials = pool.connector().credentials_finding();
     outcomes.extend(credentials.map(|finding| ("credentials", Err(finding))));
