@@ -342,7 +342,7 @@ async fn locks_work_through_a_proxy_that_knows_few_commands() {
     hand_off(managers.each_ref(), "boleto:strict-proxy", 4).await;
     assert!(refused.is_sprung());
     let health = managers[0].health().await.unwrap();
-    let no_messages = |finding: &Finding| matches!(finding, Finding::NoHandoffMessages { .. });
+    let no_messages = |finding: &Finding| finding.to_string().contains("add subscribe=no");
     assert!(health.findings.iter().any(no_messages), "{health:?}");
     assert_eq!(logs::warnings_about(&[&proxy.address()]).len(), 2);
     tidy::end(&server, "boleto:strict-proxy", timing::lease(), 0).await;

@@ -29,6 +29,11 @@ async fn locks_work_through_a_proxy_that_hangs_up_at_every_other_command() {
     let [one, two] =
         ["", "&subscribe=no"].map(|more| manager_builder(&format!("{url}{more}")).build().unwrap());
     contend([&one, &two], "boleto:strict").await;
+    let advice = tests::lockctl::lockctl(&url, &["doctor"]).out;
+    assert!(
+        advice.contains("add subscribe=no") && !advice.contains("no right"),
+        "{advice}"
+    );
     let health = two.health().await.unwrap();
     assert!(
         matches!(health.findings[..], [Finding::NotChecked { .. }]),

@@ -133,3 +133,21 @@ async fn a_foreign_value_ends_the_wait_of_a_queued_call() {
     };
     assert_eq!(source.kind(), BackendErrorKind::Foreign);
 }
+
+#[tokio::test]
+async fn a_url_that_does_not_fit_its_server_is_told_what_to_write() {
+    let server = RedisServer::with(Settings::default().line("user locks on >a%41 +@all ~*"));
+    let address = server.address();
+    for (url, cure) in [
+        (format!("redis://locks:a%41@{address}"), "as %25"),
+        (format!("redis://locks:a%41@{address}?protocol=2"), "as %25"),
+        (format!("redis+cluster://{address}"), "remove +cluster"),
+        (
+            format!("redis+sentinel://{address}/main"),
+            "isn't a sentinel",
+        ),
+    ] {
+        let seen = tests::lockctl::lockctl(&url, &["ls"]);
+        assert!(seen.complaints.contains(cure), "{url}: {seen:?}");
+    }
+}

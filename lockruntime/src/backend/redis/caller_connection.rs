@@ -16,9 +16,6 @@ use crate::backend::{
 use crate::clock::{self, millis_up};
 use crate::token::FencingToken;
 
-/// The errors with which a server refuses a script before it begins. After any other, a part of a group may have been executed.
-const BEFORE_A_SCRIPT: [&str; 4] = ["NOSCRIPT", "CROSSSLOT", "BUSY", "LOADING"];
-
 struct RedisCallerConnections {
     shared: Arc<RedisShared>,
     connections: Arc<RuntimeConnections<Arc<RedisCallerConnection>>>,
@@ -130,11 +127,7 @@ impl RedisCallerConnection {
                 Outcome::Usual(micros) => return Some(Ok(Reply::Usual(micros))),
                 Outcome::Own(value) => return Some(Ok(Reply::Value(value))),
                 // not by the watchdog, which assumes that the request before its own may have released the lock
-                Outcome::Failed(error)
-                    if error
-                        .code()
-                        .is_some_and(|code| BEFORE_A_SCRIPT.contains(&code)) =>
-                {
+                Outcome::Failed(error) if server_error::is_before_a_script(&error) => {
                     self.shared.refuses_batches(server_error::kind_of(&error));
                 }
                 Outcome::Again | Outcome::Failed(_) => return None,

@@ -23,6 +23,7 @@ use crate::backend::BackendErrorKind::{
     self, Foreign, NoQuorum, NotReady, NotReplicated, OutOfMemory, Permission, Protocol, ReadOnly,
     Timeout, Tls, Unreachable, Unsupported,
 };
+use crate::credentials::PERCENT;
 
 /// The text of an error, its kind, and an explanation.
 type Row = (&'static str, BackendErrorKind, &'static str);
@@ -108,6 +109,7 @@ const CODES: &[Row] = &[
 ];
 
 const DATABASE: &str = "no permissions to access database";
+const NO_CLUSTER: &str = "cluster support disabled";
 
 /// Errors by a phrase in their text, in lower case.
 const PHRASES: &[Row] = &[
@@ -191,6 +193,11 @@ const PHRASES: &[Row] = &[
         Protocol,
         "this cluster only has database 0",
     ),
+    (
+        NO_CLUSTER,
+        Unsupported,
+        "`redis+cluster://` names a plain server",
+    ),
 ];
 
 /// The kind of an error message. An unknown error counts as one that passes. If it doesn't, the call times out and reports it.
@@ -259,6 +266,9 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
             "Redis at {address} doesn't let the user use the URL's database, which is 0 unless the URL names one; name a database of the \
              user's db= rule, as in redis://host:6379/1, or extend that rule"
         ),
+        Permission if code("WRONGPASS") || text.contains("invalid password") => format!(
+            "Redis at {address} refused user, password or a right ({text}); check the URL's credentials and the user's ACL{PERCENT}"
+        ),
         Permission => format!(
             "Redis at {address} refused user, password or a right ({text}); check the URL's credentials and the user's ACL"
         ),
@@ -268,6 +278,9 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
         ),
         Tls => format!(
             "Redis at {address} ended the TLS connection ({text}); check the client certificate (tls_cert, tls_key)"
+        ),
+        Unsupported if text.contains(NO_CLUSTER) => format!(
+            "Redis at {address} isn't part of a cluster; remove +cluster from the URL's scheme"
         ),
         Unsupported => format!(
             "Redis at {address} lacks something that locks need ({text}); it may be disabled, or a proxy doesn't support it"
@@ -309,6 +322,14 @@ pub(super) fn may_have_run(error: &RedisError) -> bool {
         Some(text) => row(&text).is_none_or(|(known, ..)| known.starts_with("upstream")),
         None => true,
     }
+}
+
+/// Whether the server has refused a script before it began. After any other error, a part of a group may have been executed.
+pub(super) fn is_before_a_script(error: &RedisError) -> bool {
+    let text = message(error).unwrap_or_default();
+    // some services put ERR before the code
+    let code = text.trim_start_matches("ERR ").split(' ').next();
+    matches!(code, Some("NOSCRIPT" | "CROSSSLOT" | "BUSY" | "LOADING"))
 }
 
 /// Whether the command will always fail: the user lacks the right, the server has it disabled, or a proxy doesn't support it.
@@ -560,6 +581,17 @@ mod tests {
             ),
         ] {
             assert_eq!(kind_of(&error_reply(error_text)), kind, "{error_text}");
+        }
+    }
+
+    #[test]
+    fn a_group_is_refused_as_a_whole_also_with_err_before_the_code() {
+        for (text, is_before) in [
+            ("CROSSSLOT Keys in request", true),
+            ("ERR CROSSSLOT Keys in request", true),
+            ("ERR Error running script: CROSSSLOT", false),
+        ] {
+            assert_eq!(is_before_a_script(&error_reply(text)), is_before, "{text}");
         }
     }
 

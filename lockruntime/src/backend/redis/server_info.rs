@@ -189,6 +189,11 @@ fn rights(info: &mut ServerInfo, connection: &Connection) {
         Some(found) => info.add("rights", Warning, found.to_string()),
         None => info.add("rights", Good, "everything that locks need"),
     }
+    for found in &connection.findings {
+        if matches!(found, Finding::Other { .. }) {
+            info.add("handoff messages", Warning, found.to_string());
+        }
+    }
 }
 
 /// Compares the clocks, and measures the round trip.

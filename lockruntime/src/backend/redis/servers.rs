@@ -171,5 +171,7 @@ fn no_host() -> ConfigError {
 
 /// Drops the library's message, which may contain the URL and so the password.
 fn unreadable(_: RedisError) -> ConfigError {
-    ConfigError::new("the redis URL can't be read; write redis://user:password@host:6379/0")
+    ConfigError::new(
+        "the redis URL can't be read; write redis://user:password@host:6379/0, and a % of the password as %25",
+    )
 }

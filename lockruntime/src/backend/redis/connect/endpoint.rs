@@ -1,6 +1,7 @@
 //! A server's address, and the user and settings to connect with.
 
 use std::io;
+use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -265,7 +266,7 @@ impl Endpoint {
     async fn socket(&self) -> Result<Option<Box<dyn Socket>>, Failure> {
         let socket: Box<dyn Socket> = match self.server.addr() {
             ConnectionAddr::Tcp(host, port) => {
-                let stream = tcp(host, *port).await?;
+                let stream = tcp(lookup_host((&**host, *port)).await?).await?;
                 #[cfg(feature = "tls")]
                 if let Some(tls) = &self.tls {
                     let failure =
@@ -287,8 +288,7 @@ impl Endpoint {
     }
 }
 
-async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    let addresses = lookup_host((host, port)).await?;
+async fn tcp(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let attempts: Vec<_> = addresses
         .map(|address| Box::pin(TcpStream::connect(address)))
         .collect();
@@ -329,5 +329,26 @@ async fn catch_panic<T>(
             ErrorKind::InvalidClientConfig,
             "the client library panicked while it connected; does TLS have a crypto provider?",
         )))),
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_does_not_hide_the_next() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let full = socket.listen(0).unwrap();
+        let dropping = full.local_addr().unwrap();
+        let _fills_its_backlog = TcpStream::connect(dropping).await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let good = listener.local_addr().unwrap();
+        let connected = crate::clock::within(LONGEST_ATTEMPT, tcp([dropping, good].into_iter()));
+        assert_eq!(connected.await.unwrap().unwrap().peer_addr().unwrap(), good);
     }
 }

@@ -94,6 +94,17 @@ impl Failure {
                 )
             }
             #[cfg(feature = "sentinel")]
+            Self::NoSentinel(Some(error))
+                if server_error::kind_of(&error) == BackendErrorKind::Unsupported =>
+            {
+                BackendError::new(
+                    BackendErrorKind::Unreachable,
+                    format!(
+                        "no sentinel of {address} replies, and one address is of a server that isn't a sentinel; their port is usually 26379"
+                    ),
+                )
+            }
+            #[cfg(feature = "sentinel")]
             Self::NoSentinel(_) => BackendError::new(
                 BackendErrorKind::Unreachable,
                 format!(

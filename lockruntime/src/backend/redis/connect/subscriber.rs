@@ -17,8 +17,8 @@ use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::liveness::Liveness;
 use super::login::Session;
-use crate::backend::Notifier;
 use crate::backend::redis::{reply, rights, server_error};
+use crate::backend::{BackendErrorKind, Notifier};
 use crate::backoff::Backoff;
 use crate::clock;
 
@@ -48,10 +48,18 @@ pub(super) fn pushes(
 pub(super) struct Subscriber {
     /// Whether messages arrive at the moment.
     pub(super) active: Arc<AtomicBool>,
-    /// The missing right, as written in an ACL rule.
-    pub(super) refused: Option<String>,
+    pub(super) refused: Option<Refused>,
     /// Runs as long as the connection.
     pub(super) task: BoxFuture<'static, ()>,
+}
+
+/// Why there is no subscription.
+#[derive(Clone)]
+pub(super) enum Refused {
+    /// The user lacks this right, as written in an ACL rule.
+    Right(String),
+    /// The server or a proxy doesn't know `SUBSCRIBE`, closes the connection at it, or doesn't reply.
+    Command,
 }
 
 impl Subscriber {
@@ -78,18 +86,18 @@ pub(super) async fn subscribe_on(
     })
 }
 
-/// The missing right, if the server refused the subscription for good. Any other error is returned.
+/// The reason, if the server refused the subscription for good. Any other error is returned.
 fn refused(
     channel: &str,
     subscribed: Result<(), RedisError>,
-) -> Result<Option<String>, RedisError> {
+) -> Result<Option<Refused>, RedisError> {
     match subscribed {
         Ok(()) => Ok(None),
-        Err(error) if server_error::is_withheld(&error) => Ok(Some(rights::channel_right(
-            "+subscribe",
-            channel,
-            &error.to_string(),
-        ))),
+        Err(error) if server_error::kind_of(&error) == BackendErrorKind::Permission => {
+            let right = rights::channel_right("+subscribe", channel, &error.to_string());
+            Ok(Some(Refused::Right(right)))
+        }
+        Err(error) if server_error::is_withheld(&error) => Ok(Some(Refused::Command)),
         Err(error) => Err(error),
     }
 }
@@ -107,10 +115,9 @@ pub(super) async fn subscribe_separately(
 ) -> Subscriber {
     let first = clock::within(SILENCE, open_second(endpoint, channel)).await;
     let first = first.and_then(Result::ok);
-    let refused = first.as_ref().map_or_else(
-        || Some("+subscribe".to_owned()),
-        |second| second.refused.clone(),
-    );
+    let refused = first
+        .as_ref()
+        .map_or(Some(Refused::Command), |second| second.refused.clone());
     let active = Arc::new(AtomicBool::new(refused.is_none()));
     let (endpoint, channel) = (endpoint.clone(), channel.to_owned());
     let (notifier, liveness, is_active) =
@@ -152,7 +159,7 @@ pub(super) async fn subscribe_separately(
 struct Second {
     connection: PubSub,
     session: Session,
-    refused: Option<String>,
+    refused: Option<Refused>,
 }
 
 async fn keep_trying(endpoint: &Endpoint, channel: &str) -> Second {

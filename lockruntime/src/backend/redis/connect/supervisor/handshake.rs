@@ -17,7 +17,7 @@ use crate::backend::redis::connect::health_check;
 use crate::backend::redis::connect::liveness::Liveness;
 use crate::backend::redis::connect::login::Session;
 use crate::backend::redis::connect::strict_proxy::StrictProxy;
-use crate::backend::redis::connect::subscriber::{self, Subscriber};
+use crate::backend::redis::connect::subscriber::{self, Refused, Subscriber};
 use crate::backend::redis::connect::transport::Transport;
 use crate::backend::redis::{info, reply, rights, server_error};
 use crate::clock::{self, millis_up};
@@ -210,14 +210,20 @@ async fn keep_logins(logins: Vec<(MultiplexedConnection, Session)>, liveness: Ar
     future::join_all(each.map(|(connection, session)| session.keep(connection, &liveness))).await;
 }
 
-/// The finding that waiters depend on heartbeats, because the user lacks these rights.
-fn no_handoff_messages(unpublished: Option<String>, unsubscribed: Option<String>) -> Vec<Finding> {
-    let mut rights: Vec<_> = unpublished.into_iter().chain(unsubscribed).collect();
-    rights.dedup();
-    if rights.is_empty() {
-        return Vec::new();
+/// The findings that waiters depend on heartbeats.
+fn no_handoff_messages(unpublished: Option<String>, refused: Option<Refused>) -> Vec<Finding> {
+    let (mut rights, mut findings) = (Vec::from_iter(unpublished), Vec::new());
+    match refused {
+        Some(Refused::Right(right)) => rights.push(right),
+        Some(Refused::Command) => findings.push(Finding::other(
+            "SUBSCRIBE doesn't work, so waiters get their lock up to a heartbeat (500 ms by default) late; behind a proxy without it, \
+             such as twemproxy, add subscribe=no to the URL",
+        )),
+        None => {}
     }
-    vec![Finding::NoHandoffMessages { rights }]
+    rights.dedup();
+    findings.extend((!rights.is_empty()).then_some(Finding::NoHandoffMessages { rights }));
+    findings
 }
 
 async fn send(connection: &MultiplexedConnection, command: &Cmd) -> Result<Value, RedisError> {
