@@ -192,12 +192,15 @@ fn text_of(bytes: Vec<u8>) -> Option<String> {
 
 /// The password in a file's text, without what editors and `echo` add.
 fn password_in(text: &str) -> Result<Credentials, String> {
-    let password = text.trim_start_matches('\u{feff}');
-    match password.trim_end_matches(['\r', '\n']) {
+    let (password, rest) = text.split_once('\n').unwrap_or((text, ""));
+    if !rest.trim().is_empty() {
+        return Err("it has several lines; write only the password into it".to_owned());
+    }
+    match password
+        .trim_start_matches('\u{feff}')
+        .trim_end_matches('\r')
+    {
         "" => Err("it is empty".to_owned()),
-        password if password.contains('\n') => {
-            Err("it has several lines; write only the password into it".to_owned())
-        }
         password => Ok(Credentials::password(password)),
     }
 }
@@ -227,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_file_holds_one_line_whose_spaces_count() {
-        for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \n\n"] {
+        for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \n  \n"] {
             assert_eq!(password_in(text).unwrap().password, "a b ", "{text:?}");
         }
         assert_eq!(password_in("\n").unwrap_err(), "it is empty");
