@@ -42,7 +42,8 @@ async fn serve(
     // every replica has this timer, and one of them runs the job
     let job = tokio::spawn(locks.scope(bank::close_books_every_minute(db.clone())));
 
-    // `RunToEnd` lets a payment end even if its client leaves
+    // `RunToEnd` lets a payment end even if its client leaves. The payment then loses the task-local values of outer layers, so add all
+    // layers but timeouts before it.
     let app = bank::routes(db.clone()).layer(RunToEnd::new(locks.clone()));
     let shutdown = tokio::spawn(async move {
         stop.await;

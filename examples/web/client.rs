@@ -30,10 +30,24 @@ impl Call {
     /// # Errors
     /// When nobody listens.
     pub async fn post(address: SocketAddr, path: &str, json: &str) -> io::Result<Self> {
+        Self::post_with(address, path, &[], json).await
+    }
+
+    /// The same with more headers, each as `name: value`.
+    ///
+    /// # Errors
+    /// When nobody listens.
+    pub async fn post_with(
+        address: SocketAddr,
+        path: &str,
+        headers: &[&str],
+        json: &str,
+    ) -> io::Result<Self> {
         let mut stream = TcpStream::connect(address).await?;
+        let headers: String = headers.iter().flat_map(|line| [line, "\r\n"]).collect();
         let request = format!(
             "POST {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-type: application/json\r\n\
-             content-length: {}\r\n\r\n{json}",
+             {headers}content-length: {}\r\n\r\n{json}",
             json.len()
         );
         stream.write_all(request.as_bytes()).await?;

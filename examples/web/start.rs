@@ -94,8 +94,11 @@ pub fn locks() -> Result<LockManager, Box<dyn Error>> {
 }
 
 /// Ctrl-C, or the SIGTERM that stops a container.
+///
+/// # Errors
+/// When signals can't be received.
 #[cfg(unix)]
-async fn signal() -> std::io::Result<()> {
+pub async fn signal() -> std::io::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
@@ -106,6 +109,6 @@ async fn signal() -> std::io::Result<()> {
 
 /// Ctrl-C.
 #[cfg(not(unix))]
-async fn signal() -> std::io::Result<()> {
+pub async fn signal() -> std::io::Result<()> {
     tokio::signal::ctrl_c().await
 }

@@ -3,6 +3,7 @@
 //! # Start
 //!
 //! - [`payments`]: how not to pay twice.
+//! - [`idempotency`]: the header `Idempotency-Key`, and the order of layers.
 //! - [`choosing`]: how to choose lease, wait, limits, mode and storage.
 //! - [`settings`]: all settings with their defaults, URLs, and Cargo features.
 //!
@@ -60,6 +61,7 @@ macro_rules! pages {
 
 pages! {
     payments: "guide/payments" if "axum",
+    idempotency: "guide/idempotency" if "sqlx-0_9",
     choosing: "guide/choosing",
     settings: "settings",
     guarantees: "guarantees",

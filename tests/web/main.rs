@@ -27,6 +27,7 @@ mod idempotency_bodies;
 mod idempotency_interrupted;
 mod idempotency_retries;
 mod idempotency_site;
+mod layers;
 mod once_outputs;
 mod paid_once;
 mod responded;

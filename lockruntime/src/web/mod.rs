@@ -1,4 +1,4 @@
-//! [`LockError`] as an HTTP response, for axum (feature `axum`) and actix-web (feature `actix`).
+//! [`LockError`] as an HTTP response, for axum 0.8 (feature `axum`) and actix-web 4 (feature `actix`).
 //!
 //! You can annotate handlers as they are. [`LockError`] is a response in both frameworks, so a handler can return `Result<T, LockError>`,
 //! or any error type with `From<LockError>`. If a handler returns a plain response, such as `Response` or `HttpResponse`, the error is
@@ -17,6 +17,8 @@
 //! | [`RunToEnd`] | gives handlers their manager, and lets a function with `once` end even if its client leaves |
 //! | [`WithManager`] | only gives handlers their manager. Without one of the two, handlers use the process's default manager |
 //! | [`IdempotencyKeys`] | replays the first response if a request with the header `Idempotency-Key` is repeated |
+//!
+//! Their [order](crate::guide::idempotency#the-order-of-layers) matters.
 //!
 //! | Error | Status | The locked function |
 //! |---|---|---|
@@ -54,6 +56,7 @@ mod axum;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod idempotency;
+mod moved;
 mod once;
 mod response;
 mod run_to_end;

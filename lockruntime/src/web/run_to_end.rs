@@ -3,6 +3,9 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use tokio::runtime::Handle;
+
+use super::moved::{Movable, explained};
 use crate::call::run_to_end::RunsToEnd;
 use crate::manager::{self, LockManager};
 use crate::telemetry::in_current_span;
@@ -16,15 +19,15 @@ use crate::telemetry::in_current_span;
 /// | When the client leaves | The handler |
 /// |---|---|
 /// | no function with `once` has begun | is dropped, and its calls leave their queues |
-/// | one has begun, at any depth of calls | runs to its end in a new task, so the retry gets the stored result |
+/// | one has begun, at any depth of calls, or [`IdempotencyKeys`](super::IdempotencyKeys) has read a request with a key | runs to its end in a new task, so the retry gets the stored result |
 ///
 /// `max_hold` and a lost lock still stop the function. [`LockManager::shutdown`] waits for the handler, and stops it when its time is nearly
 /// over. Your server's graceful shutdown doesn't wait for a handler without a client, so call both. **With actix-web, let `shutdown` return
 /// before you stop the server**, because its workers drop such handlers when they end: see the [guide](crate::guide::shutdown#actix-web).
 ///
-/// **Add timeout layers after this one**, so that they are outside of it. A timeout inside still drops the function. In its new task, the
-/// handler keeps its manager and its tracing span, but loses the task-local values of outer layers. The layer doesn't reach into tasks that
-/// a handler spawns: see [`LockManager::run_to_end`] for those.
+/// **Put this layer outside of all others but timeouts**, see [the order of layers](crate::guide::idempotency#the-order-of-layers). In its new
+/// task, the handler keeps its manager and its tracing span, but loses the task-local values of outer layers. A timeout inside still drops
+/// the function. The layer doesn't reach into tasks that a handler spawns: see [`LockManager::run_to_end`] for those.
 #[cfg_attr(feature = "axum", doc = "```")]
 #[cfg_attr(not(feature = "axum"), doc = "```ignore")]
 /// use axum::{Router, extract::Path, routing::post};
@@ -103,10 +106,17 @@ mod axum {
 
         fn call(&mut self, request: R) -> Self::Future {
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
-            Box::pin(RunsToEnd::new(
-                in_current_span(handler),
-                crate::call::run_to_end::spawn,
-            ))
+            let request =
+                RunsToEnd::new(
+                    in_current_span(handler),
+                    |running| match Handle::try_current() {
+                        Ok(runtime) => drop(runtime.spawn(explained(running.rest()))),
+                        Err(_) => crate::call::run_to_end::spawn(running),
+                    },
+                );
+            Box::pin(Movable::new(request, |request| {
+                drop(Handle::current().spawn(explained(request)));
+            }))
         }
     }
 }
@@ -142,11 +152,14 @@ mod actix {
 
         fn call(&self, request: R) -> Self::Future {
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
-            Box::pin(RunsToEnd::new(in_current_span(handler), |running| {
+            let request = RunsToEnd::new(in_current_span(handler), |running| {
                 // without a runtime, the worker has ended
-                if tokio::runtime::Handle::try_current().is_ok() {
-                    drop(actix_web::rt::spawn(running.rest()));
+                if Handle::try_current().is_ok() {
+                    drop(actix_web::rt::spawn(explained(running.rest())));
                 }
+            });
+            Box::pin(Movable::new(request, |request| {
+                drop(actix_web::rt::spawn(explained(request)));
             }))
         }
     }

@@ -4,6 +4,7 @@ mod connections;
 mod crashes;
 mod doctor;
 mod errors;
+mod idempotency;
 mod logins;
 mod operating;
 mod outages;

@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::manager::{self, LockManager};
+use crate::web::moved::{ask_to_run_on, explained};
 
 /// Polls an attempt until it has sent its answer. Dropping this spawns the rest of the attempt: the client will repeat its request, and must
 /// get this response.
@@ -25,6 +26,7 @@ impl<F, A> RunToCompletion<F, A> {
         attempt: impl FnOnce(oneshot::Sender<A>) -> F,
         spawn: fn(Pin<Box<F>>, Option<LockManager>),
     ) -> Self {
+        ask_to_run_on();
         let (client, answer) = oneshot::channel();
         Self {
             attempt: Some(Box::pin(attempt(client))),
@@ -62,6 +64,7 @@ impl<F, A> Drop for RunToCompletion<F, A> {
 
 /// The rest of an attempt, with its manager.
 pub(super) async fn rest<F: Future<Output = ()>>(attempt: Pin<Box<F>>, locks: Option<LockManager>) {
+    let attempt = explained(attempt);
     match locks {
         Some(locks) => locks.scope(attempt).await,
         None => attempt.await,

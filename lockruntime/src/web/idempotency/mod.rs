@@ -29,7 +29,8 @@ const HEADER: &str = "idempotency-key";
 const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 
 /// Replays the first response if a request is repeated: a layer for axum, a middleware for actix-web. The layer recognizes repeated requests
-/// by their header `Idempotency-Key`, and follows the IETF draft *The Idempotency-Key HTTP Header Field*.
+/// by their header `Idempotency-Key`, and follows the IETF draft *The Idempotency-Key HTTP Header Field*. The
+/// [guide](crate::guide::idempotency) has [the order of layers](crate::guide::idempotency#the-order-of-layers), which matters.
 ///
 /// A client that gets no response sends its request again with the same idempotency key. The handler runs once. The layer stores the
 /// status, headers and body of the handler's response for the time that you set.
@@ -57,10 +58,9 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// # When the client leaves
 ///
-/// A handler runs to its end, even if its client closes the connection. So the client gets the response when it sends the request again. If
-/// you have a timeout layer, add it after this layer, so that the timeout is the outer layer. Otherwise the timeout stops the handler
-/// half-way. When the client leaves, the handler moves to a new task. The handler keeps its lock manager, but loses the other task-local
-/// values of outer layers.
+/// A handler runs to its end, even if its client closes the connection. So the client gets the response when it sends the request again.
+/// The handler then moves to a new task, and keeps its lock manager. It only keeps the task-local values of outer layers if
+/// [`RunToEnd`](super::RunToEnd) is outside of those. A timeout inside this layer stops the handler half-way.
 ///
 /// Your HTTP server's graceful shutdown doesn't wait for a handler whose client has left. So call [`LockManager::shutdown`] too. That
 /// method gives these handlers time to finish, and stops them when that time is nearly over. With actix-web, let it return
@@ -80,6 +80,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// * From the request's extensions: `Option<Extension<HeldLock>>` in axum, `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a
 ///   request without a key.
 /// * From [`current`](crate::current), unless the handler has a lock of its own.
+///
+/// **Catch panics outside of this layer.** Inside, a panic becomes a response with status 500, which leaves no mark.
 ///
 /// If the handler can't check, set [`on_interrupted`](Self::on_interrupted) to [`OnInterrupted::Refuse`]. The repeated request then gets
 /// status 409 with the type `lock-interrupted` and without `Retry-After`, until the time `keep` is over or you call `lockctl forget`.

@@ -1,0 +1,86 @@
+//! The header `Idempotency-Key` with the layer, in axum. It serves until Ctrl-C.
+//!
+//! ```text
+//! cargo run -p examples --features axum --example idempotency_layer
+//! curl -i localhost:3000/payments -H 'Authorization: Bearer anna' -H 'Idempotency-Key: 8e03' --json '{"cents": 990}'
+//! ```
+//!
+//! The second such request gets the first one's receipt. With `LOCK_URL=redis://…`, that holds across all copies of this program.
+
+#![expect(clippy::print_stdout, reason = "it is what the example shows")]
+
+use std::error::Error;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::header::AUTHORIZATION;
+use axum::http::{StatusCode, request::Parts};
+use axum::middleware::{Next, from_fn};
+use axum::response::Response;
+use axum::{Extension, Json, Router, routing::post};
+use examples::{Bank, Start};
+use lockruntime::OnInterrupted;
+use lockruntime::web::{IdempotencyKeys, RunToEnd};
+use serde::Deserialize;
+
+#[derive(Clone)]
+struct User(String);
+
+#[derive(Deserialize)]
+struct Payment {
+    cents: u32,
+}
+
+/// The handler needs nothing of this library.
+async fn pay(
+    State(bank): State<Bank>,
+    Extension(User(name)): Extension<User>,
+    Json(Payment { cents }): Json<Payment>,
+) -> Result<String, (StatusCode, String)> {
+    match bank.charge(format!("{cents} of {name}")).await {
+        Ok(receipt) => Ok(format!("receipt {receipt}\n")),
+        Err(declined) => Err((StatusCode::PAYMENT_REQUIRED, declined)),
+    }
+}
+
+/// Stands for your authentication, and takes any token for the user's name.
+async fn authenticate(mut request: Request, next: Next) -> Result<Response, StatusCode> {
+    let header = request.headers().get(AUTHORIZATION);
+    let name = header.and_then(|header| header.to_str().ok()?.strip_prefix("Bearer "));
+    let user = User(name.ok_or(StatusCode::UNAUTHORIZED)?.to_owned());
+    request.extensions_mut().insert(user);
+    Ok(next.run(request).await)
+}
+
+fn user(request: &Parts) -> String {
+    let User(name) = request.extensions.get().expect("authentication is outside");
+    name.clone()
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let (start, locks) = (Start::from_args()?, examples::locks()?);
+    let keys = IdempotencyKeys::new(locks.clone(), Duration::from_secs(24 * 60 * 60), user)
+        .required()
+        // this bank can't be asked about a charge, so a person decides after a crash
+        .on_interrupted(OnInterrupted::Refuse);
+    // from the inside out
+    let app = Router::new()
+        .route("/payments", post(pay))
+        .with_state(Bank::slow(examples::charge_time()))
+        .layer(keys)
+        .layer(from_fn(authenticate))
+        // Compression and catching panics belong here. Only timeouts come after `RunToEnd`, because a handler whose client has left loses
+        // the task-local values of the layers there.
+        .layer(RunToEnd::new(locks.clone()));
+
+    let listener = tokio::net::TcpListener::bind(start.address).await?;
+    println!("listening on http://{}", listener.local_addr()?);
+    let stop = async move {
+        drop(examples::signal().await);
+        locks.shutdown(examples::budget()).await;
+    };
+    Ok(axum::serve(listener, app)
+        .with_graceful_shutdown(stop)
+        .await?)
+}
