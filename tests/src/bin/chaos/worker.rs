@@ -91,6 +91,11 @@ async fn work(setup: Setup, stopped: watch::Receiver<bool>) {
         count: AtomicU64::new(0),
     });
     watch_for_stalls(&setup.journal);
+    // a manager that has never reached its storage gives up at once, so its calls would fail for as long as it takes to connect
+    let first = format!("chaos-first:{}", setup.process);
+    while !*stopped.borrow() && bystander(&first, 0).await.is_err() {
+        timing::pass(timing::heartbeat()).await;
+    }
     let mut tasks = JoinSet::new();
     for task in 0..setup.tasks {
         let (shared, stopped) = (Arc::clone(&shared), stopped.clone());

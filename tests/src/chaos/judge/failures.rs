@@ -74,21 +74,31 @@ fn for_a_failure(evidence: &Evidence, stalls: &Stalls, call: &Call, to: u64) -> 
     // a call gives up after the storage has failed for its `wait` or its lease; its last request may have been sent during the fault
     let (lease, tries_for) = (call.options.lease * MILLI, call.options.tries_for * MILLI);
     let waited = to.saturating_sub(call.want) >= tries_for;
-    // a process that has never reached the storage doesn't try again
-    let process = call.id.split('/').next();
-    let mut others = (evidence.calls.iter()).filter(|call| call.id.split('/').next() == process);
-    let reached = others.any(|other| other.body.as_ref().is_some_and(|body| body.begin < to));
     let fault = faults(evidence, call, to).find(|fault| {
         let outlasts = waited && fault.touches(to.saturating_sub(lease / 3), to);
-        (fault.kind).costs_calls(call.options.queues && !outlasts && reached)
+        (fault.kind).costs_calls(call.options.queues && !outlasts)
     });
     fault.map(|fault| Excuse::Fault(fault.kind)).or_else(|| {
-        let timeout = match call.options.queues && !reached {
-            true => lease.min(evidence.run.presence()) / 5,
-            false => REQUEST.min(lease / 3),
-        };
+        let timeout = REQUEST.min(lease / 3);
         let from = call.want.max(to.saturating_sub(tries_for));
         let timed_out = stalls.exhaust(timeout, from.saturating_sub(SECOND), to);
-        timed_out.then_some(Excuse::Stall)
+        let is_late = || !call.options.queues && connects_late(evidence, stalls, call, to);
+        (timed_out.then_some(Excuse::Stall)).or_else(|| is_late().then_some(Excuse::Starved))
     })
+}
+
+/// Whether a busy machine explains why a process hadn't reconnected a second after a fault. Until then, a call that can't wait gets the error
+/// of the last attempt. Threads that wait for a processor count for that delay, but they excuse no failure without a stall.
+fn connects_late(evidence: &Evidence, stalls: &Stalls, call: &Call, to: u64) -> bool {
+    let due = call.want.saturating_sub(SECOND);
+    let faults = evidence.faults.iter().filter(|fault| {
+        let kind = fault.kind;
+        fault.to < due
+            && fault.concerns(call.worker)
+            && kind.delays_requests()
+            && kind.costs_calls(false)
+    });
+    let delays = Stalls::new(evidence.stalls.iter().chain(&evidence.starved));
+    let last = faults.map(|fault| fault.to).max();
+    stalls.sum(due, to) > 0 && last.is_some_and(|end| delays.sum(end, call.want) >= due - end)
 }

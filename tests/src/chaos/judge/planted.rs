@@ -529,18 +529,28 @@ fn a_run_is_inconclusive_if_stalls_would_have_excused_nearly_everything() {
     assert_eq!(inconclusive(&evidence), all, "a long run needs more");
 }
 
-/// It hasn't reached the storage yet, and gives up at once.
+/// The fault ended 1.2 s before the call, which is 200 ms more than it takes to connect.
 #[test]
-fn a_call_of_a_new_process_may_fail() {
-    let mut evidence = history(&[(1, 5, 5), (2, 5, 5)]);
-    let call = evidence.calls.last_mut().unwrap();
-    call.body = None;
-    let (at, ended) = call.left.as_mut().unwrap();
-    *ended = "Backend".to_owned();
-    let fault = fault(Kind::LongRoundTrips, None, *at - MILLI, *at);
-    assert!(found(&evidence).contains(&"R5"));
-    evidence.faults.push(fault);
-    assert!(!found(&evidence).contains(&"R5"));
+fn a_process_may_reconnect_as_much_later_as_the_machine_delayed_it() {
+    for (stall, starved, rejects, excused) in [
+        (40, 200, true, true),
+        (40, 199, true, false),
+        (0, 500, true, false),
+        (40, 500, false, false),
+    ] {
+        let mut evidence = history(&[(1, 5, 5)]);
+        let call = &mut evidence.calls[0];
+        call.options.queues = !rejects;
+        call.left.as_mut().unwrap().1 = "Backend".to_owned();
+        let want = call.want;
+        evidence
+            .faults
+            .push(fault(Kind::ServerPaused, None, 0, want - 1_200 * MILLI));
+        evidence.stalls = stalls_before(want, &[(500, stall)]);
+        evidence.starved = stalls_before(want, &[(500, starved)]);
+        let wrong = verdict(&evidence, "R5b").wrong;
+        assert_eq!(wrong.is_empty(), excused, "{stall}, {starved}, {rejects}");
+    }
 }
 
 #[test]
