@@ -84,7 +84,7 @@ mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod timing;
-#[cfg(any(feature = "postgres", feature = "tls"))]
+#[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
 mod tls;
 mod token;
 #[cfg(feature = "sqlx-0_9")]
@@ -119,6 +119,6 @@ pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockReque
 pub use options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use redact::Redact;
 pub use telemetry::{Event, Subject};
-#[cfg(any(feature = "postgres", feature = "tls"))]
+#[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
 pub use tls::TlsSettings;
 pub use token::{FencingToken, OwnerToken};

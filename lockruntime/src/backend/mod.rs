@@ -121,7 +121,7 @@ mod capability;
 mod listing;
 pub mod memory;
 mod notifier;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "postgres-no-provider")]
 pub mod postgres;
 #[cfg(feature = "redis")]
 pub mod redis;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use crate::backend::Backend;
 use crate::backend::memory::MemoryBackend;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "postgres-no-provider")]
 use crate::backend::postgres::PostgresBackend;
 #[cfg(feature = "redis")]
 use crate::backend::redis::{RedisBackend, url as redis_url};
 use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
 use crate::lock_url::{self, LockUrl};
-#[cfg(any(feature = "postgres", feature = "tls"))]
+#[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
 use crate::tls::TlsSettings;
 
 const EXAMPLES: &str = "memory://, redis://host:6379, rediss://host:6379, redis+unix:///path/redis.sock, \
@@ -56,7 +56,7 @@ pub(super) struct Storage {
     pub(super) url_of: Option<&'static str>,
     pub(super) credentials: Option<CredentialsSource>,
     pub(super) sentinel_credentials: Option<CredentialsSource>,
-    #[cfg(any(feature = "postgres", feature = "tls"))]
+    #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
     pub(super) tls: Option<TlsSettings>,
     pub(super) confirm_replicas: Option<usize>,
 }
@@ -104,14 +104,14 @@ impl Storage {
 
     #[cfg(feature = "redis")]
     fn redis(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
-        #[cfg(all(feature = "postgres", not(feature = "tls")))]
+        #[cfg(all(feature = "postgres-no-provider", not(feature = "tls-no-provider")))]
         if self.tls.is_some() {
             return Err(lock_url::without("rediss", "tls"));
         }
         let settings = redis_url::Settings {
             credentials: self.credentials,
             sentinel_credentials: self.sentinel_credentials,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             tls: self.tls,
             confirm_replicas: self.confirm_replicas,
         };
@@ -128,7 +128,7 @@ impl Storage {
         Err(lock_url::without(&url.scheme, feature))
     }
 
-    #[cfg(feature = "postgres")]
+    #[cfg(feature = "postgres-no-provider")]
     fn postgres(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
         if self.sentinel_credentials.is_some() || self.confirm_replicas.is_some() {
             return Err(ConfigError::new(
@@ -139,7 +139,7 @@ impl Storage {
         Ok(Arc::new(backend))
     }
 
-    #[cfg(not(feature = "postgres"))]
+    #[cfg(not(feature = "postgres-no-provider"))]
     fn postgres(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
         Err(lock_url::without(&url.scheme, "postgres"))
     }
@@ -159,7 +159,7 @@ impl Storage {
 
     /// For a backend that would ignore them.
     fn refuse_settings_of_servers(&self) -> Result<(), ConfigError> {
-        #[cfg(any(feature = "postgres", feature = "tls"))]
+        #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
         if self.tls.is_some() {
             return Err(ConfigError::new(
                 "certificates for TLS need a rediss:// URL, or a postgres:// URL",

@@ -8,7 +8,7 @@ use super::variable::{set, variable};
 use crate::backend::Backend;
 use crate::credentials::{Credentials, CredentialsSource};
 use crate::error::ConfigError;
-#[cfg(any(feature = "postgres", feature = "tls"))]
+#[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
 use crate::tls::TlsSettings;
 
 impl LockManagerBuilder {
@@ -81,7 +81,7 @@ impl LockManagerBuilder {
     }
 
     /// Certificates for a `rediss://` or `postgres://` URL, instead of the files that the URL can name.
-    #[cfg(any(feature = "postgres", feature = "tls"))]
+    #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
     pub fn tls(mut self, tls: TlsSettings) -> Self {
         self.storage.tls = Some(tls);
         self

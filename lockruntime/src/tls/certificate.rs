@@ -34,7 +34,7 @@ impl<'a> Certificate<'a> {
     /// The size of the SHA-2 hash that binds a login to this certificate, as RFC 5929 defines it. `None` for other signatures than RSA
     /// and ECDSA, and for RSA-PSS unless `with_pss`.
     #[cfg_attr(
-        not(feature = "postgres"),
+        not(feature = "postgres-no-provider"),
         expect(dead_code, reason = "only PostgreSQL binds logins")
     )]
     pub(crate) fn binding_bits(&self, with_pss: bool) -> Option<u16> {

@@ -2,6 +2,7 @@
 
 mod certificate;
 mod pem;
+mod provider;
 mod trust;
 mod verifier;
 
@@ -9,7 +10,7 @@ use std::fmt;
 
 use crate::error::ConfigError;
 pub(crate) use trust::{Tls, Trust, refusal};
-#[cfg(feature = "postgres")]
+#[cfg(feature = "postgres-no-provider")]
 pub(crate) use {certificate::Certificate, verifier::Scrutiny};
 
 /// Certificates for `rediss://` and `postgres://` as PEM text, for [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls). You can also name files in

@@ -1,4 +1,4 @@
-//! TLS connections by rustls, with a crypto provider of their own: the application's choice for its process stays as it is.
+//! TLS connections by rustls.
 //!
 //! Files with certificates are read again for each connection. While they don't fit together, the ones before stay in use: a certificate
 //! and its key are rarely replaced in one step.
@@ -6,16 +6,17 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, RootCertStore, SignatureScheme};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
-use tokio_rustls::rustls::crypto::{self, CryptoProvider};
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::{self, ClientConfig, RootCertStore, SignatureScheme};
 
 use super::certificate::Certificate;
+use super::provider::provider;
 use super::verifier::{Scrutiny, Verifier};
 use super::{TlsFiles, TlsSettings, pem};
 use crate::error::ConfigError;
@@ -53,7 +54,7 @@ impl Loaded {
         let unusable = |error: &dyn std::fmt::Display| {
             ConfigError::new(format!("TLS can't be set up: {error}"))
         };
-        let provider = Arc::new(crypto::ring::default_provider());
+        let provider = provider()?;
         let (mut authorities, mut given) = (None, Vec::new());
         if scrutiny != Scrutiny::Nothing {
             let roots;
@@ -175,7 +176,7 @@ impl Tls {
         Ok(tls)
     }
 
-    #[cfg(feature = "postgres")]
+    #[cfg(feature = "postgres-no-provider")]
     pub(crate) fn scrutiny(&self) -> Scrutiny {
         lock(&self.trust.loaded).verifier.scrutiny
     }

@@ -304,7 +304,7 @@ pub(super) fn replica(address: &str) -> BackendError {
 }
 
 /// The error for a failed TLS handshake.
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 pub(super) fn tls(address: &str, text: &str) -> BackendError {
     BackendError::new(
         Tls,

@@ -15,14 +15,14 @@ use super::connect::{Endpoint, Source, Topology};
 use super::replicas::Replicas;
 use crate::credentials::{CredentialsSource, Supplier};
 use crate::error::ConfigError;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 use crate::tls::{TlsFiles, TlsSettings, Trust};
 
 /// Servers, each with its own URL `redis://user:password@host:port/database`.
 pub(crate) struct Servers {
     infos: Vec<ConnectionInfo>,
     supplier: Option<Arc<Supplier>>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     trust: Option<Trust>,
     /// How many replicas must confirm a grant before it counts.
     pub(crate) replicas: Option<usize>,
@@ -46,7 +46,7 @@ impl Servers {
         Ok(Self {
             infos: infos.collect::<Result<_, ConfigError>>()?,
             supplier: credentials.map(Supplier::new),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             trust: None,
             replicas: None,
             counter_life: None,
@@ -55,7 +55,7 @@ impl Servers {
     }
 
     /// Connects over TLS. `files`: where `settings` came from, if they can change.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub(crate) fn over_tls(
         mut self,
         settings: TlsSettings,
@@ -128,7 +128,7 @@ impl Servers {
         let mut endpoint = Endpoint::new(info, supplier);
         endpoint.subscribes = self.subscribe;
         endpoint.confirms_replicas = self.replicas.is_some();
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         if let Some(trust) = &self.trust {
             return endpoint.over_tls(trust);
         }

@@ -15,7 +15,7 @@ use crate::backend::Backend;
 use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
 use crate::lock_url::{self, LockUrl, number};
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 use crate::tls::{TlsFiles, TlsSettings};
 
 /// What the application sets beside the URL.
@@ -23,7 +23,7 @@ use crate::tls::{TlsFiles, TlsSettings};
 pub(crate) struct Settings {
     pub(crate) credentials: Option<CredentialsSource>,
     pub(crate) sentinel_credentials: Option<CredentialsSource>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub(crate) tls: Option<TlsSettings>,
     pub(crate) confirm_replicas: Option<usize>,
 }
@@ -199,19 +199,19 @@ impl Location {
             ));
         }
         self.confirm_replicas = self.settings.confirm_replicas.or(self.confirm_replicas);
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         if let Some(tls) = self.settings.tls.take() {
             return self.backend_with(tls);
         }
         if self.url.scheme() != "rediss" {
             return self.of_servers(self.servers(self.hosts())?);
         }
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         {
             let files = self.tls.files()?;
             self.tls_backend(files.read()?, Some(files).filter(|_| self.tls.any()))
         }
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "tls-no-provider"))]
         Err(ConfigError::new(
             "rediss:// needs lockruntime's feature `tls`, which is switched off; without TLS write redis://",
         ))
@@ -283,7 +283,7 @@ impl Location {
     }
 
     /// Creates the backend with certificates that don't come from the URL's files.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     fn backend_with(&self, tls: TlsSettings) -> Result<Arc<dyn Backend>, ConfigError> {
         if self.url.scheme() != "rediss" {
             return Err(ConfigError::new(
@@ -298,7 +298,7 @@ impl Location {
         self.tls_backend(tls, None)
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     fn tls_backend(
         &self,
         tls: TlsSettings,
@@ -399,7 +399,7 @@ fn split(url: &LockUrl) -> Result<(Kind, Url, Vec<Url>), ConfigError> {
     Ok((kind, first, hosts.map(of_host).collect::<Result<_, _>>()?))
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 impl TlsParameters {
     fn any(&self) -> bool {
         self.ca.is_some() || self.certificate.is_some() || self.key.is_some()
@@ -480,14 +480,14 @@ mod tests {
     #[test]
     fn certificates_are_for_tls_and_whole() {
         assert!(wrong("redis://localhost?tls_ca=ca.pem").contains("rediss://"));
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         {
             let only_one = wrong("rediss://localhost?tls_cert=client.pem");
             assert!(only_one.contains("tls_key"), "{only_one}");
             let no_file = wrong("rediss://localhost?tls_ca=/nowhere/ca.pem");
             assert!(no_file.contains("/nowhere/ca.pem"), "{no_file}");
         }
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "tls-no-provider"))]
         assert!(wrong("rediss://localhost").contains("feature `tls`"));
     }
 

@@ -25,7 +25,7 @@ use crate::backend::BackendErrorKind;
 use crate::backend::redis::server_error;
 use crate::credentials::Supplier;
 use crate::health::Finding;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 use crate::tls::{self, Tls, Trust};
 
 /// After this time without a connection, the next attempt begins.
@@ -60,7 +60,7 @@ pub(in crate::backend::redis) struct Endpoint {
     pub(in crate::backend::redis) subscribes: bool,
     /// Whether to open a second connection for `WAIT`.
     pub(in crate::backend::redis) confirms_replicas: bool,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     tls: Option<Tls>,
 }
 
@@ -83,13 +83,13 @@ impl Endpoint {
             login: Login { settings, supplier },
             subscribes: true,
             confirms_replicas: false,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             tls: None,
         }
     }
 
     /// The same server over TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub(in crate::backend::redis) fn over_tls(
         mut self,
         trust: &Trust,
@@ -107,7 +107,7 @@ impl Endpoint {
         Ok(Self {
             address: address.to_string().into(),
             server: self.server.clone().set_addr(address),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             tls: (self.tls.as_ref().map(|tls| tls.announced(host)).transpose())
                 .map_err(|error| Failure::Tls(error.to_string()))?,
             ..self.clone()
@@ -122,9 +122,9 @@ impl Endpoint {
     }
 
     fn has_tls(&self) -> bool {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         return self.tls.is_some();
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "tls-no-provider"))]
         false
     }
 
@@ -267,7 +267,7 @@ impl Endpoint {
         let socket: Box<dyn Socket> = match self.server.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let stream = tcp(lookup_host((&**host, *port)).await?).await?;
-                #[cfg(feature = "tls")]
+                #[cfg(feature = "tls-no-provider")]
                 if let Some(tls) = &self.tls {
                     let failure =
                         |error| tls::refusal(&error).map_or_else(|| error.into(), Failure::Tls);

@@ -23,7 +23,7 @@ pub(in crate::backend::redis) enum Failure {
     },
     Credentials(NoCredentials),
     /// The TLS handshake failed.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     Tls(String),
     /// The user may connect, but lacks rights that every lock needs.
     Rights(Missing),
@@ -72,7 +72,7 @@ impl Failure {
             Self::Credentials(NoCredentials(kind, reason)) => {
                 BackendError::new(kind, format!("no login to Redis at {address}: {reason}"))
             }
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             Self::Tls(error) => server_error::tls(address, &error),
             Self::Replica(_) => server_error::replica(address),
             Self::NoMaster => BackendError::new(
