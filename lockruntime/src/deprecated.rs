@@ -1,4 +1,6 @@
 //! The names of the first release, for all items that can stand beside today's. The changelog lists the others.
+//!
+//! Rustdoc hides them. cargo-semver-checks still guards them, because they are deprecated.
 #![expect(deprecated, reason = "these items refer to each other")]
 
 use std::time::Duration;
@@ -15,6 +17,7 @@ macro_rules! renamed {
     ($($old:ident = $new:ty, $note:literal;)*) => {$(
         /// A name of the first release.
         #[deprecated(note = $note)]
+        #[doc(hidden)]
         pub type $old = $new;
     )*};
 }
@@ -46,6 +49,7 @@ pub(crate) mod backend {
 
     /// A [`ServerInfo`] with the field names of the first release.
     #[deprecated(note = "use `ServerInfo`")]
+    #[doc(hidden)]
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct Survey {
@@ -57,6 +61,7 @@ pub(crate) mod backend {
 
     /// A [`Check`] with the field names of the first release.
     #[deprecated(note = "use `Check`")]
+    #[doc(hidden)]
     #[derive(Clone, Debug, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct Point {
@@ -73,12 +78,14 @@ pub(crate) mod backend {
 pub(crate) mod web {
     /// The future of a [`ScopedService`](crate::web::ScopedService).
     #[deprecated(note = "use the service's associated type `Future`")]
+    #[doc(hidden)]
     pub type Scoped<F> = tokio::task::futures::TaskLocalFuture<crate::manager::LockManager, F>;
 }
 
 impl LockGuard {
     /// The same as [`held_lock`](Self::held_lock).
     #[deprecated(note = "use `held_lock`")]
+    #[doc(hidden)]
     #[must_use]
     pub fn hold(&self) -> HeldLock {
         self.held_lock()
@@ -88,6 +95,7 @@ impl LockGuard {
 impl LockManagerBuilder {
     /// Sets [`claim_timeout`](Self::claim_timeout), and [`presence_timeout`](Self::presence_timeout) up to its maximum of 60 s.
     #[deprecated(note = "use `claim_timeout` and `presence_timeout`")]
+    #[doc(hidden)]
     pub fn grace(self, grace: Duration) -> Self {
         let presence = grace.min(Duration::from_secs(60));
         self.claim_timeout(grace).presence_timeout(presence)
@@ -105,6 +113,7 @@ impl LockManager {
     ///
     /// As [`server_info`](Self::server_info).
     #[deprecated(note = "use `server_info`")]
+    #[doc(hidden)]
     pub async fn survey(&self) -> Result<Vec<backend::Survey>, BackendError> {
         let servers = self.server_info().await?.into_iter().map(|server| {
             let points = server.checks.into_iter().map(|check| backend::Point {
@@ -125,9 +134,11 @@ impl LockManager {
 impl LossReason {
     /// The same as [`Released`](Self::Released).
     #[deprecated(note = "use `Released`")]
+    #[doc(hidden)]
     pub const GivenBack: Self = Self::Released;
     /// The same as [`WatchdogEnded`](Self::WatchdogEnded).
     #[deprecated(note = "use `WatchdogEnded`")]
+    #[doc(hidden)]
     pub const KeeperEnded: Self = Self::WatchdogEnded;
 }
 
@@ -135,12 +146,14 @@ impl LossReason {
 impl Released {
     /// The same as [`HandedOff`](Self::HandedOff).
     #[deprecated(note = "use `HandedOff`")]
+    #[doc(hidden)]
     pub const Passed: Self = Self::HandedOff;
 }
 
 impl Held {
     /// The same as [`renewal_state`](Self::renewal_state).
     #[deprecated(note = "use `renewal_state`")]
+    #[doc(hidden)]
     #[must_use]
     pub fn pulse(&self) -> RenewalState {
         self.renewal_state()
@@ -150,6 +163,7 @@ impl Held {
 impl AcquireRequest {
     /// The same as [`ticket_name`](Self::ticket_name).
     #[deprecated(note = "use `ticket_name`")]
+    #[doc(hidden)]
     #[must_use]
     pub fn member(&self) -> String {
         self.ticket_name()
@@ -159,6 +173,7 @@ impl AcquireRequest {
 impl WithdrawRequest {
     /// The same as [`ticket_name`](Self::ticket_name).
     #[deprecated(note = "use `ticket_name`")]
+    #[doc(hidden)]
     #[must_use]
     pub fn member(&self) -> String {
         self.ticket_name()
@@ -168,6 +183,7 @@ impl WithdrawRequest {
 impl Notifier {
     /// The same as [`handoff`](Self::handoff).
     #[deprecated(note = "use `handoff`")]
+    #[doc(hidden)]
     pub fn handed_over(&self, handoff: Handoff) {
         self.handoff(handoff);
     }
@@ -177,18 +193,21 @@ impl Notifier {
 impl crate::testing::TestLocks {
     /// The same as [`lose_replies`](Self::lose_replies).
     #[deprecated(note = "use `lose_replies`")]
+    #[doc(hidden)]
     pub fn lose_answers(&self) {
         self.lose_replies();
     }
 
     /// The same as [`lose_handoffs`](Self::lose_handoffs).
     #[deprecated(note = "use `lose_handoffs`")]
+    #[doc(hidden)]
     pub fn lose_wakeups(&self) {
         self.lose_handoffs();
     }
 
     /// The same as [`heal`](Self::heal).
     #[deprecated(note = "use `heal`")]
+    #[doc(hidden)]
     pub fn mend(&self) {
         self.heal();
     }
