@@ -168,8 +168,9 @@ async fn pay_all(
                 .response()
                 .await
         };
-        let patience = timing::millis([rand::random_range(1..40), 500][rand::random_range(0..2)]);
-        match tokio::time::timeout(patience, request).await {
+        let client_timeout =
+            timing::millis([rand::random_range(1..40), 500][rand::random_range(0..2)]);
+        match tokio::time::timeout(client_timeout, request).await {
             Ok(Ok(response))
                 if response.status == 200 || response.content.contains("lock-interrupted") =>
             {

@@ -33,8 +33,8 @@ const LONGEST_CALL: Duration = Duration::from_secs(20);
 const MOST_CALLS: usize = 8;
 /// Credentials that don't say how long they last serve new connections for this time.
 const FRESH: Duration = Duration::from_secs(1);
-/// How long a new connection waits for newer ones then, before it tries those that it has.
-const PATIENCE: Duration = Duration::from_millis(200);
+/// After [`FRESH`], a new connection waits this long for newer credentials. Then it tries the old ones.
+const REFRESH_WAIT: Duration = Duration::from_millis(200);
 /// Invariant 4.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ struct State {
     /// How many calls have ended, and how many run.
     ended: u64,
     running: usize,
-    /// When the first call began that was made since one has ended.
+    /// Since when the source has owed a reply. The start of a call sets this unless it is set, and the end of any call clears it.
     calling_since: Option<Moment>,
     next_call: Moment,
     /// Failed calls and refused credentials since the last login.
@@ -122,7 +122,7 @@ impl Supplier {
             return Ok(latest);
         }
         let since = self.state.borrow().calling_since.unwrap_or(now);
-        let newer = clock::within((since + PATIENCE).since(now), self.call()).await;
+        let newer = clock::within((since + REFRESH_WAIT).since(now), self.call()).await;
         Ok(newer.flatten().unwrap_or(latest))
     }
 
@@ -158,8 +158,8 @@ impl Supplier {
         });
     }
 
-    /// The failure that a server refuses the newest credentials. It passes if the source has worked before: the server's password may
-    /// have changed a moment before the source's.
+    /// The error for a server that refuses the newest credentials. The error is temporary if a server has accepted this source before,
+    /// because a rotation may change the server's password a moment before the source's.
     pub(crate) fn refused(&self, reason: &str) -> NoCredentials {
         let kind = if self.state.borrow().accepted {
             BackendErrorKind::NotReady

@@ -104,7 +104,8 @@ impl Trust {
         })
     }
 
-    /// For servers that nobody announces.
+    /// Like [`new`](Self::new), but each certificate is only checked against its own server's host. That suits PostgreSQL, where the URL
+    /// names all servers. Only a cluster or a sentinel announces further ones.
     pub(crate) fn with(
         scrutiny: Scrutiny,
         settings: TlsSettings,

@@ -22,7 +22,7 @@ use crate::health::Finding;
 use crate::token::{FencingToken, OwnerToken};
 
 /// How long a statement may take.
-const PATIENCE: Duration = Duration::from_secs(3);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the test message may take before the listener asks for it.
 const TEST: Duration = Duration::from_millis(300);
 /// The pause after a test message was lost.
@@ -75,10 +75,11 @@ impl Listener {
         self.starts.load(Ordering::Relaxed)
     }
 
-    /// A ticket has joined a queue. `starts`: the value from before its request.
+    /// Notes that a ticket has joined a queue. `starts` is what [`starts`](Self::starts) returned before the ticket's request.
     pub(super) fn queued(&self, ticket: OwnerToken, number: u64, starts: u64) {
-        // the manager didn't know yet that this ticket waits when the listener reported its start
         self.has_queued.store(true, Ordering::Relaxed);
+        // If listening began during the request, the ticket's handoff message may be lost, and `reconnected` came before the manager knew
+        // the ticket. A handoff with the token 0 makes the ticket ask the storage again.
         if let Some(notifier) = self.notifier.get().filter(|_| starts != self.starts()) {
             notifier.handoff(Handoff::new(ticket, number, FencingToken::new(0)));
         }
@@ -89,7 +90,7 @@ impl Listener {
         if self.is_wanted() {
             let mut verdict = self.verdict.subscribe();
             let known = async { verdict.wait_for(Option::is_some).await.is_ok() };
-            clock::within(PATIENCE * 3, known).await;
+            clock::within(STATEMENT_TIMEOUT * 3, known).await;
         }
         match &*self.verdict.borrow() {
             None if self.is_wanted() => Some(Finding::not_checked(
@@ -206,8 +207,8 @@ impl Ear {
     }
 
     async fn run(&mut self, sql: &str) -> Result<(), BackendError> {
-        let done = clock::within(PATIENCE, self.connection.script(sql)).await;
-        Ok(done.ok_or_else(|| self.connection.silence(PATIENCE))??)
+        let done = clock::within(STATEMENT_TIMEOUT, self.connection.script(sql)).await;
+        Ok(done.ok_or_else(|| self.connection.silence(STATEMENT_TIMEOUT))??)
     }
 
     fn send_test<'a>(

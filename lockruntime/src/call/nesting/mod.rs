@@ -120,7 +120,8 @@ impl ChainEntry {
         Some(Arc::new(first))
     }
 
-    /// This function's entry for a record of this watchdog, unless it is that of a nested function that has ended.
+    /// The entry by which this function holds `record`. `None` if the function doesn't hold that record, holds it through another
+    /// manager's watchdog, or is a nested function that has ended.
     fn holding(self: &Arc<Self>, watchdog: &Watchdog, record: &str) -> Option<&Arc<Self>> {
         let compare = |entry: &Arc<Self>| (*entry.key.acquisition.spec.record).cmp(record);
         let entry = match compare(self).is_eq() {

@@ -127,7 +127,8 @@ impl<T: Serialize + DeserializeOwned> Storable for T {
     }
 }
 
-/// A kind of output. It adds to the function `F` what has to be awaited before its output can be stored.
+/// Prepares the output of the function `F` for storing. Each kind of output implements this trait: a value needs no further step, and
+/// a response needs its body read.
 pub trait Complete<F> {
     /// The function with that step.
     type Function;
@@ -205,7 +206,8 @@ pub struct Hidden<T>(PhantomData<fn() -> T>);
 #[derive(Debug)]
 pub struct Unstorable;
 
-/// Comes before `Hidden`. The compiler ignores lifetimes when it looks for a method, so it would take a borrowed text for storable.
+/// Sends `&'static str` and similar types to [`Unstorable`]. The compiler ignores lifetimes when it looks for a method, so it would choose
+/// that of [`Hidden`], and then fail because a reference can't be deserialized. Other types reach `Hidden` through `Deref`.
 #[derive(Debug)]
 pub struct Borrowed<T>(Hidden<T>);
 

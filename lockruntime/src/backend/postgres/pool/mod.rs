@@ -30,7 +30,7 @@ pub(super) const IDLE_CHECKS: Duration = Duration::from_secs(20);
 /// The slowest network that large results still get through, in bytes per millisecond.
 const SLOWEST: u64 = 250;
 /// How long the requests of operators may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOCK: &str = "SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint AS now";
 
 pub(super) struct Pool {
@@ -176,7 +176,7 @@ impl Pool {
         bytes: u64,
     ) -> Result<Vec<Row>, BackendError> {
         self.ready().await?;
-        let timeout = PATIENCE + transfer_time(bytes);
+        let timeout = OPERATOR_TIMEOUT + transfer_time(bytes);
         Ok((self.submit(Kind::Single(sql), Id::default(), values, timeout)).await?)
     }
 
@@ -232,7 +232,8 @@ impl Pool {
             .connector
             .connect(Purpose::Requests { replaces })
             .await?;
-        self.read_clock(&mut connection, PATIENCE, notifier).await?;
+        self.read_clock(&mut connection, OPERATOR_TIMEOUT, notifier)
+            .await?;
         Ok(connection)
     }
 

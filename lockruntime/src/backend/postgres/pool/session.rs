@@ -138,8 +138,8 @@ impl<'a> Session<'a> {
         };
         let column = |place| batch.iter().map(|job| job.values.get(place)).collect();
         let columns: Vec<Vec<Option<&Value>>> = (0..first.len()).map(column).collect();
-        let patience = Value::time(patience(batch, clock::now()));
-        let mut arguments: Vec<(&(dyn ToSql + Sync), _)> = vec![(&patience, Type::INT8)];
+        let mutex_wait = Value::time(mutex_wait(batch, clock::now()));
+        let mut arguments: Vec<(&(dyn ToSql + Sync), _)> = vec![(&mutex_wait, Type::INT8)];
         let tag = self.tag;
         let mut sql = format!(
             "{tag} SELECT * FROM lockruntime.{function}(CASE WHEN {}{rights} THEN $1 END",
@@ -176,8 +176,9 @@ impl<'a> Session<'a> {
     }
 }
 
-/// How long a batch may wait for mutexes (invariant 5). With several keys, one that is stuck leaves time for the others.
-fn patience(batch: &[Job], now: Moment) -> Duration {
+/// How long a batch may wait for mutexes (invariant 5); the SQL calls this argument `patience`. With several keys, one that is stuck
+/// leaves time for the others.
+fn mutex_wait(batch: &[Job], now: Moment) -> Duration {
     let deadlines = batch.iter().map(|job| job.deadline);
     if batch.first().map(|job| job.id) == batch.last().map(|job| job.id) {
         deadlines.max().unwrap_or(now).since(now)

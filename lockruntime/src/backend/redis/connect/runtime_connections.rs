@@ -95,9 +95,10 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
         })
     }
 
-    /// What `make` made of the current runtime's connection. If there is none and the runtime calls often, starts to open one.
+    /// The current runtime's own connection, wrapped in a `D`. With `None`, the call uses `main`, which is the watchdog's connection.
     ///
-    /// `main` is the watchdog's connection. `make` gets the server, the new connection, and `main`.
+    /// If the runtime calls often and has no connection, this method starts to open one. `make` then wraps the new connection once. It
+    /// gets the server, the new connection, and `main`.
     pub(in crate::backend::redis) fn current<S>(
         self: &Arc<Self>,
         main: Arc<Connection>,
@@ -107,7 +108,8 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
     where
         S: AsRef<Supervisor> + Send + Sync + 'static,
     {
-        // a test's virtual clock only knows the watchdog's calls; over a slow network a thread less saves nothing
+        // A test's virtual clock only accounts for requests that the watchdog sends. Over a slow network, the detour through the
+        // watchdog's thread is too small a part of a round trip to be worth a connection.
         if clock::is_virtual() || self.disabled.load(Ordering::Relaxed) || main.is_far() {
             return None;
         }
