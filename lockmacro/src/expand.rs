@@ -84,7 +84,8 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
             let message = "with `transaction`, a function returns a `Result<T, E>`: `Ok` commits, and `Err` rolls back";
             errors.push(Error::new_spanned(&function.signature.output, message));
         } else if !cfg!(feature = "transaction") {
-            let message = "`transaction` needs a feature of lockruntime; in Cargo.toml, add `features = [\"sqlx-0_9\"]`";
+            let message = "`transaction` needs a driver; in Cargo.toml, add lockruntime's feature `sqlx-0_9`, `sqlx-0_8` or \
+                           `deadpool-postgres-0_15`, or the crate `lockruntime-diesel-async`";
             errors.push(Error::new(name.span(), message));
         }
     }

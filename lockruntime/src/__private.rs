@@ -17,7 +17,7 @@ use std::pin::Pin;
 pub use crate::attribute::Call;
 pub use crate::attribute::argument::{AsManager, OrElse};
 pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
-#[cfg(feature = "sqlx-0_9")]
+#[cfg(feature = "transaction")]
 pub use crate::attribute::transaction::transact;
 pub use crate::call::once::{
     Actix, Axum, OnceOutput, complete, hidden, responding, responding_or, stored,
@@ -28,7 +28,7 @@ use crate::error::LockError;
 use crate::guard::HeldLock;
 pub use crate::key::KeyText;
 pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
-#[cfg(feature = "sqlx-0_9")]
+#[cfg(feature = "transaction")]
 pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};
 #[cfg(feature = "macros")]
 pub use lockmacro::fill_key;
@@ -191,7 +191,7 @@ pub fn run_opaque_in_background<R, F: Future<Output = R>>(
 }
 
 /// Awaits [`transact`], and converts its error with `or_else`.
-#[cfg(feature = "sqlx-0_9")]
+#[cfg(feature = "transaction")]
 pub async fn transact_or<R, F: Future<Output = Result<R, LockError>>, O: FnOnce(LockError) -> R>(
     or_else: O,
     transaction: F,

@@ -87,7 +87,7 @@ mod timing;
 #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
 mod tls;
 mod token;
-#[cfg(feature = "sqlx-0_9")]
+#[cfg(feature = "transaction")]
 pub mod transaction;
 mod watchdog;
 #[cfg(any(feature = "actix", feature = "axum"))]

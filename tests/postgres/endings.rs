@@ -308,7 +308,7 @@ async fn a_function_that_has_committed_is_never_called_rolled_back() {
     assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
     let text = error.to_string();
     assert!(
-        text.contains("permission denied") && text.contains("must not run COMMIT"),
+        text.contains("must not run COMMIT"),
         "{text}"
     );
     assert_eq!(bank.receipts().await.len(), 1);

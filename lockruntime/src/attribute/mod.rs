@@ -5,7 +5,7 @@ mod call;
 #[cfg(feature = "macros")]
 mod key_macro;
 pub(crate) mod refusal;
-#[cfg(feature = "sqlx-0_9")]
+#[cfg(feature = "transaction")]
 pub(crate) mod transaction;
 
 pub use call::Call;

@@ -1,20 +1,18 @@
 //! Annotated functions with `transaction`.
 
-use sqlx::PgConnection;
-
 use super::Call;
 use crate::call::once::replay;
 use crate::error::LockError;
 use crate::manager::transaction_request::Locked;
-use crate::transaction::{Database, Plan};
+use crate::transaction::{Database, Driver, Plan};
 
 /// Runs an annotated function with `transaction`. Returns the stored value if there is one.
-pub async fn transact<R>(
+pub async fn transact<D: Driver, R>(
     mut call: Call,
-    database: Database,
+    database: Database<D>,
     plan: Plan<R>,
     in_background: bool,
-    function: impl AsyncFnOnce(&mut PgConnection) -> R,
+    function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
 ) -> Result<R, LockError> {
     let format = match &plan {
         Plan::Once(_, format) => Some(*format),
@@ -37,7 +35,7 @@ pub async fn transact<R>(
 impl Call {
     /// The `pool` argument of a call with `once`. Must come before [`result`](Self::result).
     #[must_use]
-    pub fn stores_in(self, database: &Database) -> Self {
+    pub fn stores_in<D: Driver>(self, database: &Database<D>) -> Self {
         self.with_once(|once| once.stores_with_lock = database.copies_results())
     }
 }

@@ -153,7 +153,14 @@ impl LockedCall {
         self.span.left(outcome);
         let error = match polled {
             Polled::Refused(error) => error,
-            Polled::Stopped(key, reason) => key.ended(reason),
+            Polled::Stopped(key, reason) => match &self.stage {
+                Stage::Running(Entered {
+                    chain: Some(chain), ..
+                }) => chain.explain(key.ended(reason)),
+                Stage::Entering(_) | Stage::Running(_) | Stage::Releasing(_) | Stage::Over => {
+                    key.ended(reason)
+                }
+            },
             Polled::Ended | Polled::Pending => {
                 return Poll::Ready(Ok(value.expect("a function that ended has a value")));
             }
@@ -169,6 +176,20 @@ impl LockedCall {
                 chain: Some(chain), ..
             }) => chain.run(drop),
             Stage::Entering(_) | Stage::Running(_) | Stage::Releasing(_) | Stage::Over => drop(),
+        }
+    }
+
+    /// Drops the function of a call that is dropped, and then releases its lock (invariant 1).
+    fn cancel(&mut self, drop: impl FnOnce()) {
+        self.drop_function(drop);
+        if let Stage::Running(Entered {
+            chain: Some(chain),
+            guard,
+            ..
+        }) = &mut self.stage
+            && let Some(guard) = guard.take()
+        {
+            chain.release(guard);
         }
     }
 
@@ -239,7 +260,7 @@ impl<F: Future, E> Drop for Run<F, E> {
     fn drop(&mut self) {
         let function = &mut self.function;
         if function.is_some() {
-            self.call.locked.drop_function(|| *function = None);
+            self.call.locked.cancel(|| *function = None);
         }
     }
 }
@@ -320,7 +341,7 @@ impl<F, E> Drop for RunInBackground<F, E> {
     fn drop(&mut self) {
         let function = &mut self.function;
         if function.is_some() {
-            self.call.locked.drop_function(|| *function = None);
+            self.call.locked.cancel(|| *function = None);
         }
     }
 }

@@ -98,7 +98,7 @@ impl BackendError {
         self
     }
 
-    #[cfg(feature = "sqlx-0_9")]
+    #[cfg(feature = "transaction")]
     pub(crate) fn rolled_back(mut self) -> Self {
         self.0.message = format!("the transaction was rolled back: {}", self.0.message);
         self.0.rolled_back = true;

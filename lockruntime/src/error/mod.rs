@@ -313,9 +313,9 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// A call with `transaction`: the function has returned `Ok`, but the call couldn't find out whether its writes are committed. With
-    /// `once`, repeat the call: it returns the result if they are. Without `once` the error is never retryable. If it isn't
-    /// retryable, check the database first.
+    /// A call with `transaction` couldn't find out whether its writes are committed. Or its function has ended the transaction itself, or
+    /// a function was stopped while a transaction inside it committed. If the error [is retryable](Self::is_retryable), repeat the call: it
+    /// returns the result if there is one. If it isn't, check the database first.
     #[error("lock {key:?}: the transaction may or may not have committed: {source}")]
     #[non_exhaustive]
     CommitUnknown {
@@ -325,7 +325,7 @@ pub enum LockError {
         mode: Mode,
         /// Why the commit wasn't confirmed.
         source: BackendError,
-        /// The call has `once`, so repeating it can't commit a second time.
+        /// The call has `once`, and its writes can only have committed with their result. So repeating it can't commit a second time.
         once: bool,
     },
 }

@@ -7,9 +7,11 @@ mod lock_request;
 mod naming;
 mod once_request;
 mod specs;
+#[cfg(feature = "sqlx-0_9")]
+mod sqlx_methods;
 mod storage;
 mod storage_settings;
-#[cfg(feature = "sqlx-0_9")]
+#[cfg(feature = "transaction")]
 pub(crate) mod transaction_request;
 mod variable;
 

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sqlx::PgConnection;
-
 use super::{Done, LockManager, LockRequest, OnceRequest};
 use crate::call::once::{OnceOutput, Storable, replay};
 use crate::call::{CallSpecs, nesting, run};
@@ -12,16 +10,17 @@ use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::Mode;
 use crate::stored::OnceCall;
-use crate::transaction::{self, AsDatabase, Database, Plan, Shield};
+use crate::transaction::{self, AsDatabase, Database, Driver, Plan, Shield};
 
 impl LockRequest<'_> {
     /// Waits for the lock, runs `function` in a transaction that the lock fences, and releases the lock. `Ok` commits. See the
     /// [guide](crate::guide::transaction).
     ///
-    /// ```no_run
+    #[cfg_attr(feature = "sqlx-0_9", doc = "```no_run")]
+    #[cfg_attr(not(feature = "sqlx-0_9"), doc = "```ignore")]
     /// # async fn example(locks: lockruntime::LockManager, db: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
     /// let both = locks.lock_all(["account:7", "account:3"]);
-    /// both.transaction(&db, async |tx| {
+    /// both.transaction_in(&db, async |tx| {
     ///     sqlx::query("UPDATE account SET balance = balance - 10 WHERE id = 7").execute(&mut *tx).await?;
     ///     sqlx::query("UPDATE account SET balance = balance + 10 WHERE id = 3").execute(&mut *tx).await
     /// })
@@ -35,11 +34,11 @@ impl LockRequest<'_> {
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run) and [`HeldLock::transaction`](crate::HeldLock::transaction).
-    pub async fn transaction<T, E>(
+    /// As [`run`](Self::run) and [`HeldLock::transaction_in`](crate::HeldLock::transaction_in).
+    pub async fn transaction_in<D: Driver, T, E>(
         self,
-        pool: &impl AsDatabase,
-        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+        pool: &impl AsDatabase<D>,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
     ) -> Result<Result<T, E>, LockError> {
         let locked = Locked {
             manager: self.manager.clone(),
@@ -62,37 +61,37 @@ impl OnceRequest<'_> {
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run) and [`HeldLock::transaction`](crate::HeldLock::transaction).
-    pub async fn transaction<T: Storable, E>(
+    /// As [`run`](Self::run) and [`HeldLock::transaction_in`](crate::HeldLock::transaction_in).
+    pub async fn transaction_in<D: Driver, T: Storable, E>(
         self,
-        pool: &impl AsDatabase,
-        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+        pool: &impl AsDatabase<D>,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
     ) -> Result<Result<Done<T>, E>, LockError> {
-        (self.transaction_in(Mode::Queue, pool.database(), function)).await
+        (self.transact(Mode::Queue, pool.database(), function)).await
     }
 
-    /// Like [`transaction`](Self::transaction), but returns [`LockError::Busy`] if somebody holds the lock or waits for it.
+    /// Like [`transaction_in`](Self::transaction_in), but returns [`LockError::Busy`] if somebody holds the lock or waits for it.
     ///
     /// # Cancel safety
     ///
-    /// As [`transaction`](Self::transaction).
+    /// As [`transaction_in`](Self::transaction_in).
     ///
     /// # Errors
     ///
-    /// As [`transaction`](Self::transaction), and [`LockError::Busy`].
-    pub async fn try_transaction<T: Storable, E>(
+    /// As [`transaction_in`](Self::transaction_in), and [`LockError::Busy`].
+    pub async fn try_transaction_in<D: Driver, T: Storable, E>(
         self,
-        pool: &impl AsDatabase,
-        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+        pool: &impl AsDatabase<D>,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
     ) -> Result<Result<Done<T>, E>, LockError> {
-        (self.transaction_in(Mode::Reject, pool.database(), function)).await
+        (self.transact(Mode::Reject, pool.database(), function)).await
     }
 
-    async fn transaction_in<T: Storable, E>(
+    async fn transact<D: Driver, T: Storable, E>(
         mut self,
         mode: Mode,
-        database: Database,
-        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+        database: Database<D>,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
     ) -> Result<Result<Done<T>, E>, LockError> {
         self.options.stores_with_lock = database.copies_results();
         let call = Arc::new(OnceCall::new(self.options));
@@ -125,9 +124,9 @@ impl LockManager {
     /// # Errors
     ///
     /// As [`snapshot`](Self::snapshot), also for the database.
-    pub async fn stored_result_in(
+    pub async fn stored_result_in<D: Driver>(
         &self,
-        pool: &impl AsDatabase,
+        pool: &impl AsDatabase<D>,
         key: &str,
     ) -> Result<Option<Duration>, LockError> {
         let kept = self.result_in(pool.database(), self.key_by_hand(key)?, false);
@@ -144,9 +143,9 @@ impl LockManager {
     /// # Errors
     ///
     /// As [`snapshot`](Self::snapshot), also for the database.
-    pub async fn forget_result_in(
+    pub async fn forget_result_in<D: Driver>(
         &self,
-        pool: &impl AsDatabase,
+        pool: &impl AsDatabase<D>,
         key: &str,
     ) -> Result<bool, LockError> {
         // the database first, because a call could copy its result to the lock's storage again
@@ -154,9 +153,9 @@ impl LockManager {
         Ok(kept.await?.is_some() | self.forget_result(key).await?)
     }
 
-    pub(crate) async fn result_in(
+    pub(crate) async fn result_in<D: Driver>(
         &self,
-        database: Database,
+        database: Database<D>,
         key: LockKey,
         forget: bool,
     ) -> Result<Option<Duration>, LockError> {
@@ -167,18 +166,18 @@ impl LockManager {
 }
 
 /// A call with a transaction, without its function.
-pub(crate) struct Locked {
+pub(crate) struct Locked<D: Driver> {
     pub(crate) manager: LockManager,
     pub(crate) specs: CallSpecs,
     pub(crate) in_background: bool,
-    pub(crate) database: Database,
+    pub(crate) database: Database<D>,
 }
 
-impl Locked {
+impl<D: Driver> Locked<D> {
     pub(crate) async fn run<R>(
         self,
         plan: Plan<R>,
-        function: impl AsyncFnOnce(&mut PgConnection) -> R,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
     ) -> Result<R, LockError> {
         let first = match &self.specs {
             CallSpecs::One(spec) => Some(&**spec),

@@ -1,2 +1,73 @@
 -- lockruntime, migration 3: better bodies for functions of migrations 1 and 2.
 -- It locks no table, and older versions of the library work with it, so you can apply it beside a running service.
+
+-- ---- transaction
+
+-- As in migration 1, but it also works for a login that has set another role, and without the right to read pg_stat_activity.
+CREATE OR REPLACE FUNCTION lockruntime.evict(key_id bytea, only_idle boolean) RETURNS integer LANGUAGE plpgsql AS $$
+DECLARE
+    number bigint := lockruntime.gate(key_id);
+    own_role text := current_setting('role');
+    holder integer;
+    login oid;
+    ended integer;
+BEGIN
+    SELECT l.pid, a.usesysid INTO holder, login FROM pg_locks l, pg_stat_get_activity(l.pid) a
+    WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND l.pid IS NOT NULL
+      AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
+      AND (l.classid::bigint << 32 | l.objid::bigint) = number;
+    IF holder IS NULL THEN RETURN NULL; END IF;
+    -- a connection belongs to its login, and the role that a login has set may have no right over that login
+    IF NOT pg_has_role(login, 'USAGE') AND (pg_has_role(session_user, login, 'USAGE') OR NOT pg_has_role('pg_signal_backend', 'USAGE')) THEN
+        PERFORM set_config('role', 'none', true);
+    END IF;
+    SELECT CASE WHEN pg_terminate_backend(a.pid) THEN a.pid END INTO ended FROM pg_stat_get_activity(holder) a
+    -- ending this wait would show a commit that no synchronous replica has
+    WHERE a.wait_event IS DISTINCT FROM 'SyncRep' AND (NOT only_idle OR a.state LIKE 'idle%');
+    PERFORM set_config('role', own_role, true);
+    RETURN ended;
+END $$;
+
+-- As in migration 1, but it also fails if row-level security would make `finish` fail.
+CREATE OR REPLACE FUNCTION lockruntime.enter(
+    ids bytea[], tokens bigint[], this uuid, waited interval,
+    OUT outcome text, OUT place integer, OUT stored bytea, OUT kept_ms bigint
+) LANGUAGE plpgsql AS $$
+DECLARE
+    last_token bigint;
+    last_until timestamptz;
+    last_result bytea;
+    gated boolean;
+BEGIN
+    -- what would fail in `finish` fails here, before the function has run
+    IF current_setting('transaction_read_only') = 'on' THEN
+        RAISE 'the connection is read-only' USING ERRCODE = 'read_only_sql_transaction';
+    END IF;
+    IF NOT (has_table_privilege('lockruntime.commits'::regclass::oid, 'INSERT')
+            AND has_table_privilege('lockruntime.commits'::regclass::oid, 'UPDATE')
+            AND has_table_privilege('lockruntime.commits'::regclass::oid, 'DELETE')) THEN
+        RAISE 'permission denied for table commits' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    FOR i IN 1..cardinality(ids) LOOP
+        place := i;
+        gated := pg_try_advisory_xact_lock(lockruntime.gate(ids[i]));
+        IF gated AND (current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
+                      OR row_security_active('lockruntime.commits'::regclass::oid)) THEN
+            -- The snapshot is older than the gate, and a policy may hide the row. A write then fails. A read would not.
+            INSERT INTO lockruntime.commits AS c (id, key, token, expires) VALUES (ids[i], '', 0, '-infinity')
+            ON CONFLICT (id) DO UPDATE SET token = c.token RETURNING token, result_until, result INTO last_token, last_until, last_result;
+        ELSE
+            -- no write, so a function that first calls its bank doesn't hold back vacuum
+            SELECT token, result_until, result INTO last_token, last_until, last_result FROM lockruntime.commits WHERE id = ids[i];
+        END IF;
+        IF last_until > clock_timestamp() - waited THEN
+            outcome := 'done';
+            stored := last_result;
+            kept_ms := greatest(extract(epoch FROM last_until - clock_timestamp()) * 1000, 0);
+            RETURN;
+        END IF;
+        IF last_token > tokens[i] THEN outcome := 'fenced'; RETURN; END IF;
+        IF NOT gated THEN outcome := 'blocked'; RETURN; END IF;
+    END LOOP;
+    outcome := CASE WHEN set_config('lockruntime.attempt', this::text, true) IS NOT NULL THEN 'run' END;
+END $$;

@@ -6,6 +6,8 @@ use super::MIGRATIONS;
 
 /// A stricter level would take its snapshot before the turn.
 pub(crate) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+/// The same for a transaction that a driver has begun.
+pub(crate) const ISOLATION: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 /// How many migrations the [`script`] has applied in this transaction.
 pub(crate) const COUNT: &str = "SELECT current_setting('lockruntime.applied') AS reply";
 

@@ -176,7 +176,7 @@ impl OnceCall {
 
     /// The function has succeeded, now or earlier, and another storage has its result. The release clears the mark, and only stores a
     /// copy if there is one.
-    #[cfg(feature = "sqlx-0_9")]
+    #[cfg(feature = "transaction")]
     pub(crate) fn succeed_elsewhere(&self, copy: Option<StoredResult>, now: Moment) {
         if let Some(copy) = &copy {
             self.copied_until.get_or_init(|| now + copy.keep);

@@ -21,6 +21,7 @@ mod trace {
     //! Does nothing, for builds without this feature.
     pub(super) fn event(_: &super::Event<'_>) {}
     pub(crate) fn not_run(_: &crate::error::LockError) {}
+    pub(crate) fn advise(_: &str) {}
     pub(crate) fn started(_: &str, _: &str) {}
 }
 
@@ -30,7 +31,7 @@ use std::sync::Arc;
 pub use event::{Event, Subject};
 pub(crate) use observer::{Hook, Observer};
 pub(crate) use span::{CallSpan, in_current_span};
-pub(crate) use trace::{not_run, started};
+pub(crate) use trace::{advise, not_run, started};
 
 /// The template of a lock that was acquired without the attribute.
 pub(crate) const NO_TEMPLATE: &str = "(none)";

@@ -18,6 +18,11 @@ pub(crate) fn not_run(error: &LockError) {
     tracing::warn!(mode = %error.mode(), %error, "call didn't run, and can't return this error");
 }
 
+/// Logs a mistake in the set-up or the program, which no error can report.
+pub(crate) fn advise(advice: &str) {
+    tracing::warn!("{advice}");
+}
+
 /// Logs the storage of a new manager, and the prefix of its keys.
 pub(crate) fn started(storage: &str, prefix: &str) {
     let mut names = prefix.split(':').skip(1);

@@ -1,22 +1,28 @@
 //! One transaction under a held lock, from `BEGIN` until its outcome is known.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use sqlx::{Connection, PgConnection, Postgres, Transaction};
-
-use super::connection::{Borrowed, in_time, patience};
+use super::cleanup::{self, BRIEFLY, Fate, FateWatch};
+use super::connection::{Begun, Borrowed, in_time, reply_limit};
+use super::driver::{Driver, DriverError};
+use super::failure::{self, Step};
 use super::gate::GateWait;
+use super::settle::{Settled, settle};
 use super::shield::{self, Shield};
-use super::statements::{self, Entry, RowId, Statements, Verdict};
+use super::statements::{self, Entry, Record, Session, Statements};
 use super::turns::{self, Turns};
-use super::{Database, failure, sweep};
+use super::{Database, upkeep};
 use crate::acquisition::{Acquisition, CallSpec};
+use crate::call::nesting::CommitUnderWay;
 use crate::clock;
-use crate::error::{BackendError, BackendErrorKind, LockError, LossReason};
+use crate::error::{BackendError, LockError, LossReason};
 use crate::guard::HeldLock;
 use crate::options::Sharing;
-use crate::stored::StoredResult;
-use crate::telemetry::Event;
+use crate::stored::{OnceCall, StoredResult};
+
+/// How long a rollback may take before the cleanup takes over. The function may have left a statement that waits.
+const QUICK_ROLLBACK: Duration = Duration::from_secs(1);
 
 /// What the function's output asks for.
 pub(super) enum Ending {
@@ -30,195 +36,230 @@ pub(super) enum Ended<R> {
     Committed(R),
     /// As the function's output asked.
     RolledBack(R),
+    /// The output asked for a rollback, but the connection was gone. That may be why the function has failed.
+    Broken(R),
     /// With `once`: this result is stored.
     Found(StoredResult),
 }
 
-/// The reply to `COMMIT`, if it isn't a success.
-enum NotConfirmed {
-    RolledBack(BackendError),
-    InDoubt(BackendError),
+/// The server's last word on the function's connection.
+enum LastWord {
+    Committed,
+    /// `COMMIT` was sent, and has failed.
+    NotConfirmed(DriverError),
+    /// `COMMIT` wasn't sent: because the output asked for that, or because of this error.
+    NotSent(Option<DriverError>, Rollback),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rollback {
+    /// The connection is idle.
+    Done,
+    /// The writes are undone, but the connection isn't fit for the pool.
+    Spoilt,
+    /// The cleanup finds out, within this time.
+    Pending(Duration),
 }
 
 /// One transaction.
-pub(super) struct Attempt<'a> {
+pub(super) struct Attempt<'a, D: Driver> {
     pub(super) lock: &'a HeldLock,
-    pub(super) database: &'a Database,
+    pub(super) database: &'a Database<D>,
     pub(super) shield: &'a Shield,
-    pub(super) once: bool,
+    pub(super) once: Option<&'a OnceCall>,
 }
 
-impl Attempt<'_> {
+impl<D: Driver> Attempt<'_, D> {
     /// Runs `function` in a fenced transaction. `begin` is called right before it, and may refuse.
     pub(super) async fn run<R>(
         &self,
         begin: impl FnOnce() -> Result<(), LockError>,
-        function: impl AsyncFnOnce(&mut PgConnection) -> R,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
         ending: impl FnOnce(&R) -> Ending,
     ) -> Result<Ended<R>, LockError> {
-        self.check()?;
+        (self.lock.keys()).try_for_each(|key| check(&key.acquisition.spec))?;
         let transaction = Box::pin(self.transact(begin, function, ending));
-        self.shield.while_held(self.lock, transaction).await
-    }
-
-    fn check(&self) -> Result<(), LockError> {
-        let mut specs = self.lock.keys().map(|key| &key.acquisition.spec);
-        specs.try_for_each(check)
+        match self.shield.while_held(self.lock, transaction).await {
+            Ok(ended) => Ok(ended),
+            Err(error) => Err(self.shield.explain(error).await),
+        }
     }
 
     async fn transact<R>(
         &self,
         begin: impl FnOnce() -> Result<(), LockError>,
-        function: impl AsyncFnOnce(&mut PgConnection) -> R,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
         ending: impl FnOnce(&R) -> Ending,
     ) -> Result<Ended<R>, LockError> {
         let _turns = Turns::wait(self.lock).await;
-        let statements = Statements::new(self.lock);
+        let (pool, statements) = (&self.database.pool, Statements::new(self.lock));
         let mut gate = GateWait::new(self.lock, self.database);
-        let not_begun = |error| {
-            let step = "the transaction couldn't begin";
-            self.failed(failure::of(&self.database.pool, step, error))
-        };
         loop {
-            let connection = Borrowed::from(&self.database.pool).await;
-            let mut connection = connection.map_err(not_begun)?;
-            let mut tx = in_time(self.lock, connection.get().begin())
-                .await
-                .map_err(not_begun)?;
-            let waited = (self.once).then(|| clock::now().since(self.first().since));
-            let entry = in_time(self.lock, statements.enter(&mut tx, waited)).await;
-            if let Ok(Entry::Run) = entry {
-                begin()?;
-                let output = turns::inside(function(&mut tx)).await;
-                let Ending::Commit(result) = ending(&output) else {
-                    let is_idle = self.roll_back(tx).await;
-                    connection.give_back_if(is_idle);
-                    return Ok(Ended::RolledBack(output));
+            let borrowed = Borrowed::<D>::from(pool).await;
+            let mut borrowed = borrowed.map_err(|error| self.failed_at(Step::Connect, error))?;
+            let tx = in_time(self.reply_limit(), borrowed.begin()).await;
+            let mut tx = tx.map_err(|error| self.failed_at(Step::Enter, error))?;
+            let entry = self.enter(&statements, &mut tx).await;
+            if let Ok((Entry::Run, session)) = entry {
+                if let Err(refusal) = begin() {
+                    let is_idle = self.leave(tx).await;
+                    borrowed.give_back_if(is_idle);
+                    return Err(refusal);
+                }
+                let fate = self.watch(&statements, &session, &mut tx);
+                let output = turns::inside(function(D::tx(tx.open()))).await;
+                let last_word = match ending(&output) {
+                    Ending::RollBack => LastWord::NotSent(None, self.roll_back(tx).await),
+                    Ending::Commit(result) => {
+                        let record = statements.record(self.lock, &session, result);
+                        self.commit(&record, tx).await?
+                    }
                 };
-                let reply = self.commit(&statements, tx, result.as_ref()).await?;
-                let reply = self.after_commit(connection, reply);
-                return Ok(match self.outcome(&statements, reply).await? {
-                    None => Ended::Committed(output),
-                    Some(result) => Ended::Found(result),
-                });
+                // before settling, because the pool may have no other connection
+                borrowed.give_back_if(last_word.leaves_idle());
+                if let LastWord::Committed = last_word {
+                    upkeep::after_commit::<D>(pool, &session.server);
+                }
+                return self.conclude(&statements, last_word, fate, output).await;
             }
-            let is_idle = self.roll_back(tx).await;
-            connection.give_back_if(is_idle);
-            match entry {
+            // A read-only connection is closed, because its name may lead to the primary again. It stays in its transaction for that, or
+            // a pooler would keep its server.
+            let is_idle = match &entry {
+                Err(error) if error.code().is_empty() || error.code() == "25006" => {
+                    drop(tx);
+                    false
+                }
+                Ok(_) | Err(_) => self.leave(tx).await,
+            };
+            borrowed.give_back_if(is_idle);
+            match entry.map(|(entry, _)| entry) {
                 Ok(Entry::Done(result)) => return Ok(Ended::Found(result)),
                 Ok(Entry::Fenced(place)) => return Err(self.fenced(place)),
                 Ok(Entry::Blocked(place)) => gate.wait(place).await.map_err(|e| self.report(e))?,
                 // the snapshot missed a commit, and the function hasn't run yet
                 Err(error) if failure::is_conflict(&error) => gate.pause().await,
-                Err(error) => return Err(not_begun(error)),
+                Err(error) => {
+                    return Err(self.failed(failure::of::<D>(pool, Step::Enter, error).await));
+                }
                 Ok(Entry::Run) => unreachable!("the function has run"),
             }
         }
     }
 
-    /// Waits for the rollback, so that the next holder finds the gate free. After `false`, closing the connection rolls back.
-    async fn roll_back(&self, tx: Transaction<'_, Postgres>) -> bool {
-        let reply = clock::within(self.patience(), tx.rollback()).await;
-        matches!(reply, Some(Ok(())))
-    }
-
-    async fn commit(
+    async fn enter(
         &self,
         statements: &Statements,
-        mut tx: Transaction<'_, Postgres>,
-        result: Option<&StoredResult>,
-    ) -> Result<Result<(), NotConfirmed>, LockError> {
-        let pool = &self.database.pool;
+        tx: &mut Begun<'_, D>,
+    ) -> Result<(Entry, Session), DriverError> {
+        let waited = self.once.map(|_| clock::now().since(self.first().since));
+        let tag = tx.left.tag;
+        let (entry, session) =
+            in_time(self.reply_limit(), statements.enter(tx.open(), tag, waited)).await?;
+        tx.left.server.clone_from(&session.server);
+        upkeep::check_names(self.spec(), &session);
+        Ok((entry, session))
+    }
+
+    /// Ends a transaction whose function hasn't run. Returns whether the connection may go back to the pool.
+    async fn leave(&self, tx: Begun<'_, D>) -> bool {
+        in_time(self.reply_limit(), D::leave(tx.into_open()))
+            .await
+            .is_ok()
+    }
+
+    /// From here on, the cleanup asks whether the function has ended its transaction, however the call ends.
+    fn watch(
+        &self,
+        statements: &Statements,
+        session: &Session,
+        tx: &mut Begun<'_, D>,
+    ) -> FateWatch {
+        let blocker = self
+            .once
+            .map(|call| call.kept(call.text(None), clock::now()));
+        let fate = (tx.left)
+            .runs(blocker.map(|result| statements.record(self.lock, session, Some(result))));
+        self.shield
+            .begin(fate.clone(), Arc::clone(&self.lock.first().acquisition));
+        fate
+    }
+
+    /// Waits for the rollback, so that the next holder finds the gate free.
+    async fn roll_back(&self, mut tx: Begun<'_, D>) -> Rollback {
+        if clock::within(QUICK_ROLLBACK, cleanup::ask(tx.open())).await != Some(Fate::RolledBack) {
+            return Rollback::Pending(self.reply_limit());
+        }
+        tx.left.is_undone();
+        match in_time(self.reply_limit(), D::roll_back(tx.into_open())).await {
+            Ok(()) => Rollback::Done,
+            Err(_) => Rollback::Spoilt,
+        }
+    }
+
+    async fn commit(&self, record: &Record, mut tx: Begun<'_, D>) -> Result<LastWord, LockError> {
         // the function may have blocked its thread for longer than the lease
         shield::check(self.lock)?;
-        if let Err(error) = in_time(self.lock, statements.finish(&mut tx, self.lock, result)).await
-        {
-            // Outside a transaction, a pooler may send the parts of a statement to different servers, so that it fails in other ways.
-            let was_ended = failure::was_ended(&error)
-                || error.as_database_error().is_some()
-                    && (in_time(self.lock, statements::probe(&mut tx)).await).is_ok();
-            let step = "nothing was recorded";
-            return Err(match was_ended {
-                true => self.unknown(failure::of_ended(pool, step, error)),
-                false => self.failed(failure::of(pool, step, error).rolled_back()),
-            });
+        if let Err(error) = in_time(self.reply_limit(), record.finish(tx.open())).await {
+            let rollback = match error.code() {
+                "" => Rollback::Pending(BRIEFLY),
+                _ => self.roll_back(tx).await,
+            };
+            return Ok(LastWord::NotSent(Some(error), rollback));
         }
         shield::check(self.lock)?;
         self.shield.raise();
-        let step = "COMMIT wasn't confirmed";
-        Ok(match clock::within(self.patience(), tx.commit()).await {
-            Some(Ok(())) => Ok(()),
-            Some(Err(error)) if failure::is_refusal(&error) => Err(NotConfirmed::RolledBack(
-                failure::of(pool, "COMMIT was refused", error),
-            )),
-            Some(Err(error)) => Err(NotConfirmed::InDoubt(failure::of(pool, step, error))),
-            None => Err(NotConfirmed::InDoubt(failure::new(
-                pool,
-                BackendErrorKind::Timeout,
-                &format!("{step} within {:?}", self.patience()),
-            ))),
+        tx.left.commits();
+        let commits = in_time(self.reply_limit(), D::commit(tx.into_open()));
+        Ok(match CommitUnderWay::during(commits).await {
+            Ok(()) => LastWord::Committed,
+            Err(error) => LastWord::NotConfirmed(error),
         })
     }
 
-    /// Gives the connection back before settling, because the pool may have no other.
-    fn after_commit(
-        &self,
-        mut connection: Borrowed,
-        reply: Result<(), NotConfirmed>,
-    ) -> Result<(), NotConfirmed> {
-        reply?;
-        // with a savepoint that was never dropped, sqlx releases that savepoint instead of committing
-        if connection.get().is_in_transaction() {
-            let message =
-                "the function has leaked a savepoint; commit or drop what `tx.begin()` returns";
-            let error = failure::new(&self.database.pool, BackendErrorKind::Protocol, message);
-            return Err(NotConfirmed::RolledBack(error));
-        }
-        connection.give_back_if(true);
-        Ok(())
-    }
-
-    /// `None` if the transaction has committed. A result if that isn't known, but the function has succeeded in this or a later call.
-    async fn outcome(
+    async fn conclude<R>(
         &self,
         statements: &Statements,
-        reply: Result<(), NotConfirmed>,
-    ) -> Result<Option<StoredResult>, LockError> {
+        last_word: LastWord,
+        fate: FateWatch,
+        output: R,
+    ) -> Result<Ended<R>, LockError> {
         let pool = &self.database.pool;
-        let error = match reply {
-            Ok(()) => {
-                sweep::after_commit(pool);
-                return Ok(None);
+        let (cause, rollback) = match last_word {
+            LastWord::Committed => return Ok(Ended::Committed(output)),
+            LastWord::NotSent(cause, rollback) => (cause, rollback),
+            LastWord::NotConfirmed(error) if failure::is_refusal(&error) => {
+                return Err(
+                    self.failed(failure::new::<D>(pool, Step::RefusedCommit, error).rolled_back())
+                );
             }
-            Err(NotConfirmed::RolledBack(error)) => return Err(self.failed(error.rolled_back())),
-            Err(NotConfirmed::InDoubt(error)) => error,
+            LastWord::NotConfirmed(error) => {
+                let error = failure::new::<D>(pool, Step::Commit, error);
+                let settles = settle(self.lock, self.database, statements, self.once.is_some());
+                return match CommitUnderWay::during(settles).await {
+                    Settled::Committed => Ok(Ended::Committed(output)),
+                    Settled::Found(result) => Ok(Ended::Found(result)),
+                    Settled::RolledBack => Err(self.failed(error.rolled_back())),
+                    Settled::Unknown => {
+                        Err(self.report(failure::unknown(self.spec(), error, self.once.is_some())))
+                    }
+                };
+            }
         };
-        match clock::within(self.patience(), self.settle(statements)).await {
-            Some(Some(true)) => Ok(None),
-            Some(Some(false)) => Err(self.failed(error.rolled_back())),
-            Some(None) if self.once => {
-                let stored = statements::result(pool, RowId::of(&self.spec().record), false);
-                match clock::within(self.patience(), stored).await {
-                    Some(Ok(Some(result))) => Ok(Some(result)),
-                    Some(Ok(None) | Err(_)) | None => Err(self.unknown(error)),
-                }
-            }
-            Some(None) | None => Err(self.unknown(error)),
-        }
-    }
-
-    /// Whether the transaction has committed. `None` if later commits have overwritten the answer. Tries until it is dropped.
-    async fn settle(&self, statements: &Statements) -> Option<bool> {
-        let mut gate = GateWait::new(self.lock, self.database);
-        loop {
-            match statements.settle(&self.database.pool).await {
-                Ok(Verdict::Committed) => return Some(true),
-                Ok(Verdict::RolledBack) => return Some(false),
-                Ok(Verdict::Unknown) => return None,
-                Ok(Verdict::Blocked) => gate.wait_to_settle().await,
-                // the server may be restarting
-                Err(_) => gate.pause().await,
-            }
+        let fate = match rollback {
+            Rollback::Done | Rollback::Spoilt => Fate::RolledBack,
+            Rollback::Pending(limit) => fate.within(limit).await,
+        };
+        let was_missing = cause.as_ref().is_some_and(statements::lacks_savepoint);
+        match (fate, cause) {
+            (Fate::Ended, _) => Err(self.report(failure::ended(self.spec()))),
+            (Fate::Unknown, _) if was_missing => Err(self.report(failure::ended(self.spec()))),
+            (Fate::RolledBack, None) => Ok(Ended::RolledBack(output)),
+            (Fate::Unknown, None) => Ok(Ended::Broken(output)),
+            (_, Some(error)) => Err(self.failed(
+                failure::of::<D>(pool, Step::Finish, error)
+                    .await
+                    .rolled_back(),
+            )),
         }
     }
 
@@ -230,8 +271,8 @@ impl Attempt<'_> {
         &self.first().spec
     }
 
-    fn patience(&self) -> Duration {
-        patience(self.lock)
+    fn reply_limit(&self) -> Duration {
+        reply_limit(self.lock)
     }
 
     fn fenced(&self, place: usize) -> LockError {
@@ -239,28 +280,22 @@ impl Attempt<'_> {
         self.report(key.ended(LossReason::Fenced))
     }
 
+    fn failed_at(&self, step: Step, error: DriverError) -> LockError {
+        self.failed(failure::new::<D>(&self.database.pool, step, error))
+    }
+
     fn failed(&self, error: BackendError) -> LockError {
         self.report(self.spec().failed(error))
     }
 
-    fn unknown(&self, source: BackendError) -> LockError {
-        let (key, mode) = (self.spec().key.clone(), self.spec().mode);
-        let source = source.about(&key);
-        self.report(LockError::CommitUnknown {
-            key,
-            mode,
-            source,
-            once: self.once,
-        })
-    }
-
     fn report(&self, error: LockError) -> LockError {
-        let lock = self.first().subject();
-        (self.first()).emit(&Event::TransactionFailed {
-            lock,
-            error: &error,
-        });
-        error
+        failure::report(self.first(), error)
+    }
+}
+
+impl LastWord {
+    fn leaves_idle(&self) -> bool {
+        matches!(self, Self::Committed | Self::NotSent(_, Rollback::Done))
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use sqlx::PgConnection;
-
 use super::Database;
 use super::attempt::{Attempt, Ended, Ending};
+use super::driver::Driver;
 use super::shield::Shield;
+use crate::call::nesting;
 use crate::call::once::{self, Format};
 use crate::clock;
 use crate::error::LockError;
@@ -49,18 +49,21 @@ pub enum Plan<R> {
 
 impl<R> Plan<R> {
     /// Runs the transaction. A stored result is returned as [`LockError::AlreadyDone`], like one from the lock's storage.
-    pub(crate) async fn run(
+    pub(crate) async fn run<D: Driver>(
         self,
         lock: &HeldLock,
-        database: &Database,
+        database: &Database<D>,
         shield: &Shield,
-        function: impl AsyncFnOnce(&mut PgConnection) -> R,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
     ) -> Result<R, LockError> {
         let attempt = Attempt {
             lock,
             database,
             shield,
-            once: matches!(self, Self::Once(..)),
+            once: match &self {
+                Self::Once(call, _) => Some(call),
+                Self::Plain(_) => None,
+            },
         };
         let (mut begun, mut result) = (None, None);
         // only after `enter`, so that a committed result wins over the mark of an interrupted attempt
@@ -96,6 +99,12 @@ impl<R> Plan<R> {
             }
             Ok(Ended::RolledBack(output)) => {
                 begun.into_iter().for_each(once::Attempt::fail);
+                Ok(output)
+            }
+            // the server may have failed the function after it had called its bank, so the mark stays
+            Ok(Ended::Broken(output)) => {
+                begun.into_iter().for_each(once::Attempt::interrupt);
+                nesting::interrupted();
                 Ok(output)
             }
             Ok(Ended::Found(result)) => {

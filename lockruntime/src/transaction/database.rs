@@ -1,27 +1,41 @@
 //! A pool, and the settings of its transactions.
 
+use std::fmt;
 use std::sync::Arc;
 
-use sqlx::PgPool;
+use super::Driver;
 
-/// A pool with settings for its transactions. You only need it to change a setting: wherever it is accepted, a `PgPool` is too.
+/// A pool with settings for its transactions. You only need it to change a setting: wherever it is accepted, a pool is too.
 ///
 /// ```
-/// # fn example(pool: sqlx::PgPool) {
-/// let db = lockruntime::transaction::Database::new(pool).evict(false);
+/// use lockruntime::transaction::{AsDatabase, Driver};
+///
+/// # fn example<D: Driver>(pool: impl AsDatabase<D>) {
+/// let db = pool.database().evict(false);
 /// # }
 /// ```
-#[derive(Clone, Debug)]
-pub struct Database {
-    pub(super) pool: PgPool,
+pub struct Database<
+    #[cfg(feature = "sqlx-0_9")] D: Driver = super::drivers::Sqlx0_9,
+    #[cfg(not(feature = "sqlx-0_9"))] D: Driver,
+> {
+    pub(super) pool: D::Pool,
     pub(super) evicts: bool,
     pub(super) copies_results: bool,
 }
 
+#[cfg(feature = "sqlx-0_9")]
 impl Database {
-    /// This pool, with the default settings. Cheap, because clones of a pool share their connections.
+    /// This pool of sqlx 0.9, with the default settings. For a pool of any driver, call [`AsDatabase::database`].
     #[must_use]
-    pub fn new(pool: PgPool) -> Self {
+    pub fn new(pool: sqlx::PgPool) -> Self {
+        Self::with_pool(pool)
+    }
+}
+
+impl<D: Driver> Database<D> {
+    /// This pool, with the default settings. It is for a driver's implementation of [`AsDatabase`].
+    #[must_use]
+    pub fn with_pool(pool: D::Pool) -> Self {
         Self {
             pool,
             evicts: true,
@@ -29,8 +43,8 @@ impl Database {
         }
     }
 
-    /// Whether a holder ends the connection of an earlier holder whose transaction is still open. The default is `true`. The holder first
-    /// waits for a third of its lease, at most 10 s.
+    /// Whether a holder ends the connection of an earlier holder whose transaction is still open. The default is `true`. That transaction
+    /// first gets a third of the holder's lease, at most 10 s.
     ///
     /// With `false`, a paused process blocks its key until it wakes up or its connection ends. A call then waits as long as its `wait`
     /// allows. In reject and skip mode it counts as busy.
@@ -54,52 +68,69 @@ impl Database {
 
     /// The pool, for your other queries.
     #[must_use]
-    pub fn pool(&self) -> &PgPool {
+    pub fn pool(&self) -> &D::Pool {
         &self.pool
     }
 }
 
-/// The value of the argument `pool`: a `sqlx::PgPool` or a [`Database`], also behind a reference, an `Arc`, or actix-web's `Data`.
-#[diagnostic::on_unimplemented(
-    message = "`pool` must be a `PgPool` of sqlx 0.9, and this is a `{Self}`",
-    label = "not a pool",
-    note = "use a `PgPool` or a `lockruntime::transaction::Database`, a reference to one, or an `Arc` of one: `pool = self.db`"
-)]
-pub trait AsDatabase {
-    #[doc(hidden)]
-    fn database(&self) -> Database;
-}
-
-impl AsDatabase for PgPool {
-    fn database(&self) -> Database {
-        Database::new(self.clone())
+impl<D: Driver> Clone for Database<D> {
+    fn clone(&self) -> Self {
+        let pool = self.pool.clone();
+        Self { pool, ..*self }
     }
 }
 
-impl AsDatabase for Database {
-    fn database(&self) -> Database {
+impl<D: Driver> fmt::Debug for Database<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Database")
+            .field("address", &D::address(&self.pool))
+            .field("evicts", &self.evicts)
+            .field("copies_results", &self.copies_results)
+            .finish()
+    }
+}
+
+/// The value of the argument `pool`: the pool of a [`Driver`] or a [`Database`], also behind a reference, an `Arc`, or actix-web's `Data`.
+#[diagnostic::on_unimplemented(
+    message = "`pool` must be the pool of a driver that is enabled, and this is a `{Self}`",
+    label = "not such a pool",
+    note = "a `PgPool` of sqlx needs lockruntime's feature `sqlx-0_9` or `sqlx-0_8`, and a `Pool` of deadpool-postgres needs `deadpool-postgres-0_15`",
+    note = "a pool of diesel-async 0.10 needs the crate `lockruntime-diesel-async` with its feature `deadpool` or `bb8`, and the line `use lockruntime_diesel_async as _;`",
+    note = "a reference to a pool works too, and an `Arc` of one: `pool = self.db`"
+)]
+pub trait AsDatabase<
+    #[cfg(feature = "sqlx-0_9")] D: Driver = super::drivers::Sqlx0_9,
+    #[cfg(not(feature = "sqlx-0_9"))] D: Driver,
+>
+{
+    /// The pool with its settings. This is cheap, because clones of a pool share their connections.
+    fn database(&self) -> Database<D>;
+}
+
+impl<D: Driver> AsDatabase<D> for Database<D> {
+    fn database(&self) -> Self {
         self.clone()
     }
 }
 
 #[diagnostic::do_not_recommend]
-impl<D: AsDatabase + ?Sized> AsDatabase for &D {
-    fn database(&self) -> Database {
-        D::database(self)
+impl<D: Driver, P: AsDatabase<D> + ?Sized> AsDatabase<D> for &P {
+    fn database(&self) -> Database<D> {
+        P::database(self)
     }
 }
 
 #[diagnostic::do_not_recommend]
-impl<D: AsDatabase + ?Sized> AsDatabase for Arc<D> {
-    fn database(&self) -> Database {
-        D::database(self)
+impl<D: Driver, P: AsDatabase<D> + ?Sized> AsDatabase<D> for Arc<P> {
+    fn database(&self) -> Database<D> {
+        P::database(self)
     }
 }
 
 #[cfg(feature = "actix")]
 #[diagnostic::do_not_recommend]
-impl<D: AsDatabase + ?Sized> AsDatabase for actix_web::web::Data<D> {
-    fn database(&self) -> Database {
-        D::database(self)
+impl<D: Driver, P: AsDatabase<D> + ?Sized> AsDatabase<D> for actix_web::web::Data<P> {
+    fn database(&self) -> Database<D> {
+        P::database(self)
     }
 }

@@ -1,124 +1,175 @@
-//! Errors of sqlx as errors of this library, with what to do about them.
+//! Errors of a driver as errors of this library, with what to do about them.
 
-use sqlx::PgPool;
+use super::cleanup::BRIEFLY;
+use super::driver::{Cause, Driver, DriverError};
+use super::statements;
+use crate::acquisition::{Acquisition, CallSpec};
+use crate::clock;
+use crate::error::{BackendError, BackendErrorKind as Kind, LockError};
+use crate::schema::sqlstate::{ServerError, Task, identifier};
+use crate::telemetry::Event;
 
-use crate::error::{BackendError, BackendErrorKind as Kind};
+/// What has failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Connect,
+    Enter,
+    Evict,
+    Finish,
+    Commit,
+    RefusedCommit,
+    Migrate,
+    Result,
+}
 
-/// The error's SQLSTATE. Empty if it isn't from the server.
-pub(super) fn code(error: &sqlx::Error) -> String {
-    let code = error.as_database_error().and_then(|error| error.code());
-    code.unwrap_or_default().into_owned()
+impl Step {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Connect => "the pool has no connection",
+            Self::Enter => "the transaction couldn't begin",
+            Self::Evict => "an earlier holder's open transaction couldn't be ended",
+            Self::Finish => "nothing was recorded",
+            Self::Commit => "COMMIT wasn't confirmed",
+            Self::RefusedCommit => "COMMIT was refused",
+            Self::Migrate => "the schema wasn't migrated",
+            Self::Result => "the result wasn't reached",
+        }
+    }
+
+    /// Whether an error that the table of codes doesn't know may pass. Proxies send such codes for an outage.
+    fn may_pass(self, error: &ServerError<'_>) -> bool {
+        match self {
+            Self::Connect => true,
+            // the function's own triggers and constraints run here, and may raise any code
+            Self::Finish | Self::Commit | Self::RefusedCommit => {
+                matches!(error.class(), "55" | "XX")
+            }
+            Self::Enter | Self::Evict | Self::Migrate | Self::Result => !matches!(
+                error.class(),
+                "0A" | "22" | "23" | "25" | "2D" | "42" | "P0"
+            ),
+        }
+    }
 }
 
 /// A snapshot that is too old, or a deadlock. The server has rolled back, and another attempt may succeed.
-pub(super) fn is_conflict(error: &sqlx::Error) -> bool {
-    matches!(&*code(error), "40001" | "40P01")
+pub(super) fn is_conflict(error: &DriverError) -> bool {
+    matches!(error.code(), "40001" | "40P01")
 }
 
-/// Whether this reply to `COMMIT` shows that the server has rolled back. Class 23 has the deferred constraints.
-pub(super) fn is_refusal(error: &sqlx::Error) -> bool {
-    is_conflict(error) || code(error).starts_with("23")
+/// Whether this reply to `COMMIT` shows that nothing was committed. Class 23 has the deferred constraints.
+pub(super) fn is_refusal(error: &DriverError) -> bool {
+    is_conflict(error) || error.code().starts_with("23") || error.code() == "3B001"
 }
 
-/// Whether `finish` found that the function has run `COMMIT` or `ROLLBACK`.
-pub(super) fn was_ended(error: &sqlx::Error) -> bool {
-    code(error) == "2D000"
-}
-
-/// The error of a statement of this library. `step` says what failed.
-pub(super) fn of(pool: &PgPool, step: &str, error: sqlx::Error) -> BackendError {
-    let advice = match &*code(&error) {
-        "3F000" | "42P01" | "42883" => "the schema `lockruntime` is missing or too old: run `lockctl schema | psql -v ON_ERROR_STOP=1 \
-             \"$DATABASE_URL\"`, or call `lockruntime::transaction::migrate`"
-            .to_owned(),
-        "42501" => format!(
-            "as the schema's owner, run: GRANT USAGE ON SCHEMA lockruntime TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES \
-             IN SCHEMA lockruntime TO {role}; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA lockruntime TO {role};",
-            role = role(pool)
-        ),
-        "25P02" => "the function returned `Ok` after one of its statements had failed: return that error, or run the statement in a \
-             savepoint with `tx.begin()`"
-            .to_owned(),
-        "53200" => "each key takes one advisory lock: use fewer keys, or raise max_locks_per_transaction".to_owned(),
-        "25006" => "connect the pool to the primary".to_owned(),
-        _ => String::new(),
+/// Like [`new`], but asks the server for the role that lacks a right. The caller must hold no connection of the pool.
+pub(super) async fn of<D: Driver>(pool: &D::Pool, step: Step, error: DriverError) -> BackendError {
+    let role = match error.code() {
+        "42501" => clock::within(BRIEFLY, statements::role::<D>(pool)).await,
+        _ => None,
     };
-    advised(pool, step, error, &advice)
+    let role = role.and_then(Result::ok).flatten();
+    explained(D::address(pool), step, error, role.as_deref())
 }
 
-/// The error of a statement after the function has ended its transaction.
-pub(super) fn of_ended(pool: &PgPool, step: &str, error: sqlx::Error) -> BackendError {
-    let advice = "the function must not run COMMIT, ROLLBACK or RESET ALL: return `Ok` to commit, and `Err` to roll back";
-    advised(pool, step, error, advice)
+/// The error of a request of this library.
+pub(super) fn new<D: Driver>(pool: &D::Pool, step: Step, error: DriverError) -> BackendError {
+    explained(D::address(pool), step, error, None)
 }
 
-/// The error of an eviction.
-pub(super) fn of_eviction(pool: &PgPool, error: sqlx::Error) -> BackendError {
-    let step = "an earlier holder's open transaction couldn't be ended";
-    if code(&error) != "42501" {
-        return of(pool, step, error);
-    }
-    let advice = format!(
-        "use one role in all replicas, or run: GRANT pg_signal_backend TO {} (not enough if the other role is a superuser); to wait instead, use `Database::evict(false)`",
-        role(pool)
-    );
-    advised(pool, step, error, &advice)
-}
-
-/// The error of a migration.
-pub(super) fn of_migration(pool: &PgPool, error: sqlx::Error) -> BackendError {
-    let advice = match &*code(&error) {
-        "42501" => {
-            "as the database's owner, run `lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"`, and give this role SELECT on \
-             lockruntime.migrations"
+fn explained(
+    address: Option<String>,
+    step: Step,
+    error: DriverError,
+    role: Option<&str>,
+) -> BackendError {
+    let (kind, advice) = match &error.cause {
+        Cause::Client(kind) => (*kind, String::new()),
+        Cause::Server(code) => {
+            let message = &error.message;
+            judge(
+                step,
+                &ServerError { code, message },
+                role.unwrap_or("your pool's role"),
+            )
         }
-        _ => "",
     };
-    advised(pool, "the schema wasn't migrated", error, advice)
-}
-
-/// An error that sqlx hasn't reported.
-pub(super) fn new(pool: &PgPool, kind: Kind, message: &str) -> BackendError {
-    let options = pool.connect_options();
-    let (host, port) = (options.get_host(), options.get_port());
-    BackendError::new(kind, format!("PostgreSQL at {host}:{port}: {message}"))
-}
-
-fn advised(pool: &PgPool, step: &str, error: sqlx::Error, advice: &str) -> BackendError {
-    // sqlx would add a line number of the server's source code
-    let cause = (error.as_database_error())
-        .map_or_else(|| error.to_string(), |error| error.message().to_owned());
+    let at = address.map_or(String::new(), |address| format!(" at {address}"));
     let separator = if advice.is_empty() { "" } else { "; " };
-    let message = format!("{step}: {cause}{separator}{advice}");
-    new(pool, kind(&error), &message).with_source(error)
-}
-
-fn kind(error: &sqlx::Error) -> Kind {
-    if matches!(error, sqlx::Error::Io(_) | sqlx::Error::PoolClosed) {
-        return Kind::Unreachable;
-    } else if matches!(error, sqlx::Error::PoolTimedOut) {
-        return Kind::Timeout;
-    } else if matches!(error, sqlx::Error::Tls(_)) {
-        return Kind::Tls;
-    } else if is_conflict(error) {
-        return Kind::NotReady;
-    }
-    let code = code(error);
-    match (&*code, code.get(..2).unwrap_or_default()) {
-        ("42501", _) | (_, "28") => Kind::Permission,
-        ("3F000" | "42P01" | "42883", _) => Kind::Unsupported,
-        ("25006", _) => Kind::ReadOnly,
-        ("57014" | "55P03", _) => Kind::Timeout,
-        ("53200", _) => Kind::OutOfMemory,
-        ("57P03", _) | (_, "53" | "58") => Kind::NotReady,
-        // the server has ended the connection
-        ("25P03" | "25P04", _) | (_, "08" | "57") => Kind::Unreachable,
-        _ => Kind::Protocol,
+    let message = format!(
+        "PostgreSQL{at}: {}: {}{separator}{advice}",
+        step.text(),
+        error.message
+    );
+    let told = BackendError::new(kind, message);
+    match error.source {
+        Some(source) => told.with_source(source),
+        None => told,
     }
 }
 
-/// The pool's role, as an identifier of SQL.
-fn role(pool: &PgPool) -> String {
-    let options = pool.connect_options();
-    format!("\"{}\"", options.get_username().replace('"', "\"\""))
+fn judge(step: Step, error: &ServerError<'_>, role: &str) -> (Kind, String) {
+    let task = match step {
+        Step::Connect => Task::LogIn,
+        Step::Migrate => Task::Migrate,
+        Step::Enter
+        | Step::Evict
+        | Step::Finish
+        | Step::Commit
+        | Step::RefusedCommit
+        | Step::Result => Task::Use,
+    };
+    let unknown = if step.may_pass(error) {
+        Kind::NotReady
+    } else {
+        Kind::Protocol
+    };
+    let (kind, advice) = error
+        .meaning(task, role)
+        .unwrap_or((unknown, String::new()));
+    let advice = match (step, error.code) {
+        (Step::Finish, "25P02") => {
+            "the function returned `Ok` after one of its statements had failed: return that error, or run the statement in a savepoint".to_owned()
+        }
+        (Step::RefusedCommit, "3B001") => "the function has left a savepoint open; commit it or roll it back".to_owned(),
+        (Step::Evict, "42501") if !error.message.contains("lockruntime") => format!(
+            "use one role in all replicas, or run: GRANT pg_signal_backend TO {} (not enough if the other role is a superuser); to wait \
+             instead, use `Database::evict(false)`",
+            identifier(role)
+        ),
+        (_, "42501") if error.message.contains("row-level security") => {
+            "run: ALTER TABLE lockruntime.commits DISABLE ROW LEVEL SECURITY".to_owned()
+        }
+        _ => advice,
+    };
+    (kind, advice)
+}
+
+/// The error of a call that couldn't find out whether it has committed.
+pub(super) fn unknown(spec: &CallSpec, source: BackendError, once: bool) -> LockError {
+    let (key, mode) = (spec.key.clone(), spec.mode);
+    let source = source.about(&key);
+    LockError::CommitUnknown {
+        key,
+        mode,
+        source,
+        once,
+    }
+}
+
+/// The error of a call whose function has ended its transaction.
+pub(super) fn ended(spec: &CallSpec) -> LockError {
+    let message = "the function has ended its transaction, so some of its writes may have committed without the others; check them. A \
+                   function must not run COMMIT or ROLLBACK, and with sqlx it must not drop a `begin()` that hasn't returned";
+    unknown(spec, BackendError::new(Kind::Protocol, message), false)
+}
+
+/// Emits the event of a transaction that ends with this error.
+pub(super) fn report(acquisition: &Acquisition, error: LockError) -> LockError {
+    let lock = acquisition.subject();
+    acquisition.emit(&Event::TransactionFailed {
+        lock,
+        error: &error,
+    });
+    error
 }

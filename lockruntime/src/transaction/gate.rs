@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::connection::in_time;
+use super::Database;
+use super::connection::{in_time, reply_limit};
+use super::driver::Driver;
+use super::failure::{self, Step};
 use super::statements::{self, RowId};
-use super::{Database, failure};
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::error::LockError;
@@ -18,18 +20,29 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_mi
 const LONGEST_GRACE: Duration = Duration::from_secs(10);
 /// The longest time before a call that settles evicts. The idle transaction is most likely its own, which nobody will end.
 const GRACE_TO_SETTLE: Duration = Duration::from_secs(1);
+/// After this time, a call asks for how long earlier calls have waited for the same transaction.
+const BEFORE_ASKING: Duration = Duration::from_millis(50);
 
 /// One call's wait for its gates.
-pub(super) struct GateWait<'a> {
+pub(super) struct GateWait<'a, D: Driver> {
     lock: &'a HeldLock,
-    database: &'a Database,
+    database: &'a Database<D>,
     pauses: Backoff,
-    /// The place of the key that blocks the call, and since when it does, or when the call last evicted.
-    blocked: Option<(usize, Moment)>,
+    /// `None` before the first wait, and again after an eviction.
+    blocked: Option<Blocked>,
 }
 
-impl<'a> GateWait<'a> {
-    pub(super) fn new(lock: &'a HeldLock, database: &'a Database) -> Self {
+/// The wait for one gate.
+struct Blocked {
+    /// The place of its key in the lock.
+    place: usize,
+    since: Moment,
+    /// How long earlier calls have waited for the same transaction, in any process. `None` until the call has asked.
+    earlier: Option<Duration>,
+}
+
+impl<'a, D: Driver> GateWait<'a, D> {
+    pub(super) fn new(lock: &'a HeldLock, database: &'a Database<D>) -> Self {
         Self {
             lock,
             database,
@@ -45,11 +58,11 @@ impl<'a> GateWait<'a> {
     /// Waits until the next try to enter is due. `place` is that of the blocked key.
     pub(super) async fn wait(&mut self, place: usize) -> Result<(), LockError> {
         let key = self.lock.keys().nth(place).unwrap_or(self.lock.first());
-        if self.is_overdue(place, LONGEST_GRACE) {
-            match self.database.evicts {
-                true => self.evict(key, false).await?,
-                false => may_wait(key)?,
-            }
+        match (self.is_overdue(place, LONGEST_GRACE), self.database.evicts) {
+            (true, true) => self.evict(key, false).await?,
+            (true, false) => may_wait(key)?,
+            (false, true) => self.add_earlier_waits(key).await,
+            (false, false) => {}
         }
         self.pause().await;
         Ok(())
@@ -64,13 +77,36 @@ impl<'a> GateWait<'a> {
         self.pause().await;
     }
 
+    /// Calls with a short `max_hold` would otherwise all give up before one of them evicts.
+    async fn add_earlier_waits(&mut self, key: &KeyHold) {
+        let waited = |blocked: &Blocked| clock::now().since(blocked.since);
+        let Some(blocked) = (self.blocked.as_mut())
+            .filter(|it| it.earlier.is_none() && waited(it) >= BEFORE_ASKING)
+        else {
+            return;
+        };
+        let asks = statements::blocked_for::<D>(
+            &self.database.pool,
+            RowId::of(&key.acquisition.spec.record),
+        );
+        // without an answer, only the call's own time counts
+        let all = in_time(reply_limit(self.lock), asks)
+            .await
+            .unwrap_or_default();
+        blocked.earlier = Some(all.saturating_sub(waited(blocked)));
+    }
+
     /// After a third of the lease, an earlier holder that still runs has noticed its loss.
     fn is_overdue(&mut self, place: usize, longest: Duration) -> bool {
         let now = clock::now();
-        let same = self.blocked.filter(|(blocked, _)| *blocked == place);
-        let (_, since) = *self.blocked.insert(same.unwrap_or((place, now)));
+        let same = self.blocked.take().filter(|blocked| blocked.place == place);
+        let blocked = self.blocked.insert(same.unwrap_or(Blocked {
+            place,
+            since: now,
+            earlier: None,
+        }));
         let lease = self.lock.first().acquisition.spec.lease;
-        now.since(since) >= (lease / 3).min(longest)
+        now.since(blocked.since) + blocked.earlier.unwrap_or_default() >= (lease / 3).min(longest)
     }
 
     async fn evict(&mut self, key: &KeyHold, only_idle: bool) -> Result<(), LockError> {
@@ -81,10 +117,16 @@ impl<'a> GateWait<'a> {
             self.lock.extend(SHORTEST_LEASE).await?;
         }
         super::shield::check(self.lock)?;
-        let evicted = statements::evict(pool, RowId::of(&acquisition.spec.record), only_idle);
-        let evicted = in_time(self.lock, evicted).await;
-        let evicted = evicted.map_err(|error| failure::of_eviction(pool, error));
-        if let Some(process) = evicted.map_err(|error| acquisition.spec.failed(error))? {
+        let evicts = statements::evict::<D>(pool, RowId::of(&acquisition.spec.record), only_idle);
+        let evicted = match in_time(reply_limit(self.lock), evicts).await {
+            Ok(evicted) => evicted,
+            Err(error) => {
+                return Err(acquisition
+                    .spec
+                    .failed(failure::of::<D>(pool, Step::Evict, error).await));
+            }
+        };
+        if let Some(process) = evicted {
             let lock = acquisition.subject();
             acquisition.emit(&Event::TransactionEvicted { lock, process });
         }

@@ -1,8 +1,6 @@
 //! Transactions under a lock that is already held.
 
-use sqlx::PgConnection;
-
-use super::{AsDatabase, Plan, Shield};
+use super::{AsDatabase, Driver, Plan, Shield};
 use crate::error::LockError;
 use crate::guard::{HeldLock, LockGuard};
 
@@ -23,16 +21,16 @@ impl HeldLock {
     ///
     /// - [`LockError::Lost`] or [`LockError::HoldCapReached`] if the lock has ended, or a later holder has committed.
     /// - [`LockError::Backend`] or [`LockError::Permission`] if the transaction couldn't begin, or was rolled back.
-    /// - [`LockError::CommitUnknown`] if it may have committed.
+    /// - [`LockError::CommitUnknown`] if it may have committed, or `function` has ended it.
     /// - [`LockError::SelfDeadlock`] inside another transaction's function, and [`LockError::InvalidKey`] if the lock is shared.
     ///
     /// # Panics
     ///
     /// Outside of a tokio runtime with timers.
-    pub async fn transaction<T, E>(
+    pub async fn transaction_in<D: Driver, T, E>(
         &self,
-        pool: &impl AsDatabase,
-        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+        pool: &impl AsDatabase<D>,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
     ) -> Result<Result<T, E>, LockError> {
         let (database, shield) = (pool.database(), Shield::default());
         let plan = Plan::Plain(Result::is_ok);
@@ -42,29 +40,30 @@ impl HeldLock {
 }
 
 impl LockGuard {
-    /// Runs `function` in a transaction that this lock fences; see [`HeldLock::transaction`].
+    /// Runs `function` in a transaction that this lock fences; see [`HeldLock::transaction_in`].
     ///
-    /// ```no_run
+    #[cfg_attr(feature = "sqlx-0_9", doc = "```no_run")]
+    #[cfg_attr(not(feature = "sqlx-0_9"), doc = "```ignore")]
     /// # async fn example(locks: lockruntime::LockManager, db: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = locks.lock("account:7").acquire().await?;
     /// let withdraw = sqlx::query("UPDATE account SET balance = balance - 10 WHERE id = 7");
-    /// guard.transaction(&db, async |tx| withdraw.execute(tx).await).await??;
+    /// guard.transaction_in(&db, async |tx| withdraw.execute(tx).await).await??;
     /// guard.release().await?;
     /// # Ok(()) }
     /// ```
     ///
     /// # Cancel safety
     ///
-    /// As [`HeldLock::transaction`].
+    /// As [`HeldLock::transaction_in`].
     ///
     /// # Errors
     ///
-    /// As [`HeldLock::transaction`].
-    pub async fn transaction<T, E>(
+    /// As [`HeldLock::transaction_in`].
+    pub async fn transaction_in<D: Driver, T, E>(
         &self,
-        pool: &impl AsDatabase,
-        function: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+        pool: &impl AsDatabase<D>,
+        function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
     ) -> Result<Result<T, E>, LockError> {
-        self.held_lock().transaction(pool, function).await
+        self.held_lock().transaction_in(pool, function).await
     }
 }

@@ -1,9 +1,10 @@
 //! Applies the migrations.
 
-use sqlx::{Connection, PgPool, Row, raw_sql};
-
+use super::AsDatabase;
 use super::connection::Borrowed;
-use super::{AsDatabase, failure};
+use super::driver::{Connection, Driver, DriverError};
+use super::failure::{self, Step};
+use super::statements::unexpected;
 use crate::error::BackendError;
 use crate::schema::script;
 
@@ -12,9 +13,9 @@ use crate::schema::script;
 /// All replicas of a service can call this at the same time: they take turns. If the database has all that `transaction` needs,
 /// the pool's role only needs the right to read `lockruntime.migrations`. A role that may not apply the other migrations skips them.
 ///
-/// ```no_run
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let db = sqlx::PgPool::connect("postgres://localhost/payments").await?;
+/// ```
+/// # use lockruntime::transaction::{AsDatabase, Driver};
+/// # async fn example<D: Driver>(db: impl AsDatabase<D>) -> Result<(), Box<dyn std::error::Error>> {
 /// lockruntime::transaction::migrate(&db).await?;
 /// # Ok(()) }
 /// ```
@@ -26,25 +27,32 @@ use crate::schema::script;
 /// # Errors
 ///
 /// If the database can't be reached, or the role may not create the schema `lockruntime` and its tables.
-pub async fn migrate(pool: &impl AsDatabase) -> Result<usize, BackendError> {
+pub async fn migrate<D: Driver>(pool: &impl AsDatabase<D>) -> Result<usize, BackendError> {
     let pool = pool.database().pool;
-    let applied = apply(&pool).await;
-    applied.map_err(|error| failure::of_migration(&pool, error))
+    let failed = |step, error| failure::new::<D>(&pool, step, error);
+    let borrowed = Borrowed::<D>::from(&pool).await;
+    let borrowed = borrowed.map_err(|error| failed(Step::Connect, error))?;
+    apply(borrowed)
+        .await
+        .map_err(|error| failed(Step::Migrate, error))
 }
 
 /// The last migration that `transaction` needs.
 const NEEDED: u16 = 1;
 
-async fn apply(pool: &PgPool) -> sqlx::Result<usize> {
-    let mut connection = Borrowed::from(pool).await?;
-    let mut tx = connection.get().begin_with(script::BEGIN).await?;
-    let sql = sqlx::AssertSqlSafe(script::script(Some(NEEDED)));
-    raw_sql(sql).execute(&mut *tx).await?;
-    let count: String = raw_sql(script::COUNT)
-        .fetch_one(&mut *tx)
-        .await?
-        .try_get(0)?;
-    tx.commit().await?;
-    connection.give_back_if(true);
-    Ok(count.parse().unwrap_or_default())
+async fn apply<D: Driver>(mut borrowed: Borrowed<D>) -> Result<usize, DriverError> {
+    let mut tx = borrowed.begin().await?;
+    let before = format!(
+        "{}; {}; {}",
+        script::ISOLATION,
+        tx.left.tag.take(),
+        script::script(Some(NEEDED))
+    );
+    let count = Connection::fetch(tx.open(), &before, script::COUNT).await?;
+    tx.left.commits();
+    D::commit(tx.into_open()).await?;
+    borrowed.give_back_if(true);
+    count
+        .and_then(|count| count.parse().ok())
+        .ok_or_else(unexpected)
 }

@@ -1,28 +1,52 @@
-//! Lets a `COMMIT` that has begun go on after its lock has ended (invariant 5).
+//! What the end of its lock does to a transaction. A `COMMIT` that has begun goes on (invariant 5), and an earlier stop gets a true error.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 
+use super::cleanup::{BRIEFLY, Fate, FateWatch};
+use super::failure;
+use crate::acquisition::Acquisition;
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold};
 use crate::mutex::lock;
 
-/// Whether a transaction has begun its `COMMIT`.
-#[derive(Debug, Default)]
-pub(crate) struct Shield(AtomicBool);
+/// How far a transaction has come.
+#[derive(Default)]
+pub(crate) struct Shield {
+    /// Set when the function begins.
+    begun: OnceLock<(FateWatch, Arc<Acquisition>)>,
+    commits: AtomicBool,
+}
 
 impl Shield {
+    pub(super) fn begin(&self, fate: FateWatch, acquisition: Arc<Acquisition>) {
+        self.begun.get_or_init(|| (fate, acquisition));
+    }
+
     pub(super) fn raise(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.commits.store(true, Ordering::Relaxed);
     }
 
     fn is_raised(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.commits.load(Ordering::Relaxed)
+    }
+
+    /// The error of a transaction that has ended with `error`. If its function was stopped, it may have committed some writes by itself.
+    pub(super) async fn explain(&self, error: LockError) -> LockError {
+        if let (
+            LockError::Lost { .. } | LockError::HoldCapReached { .. },
+            Some((fate, acquisition)),
+        ) = (&error, self.begun.get())
+            && fate.clone().within(BRIEFLY).await == Fate::Ended
+        {
+            return failure::report(acquisition, failure::ended(&acquisition.spec));
+        }
+        error
     }
 
     pub(crate) fn keep<F>(&self, transaction: Pin<Box<F>>) -> Kept<'_, F> {
@@ -74,9 +98,21 @@ impl<T, F: Future<Output = Result<T, LockError>>> Kept<'_, F> {
     /// The outcome, after the locked call has ended with this error.
     pub(crate) async fn after(&self, error: LockError) -> Result<T, LockError> {
         let committing = lock(&self.transaction).take();
-        match committing {
-            Some(transaction) => transaction.await,
-            None => Err(error),
+        match (committing, error) {
+            (Some(transaction), _) => transaction.await,
+            // the time went into waiting for a gate or a connection, so nothing is half done
+            (None, LockError::HoldCapReached { key, mode, cap })
+                if self.shield.begun.get().is_none() =>
+            {
+                Err(LockError::WaitTimedOut {
+                    key,
+                    mode,
+                    waited: cap,
+                    rank: None,
+                    inner: false,
+                })
+            }
+            (None, error) => Err(self.shield.explain(error).await),
         }
     }
 }

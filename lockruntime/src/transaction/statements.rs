@@ -1,19 +1,35 @@
-//! The calls of the schema's functions.
+//! All SQL of a transaction.
 //!
 //! Keys and results are only sent as parameters, so they are neither parsed as SQL nor logged with it. All other statements consist of
-//! hashes and numbers. They are sent as simple queries, which take one round trip, and pass every pooler.
+//! hashes and numbers. They are sent as simple queries, which take one round trip, and pass every pooler. None of them needs migration 3.
 
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
 
-use super::connection::Borrowed;
+use super::connection::alone;
+use super::driver::{Connection, Driver, DriverError};
 use crate::clock::millis_up;
+use crate::error::BackendErrorKind;
 use crate::guard::HeldLock;
 use crate::identity;
 use crate::stored::StoredResult;
+
+/// The outer savepoint only exists in the library's transaction, and can be found there even after an error (invariant 8). Releasing the
+/// inner one makes a transaction writable again that the function has made read-only.
+const SAVEPOINTS: &str = "SAVEPOINT lockruntime; SAVEPOINT lockruntime_function";
+/// Undoes the function's writes. It fails if the function has ended its transaction.
+pub(super) const UNDO: &str = "ROLLBACK TO lockruntime";
+pub(super) const PING: &str = "SELECT";
+/// Makes the commit durable. A stronger setting, such as `remote_apply`, stays.
+const DURABLE: &str = "CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') THEN set_config('synchronous_commit', 'on', true) END";
+/// For upkeep, which shouldn't wait for the disk or a replica.
+const HASTY: &str = "SET LOCAL synchronous_commit = off";
+
+/// Whether the server says that there is no transaction, or that it has no such savepoint.
+pub(super) fn lacks_savepoint(error: &DriverError) -> bool {
+    matches!(error.code(), "25P01" | "3B001")
+}
 
 /// The primary key of a lock's row.
 #[derive(Clone, Copy)]
@@ -26,8 +42,55 @@ impl RowId {
     }
 
     fn sql(self) -> String {
-        format!("decode('{}', 'hex')", const_hex::encode(self.0))
+        bytes(&self.0)
     }
+}
+
+/// A random advisory lock that one transaction holds. It names that transaction's server process, even behind a pooler that reuses it.
+#[derive(Clone, Copy)]
+pub(super) struct Tag(u64);
+
+impl Tag {
+    pub(super) fn new() -> Self {
+        Self(identity::random() >> 1)
+    }
+
+    pub(super) fn take(self) -> String {
+        format!("SELECT pg_advisory_xact_lock_shared({})", self.0)
+    }
+
+    /// Begins a transaction of one request. Nobody cancels it, so it limits its own waits.
+    pub(super) fn begin_alone(self) -> String {
+        let take = self.take();
+        format!(
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '10s'; {take}"
+        )
+    }
+
+    /// Whether a statement of this transaction runs. With `cancels` it is cancelled, unless it waits for a replica.
+    pub(super) async fn is_busy(
+        self,
+        connection: &mut dyn Connection,
+        cancels: bool,
+    ) -> Result<bool, DriverError> {
+        let query = format!(
+            "SELECT (CASE WHEN {cancels} AND a.wait_event IS DISTINCT FROM 'SyncRep' THEN pg_cancel_backend(a.pid) ELSE true END \
+                     AND a.wait_event_type IS DISTINCT FROM 'Client')::text AS reply \
+             FROM pg_locks l, pg_stat_get_activity(l.pid) a WHERE {} AND a.state NOT LIKE 'idle%'",
+            is_held(&self.0.to_string())
+        );
+        // The login may see and cancel its own statements. A role that it works as may not.
+        let reply = connection.fetch("SET LOCAL ROLE NONE", &query).await?;
+        Ok(reply.is_some_and(|reply| reply == "true"))
+    }
+}
+
+/// The condition for the row `l` of `pg_locks` that holds this advisory lock.
+fn is_held(number: &str) -> String {
+    format!(
+        "l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND (l.classid::bigint << 32 | l.objid::bigint) = {number} \
+         AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())"
+    )
 }
 
 /// The reply to `enter`. A number is the place of a key in its lock.
@@ -36,6 +99,18 @@ pub(super) enum Entry {
     Done(StoredResult),
     Fenced(usize),
     Blocked(usize),
+}
+
+/// What `enter` has seen of its session.
+pub(super) struct Session {
+    /// The setting `role`, which the function may change.
+    role: String,
+    /// The database has all characters.
+    is_unicode: bool,
+    /// Where the function's tables are.
+    pub(super) schema: Option<String>,
+    /// The same for all connections to one database.
+    pub(super) server: String,
 }
 
 /// The reply to `settle`.
@@ -48,157 +123,262 @@ pub(super) enum Verdict {
 
 /// The statements of one transaction.
 pub(super) struct Statements {
-    ids: Vec<RowId>,
-    tokens: Vec<i64>,
+    ids: String,
+    tokens: String,
     attempt: String,
 }
 
 impl Statements {
     pub(super) fn new(lock: &HeldLock) -> Self {
         let records = lock.keys().map(|key| &key.acquisition.spec.record);
+        let ids: Vec<_> = records.map(|record| RowId::of(record).sql()).collect();
+        let tokens = lock.keys().map(|key| key.token.as_i64().to_string());
         Self {
-            ids: records.map(|record| RowId::of(record)).collect(),
-            tokens: lock.keys().map(|key| key.token.as_i64()).collect(),
+            ids: format!("ARRAY[{}]", ids.join(", ")),
+            tokens: format!("'{{{}}}'", Vec::from_iter(tokens).join(",")),
             attempt: format!("{:016x}{:016x}", identity::random(), identity::random()),
         }
-    }
-
-    /// The arguments with which `enter` and `settle` begin.
-    fn arguments(&self) -> String {
-        let ids: Vec<_> = self.ids.iter().map(|id| id.sql()).collect();
-        let (ids, tokens, attempt) = (ids.join(", "), &self.tokens, &self.attempt);
-        format!("ARRAY[{ids}], ARRAY{tokens:?}::bigint[], '{attempt}'")
     }
 
     /// `waited`: with `once`, the time since the call began.
     pub(super) async fn enter(
         &self,
-        connection: &mut PgConnection,
+        connection: &mut dyn Connection,
+        tag: Tag,
         waited: Option<Duration>,
-    ) -> sqlx::Result<Entry> {
-        let waited = waited.map_or("NULL".to_owned(), |time| format!("'{}'", interval(time)));
-        let sql = format!(
-            "SELECT outcome, place, encode(stored, 'hex'), kept_ms FROM lockruntime.enter({}, {waited})",
-            self.arguments()
+    ) -> Result<(Entry, Session), DriverError> {
+        let Self {
+            ids,
+            tokens,
+            attempt,
+        } = self;
+        let waited = waited.map_or("NULL".to_owned(), interval);
+        let query = format!(
+            "SELECT json_build_array(outcome, place - 1, encode(stored, 'hex'), kept_ms, current_setting('role'), getdatabaseencoding(), \
+                    current_schema(), current_database(), extract(epoch FROM pg_postmaster_start_time()))::text AS reply \
+             FROM lockruntime.enter({ids}, {tokens}, '{attempt}', {waited})"
         );
-        let reply = sqlx::raw_sql(AssertSqlSafe(sql));
-        let reply = reply.fetch_one(connection).await?;
-        let place = usize::try_from(reply.try_get::<i32, _>(1)? - 1).unwrap_or_default();
-        match reply.try_get(0)? {
-            "run" => Ok(Entry::Run),
-            "done" => Ok(Entry::Done(result_in(&reply, 2)?)),
-            "fenced" => Ok(Entry::Fenced(place)),
-            "blocked" => Ok(Entry::Blocked(place)),
-            other => Err(unexpected(other)),
+        let before = format!("{}; {SAVEPOINTS}", tag.take());
+        let reply = connection.fetch(&before, &query).await?.unwrap_or_default();
+        type Row<'a> = (
+            &'a str,
+            usize,
+            Option<&'a str>,
+            Option<u64>,
+            String,
+            &'a str,
+            Option<String>,
+            String,
+            f64,
+        );
+        let row: Row<'_> = serde_json::from_str(&reply).ok().ok_or_else(unexpected)?;
+        let (outcome, place, stored, kept, role, encoding, schema, database, started) = row;
+        let entry = match (outcome, stored.zip(kept)) {
+            ("run", _) => Entry::Run,
+            ("done", Some((stored, kept))) => Entry::Done(decoded(stored, kept)?),
+            ("fenced", _) => Entry::Fenced(place),
+            ("blocked", _) => Entry::Blocked(place),
+            _ => return Err(unexpected()),
+        };
+        let session = Session {
+            role,
+            is_unicode: matches!(encoding, "UTF8" | "SQL_ASCII"),
+            schema,
+            server: format!("{database} {started}"),
+        };
+        Ok((entry, session))
+    }
+
+    /// The rows for this commit.
+    pub(super) fn record(
+        &self,
+        lock: &HeldLock,
+        session: &Session,
+        result: Option<StoredResult>,
+    ) -> Record {
+        let Self {
+            ids,
+            tokens,
+            attempt,
+        } = self;
+        // The column is only for people, and a key has no control characters.
+        let names =
+            lock.keys().map(
+                |key| match (&key.acquisition.spec.record, session.is_unicode) {
+                    (record, true) => record.to_string(),
+                    (record, false) => record.escape_default().to_string(),
+                },
+            );
+        let role = match &*session.role {
+            "none" => "'none'".to_owned(),
+            role => format!("convert_from({}, 'UTF8')", bytes(role.as_bytes())),
+        };
+        let keep = (result.as_ref()).map_or("NULL".to_owned(), |result| interval(result.keep));
+        Record {
+            // The function may have reset all settings, or changed to a role without rights here.
+            prepare: format!(
+                "SELECT set_config('lockruntime.attempt', '{attempt}'::uuid::text, true), \
+                        set_config('lockruntime.role', current_setting('role'), true), \
+                        set_config('role', {role}, true), {DURABLE}"
+            ),
+            // Deferred triggers run as the function's role.
+            finish: format!(
+                "SELECT lockruntime.finish({ids}, string_to_array(convert_from($1, 'UTF8'), chr(10)), {tokens}, '{attempt}', \
+                        nullif($2, ''), {keep}) IS NULL, set_config('role', current_setting('lockruntime.role'), true)"
+            ),
+            names: Vec::from_iter(names).join("\n"),
+            result,
         }
     }
 
-    pub(super) async fn finish(
-        &self,
-        connection: &mut PgConnection,
-        lock: &HeldLock,
-        result: Option<&StoredResult>,
-    ) -> sqlx::Result<()> {
-        let ids: Vec<_> = self.ids.iter().map(|id| &id.0[..]).collect();
-        let keys = lock.keys().map(|key| &*key.acquisition.spec.record);
-        let keys: Vec<_> = keys.collect();
-        sqlx::query("SELECT lockruntime.finish($1, $2, $3, $4::uuid, $5, $6::interval)")
-            .bind(ids)
-            .bind(keys)
-            .bind(&self.tokens)
-            .bind(&self.attempt)
-            .bind(result.map(|result| &*result.text))
-            .bind(result.map(|result| interval(result.keep)))
-            // behind a pooler, the next transaction may get a server that lacks a named statement, or has another one of this name
-            .persistent(false)
-            .execute(connection)
-            .await?;
-        Ok(())
-    }
-
-    pub(super) async fn settle(&self, pool: &PgPool) -> sqlx::Result<Verdict> {
-        let sql = format!("SELECT lockruntime.settle({})", self.arguments());
-        match one(pool, &sql).await?.try_get(0)? {
-            "committed" => Ok(Verdict::Committed),
-            "rolled back" => Ok(Verdict::RolledBack),
-            "unknown" => Ok(Verdict::Unknown),
-            "blocked" => Ok(Verdict::Blocked),
-            other => Err(unexpected(other)),
+    pub(super) async fn settle<D: Driver>(&self, pool: &D::Pool) -> Result<Verdict, DriverError> {
+        let Self {
+            ids,
+            tokens,
+            attempt,
+        } = self;
+        let query = format!("SELECT lockruntime.settle({ids}, {tokens}, '{attempt}') AS reply");
+        match alone::<D>(pool, "", &query).await?.as_deref() {
+            Some("committed") => Ok(Verdict::Committed),
+            Some("rolled back") => Ok(Verdict::RolledBack),
+            Some("unknown") => Ok(Verdict::Unknown),
+            Some("blocked") => Ok(Verdict::Blocked),
+            _ => Err(unexpected()),
         }
     }
 }
 
-/// After a statement has failed, this only succeeds outside a transaction.
-pub(super) async fn probe(connection: &mut PgConnection) -> sqlx::Result<()> {
-    sqlx::raw_sql("SELECT 1").execute(connection).await?;
-    Ok(())
+/// The statements that write a commit's tokens and its result.
+pub(super) struct Record {
+    prepare: String,
+    finish: String,
+    names: String,
+    result: Option<StoredResult>,
+}
+
+impl Record {
+    /// Writes the rows in the function's transaction. This fails if the function has ended it.
+    pub(super) async fn finish(&self, connection: &mut dyn Connection) -> Result<(), DriverError> {
+        self.write(connection, "RELEASE lockruntime_function").await
+    }
+
+    /// Rolls back whatever is open, and commits only the rows.
+    pub(super) async fn commit_alone(
+        &self,
+        connection: &mut dyn Connection,
+    ) -> Result<(), DriverError> {
+        let begin = "ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";
+        self.write(connection, begin).await?;
+        connection.run("COMMIT").await
+    }
+
+    async fn write(&self, connection: &mut dyn Connection, first: &str) -> Result<(), DriverError> {
+        let before = format!("{first}; {}", self.prepare);
+        let result = self.result.as_ref().map_or(&[][..], |result| &result.text);
+        (connection.execute(&before, &self.finish, [self.names.as_bytes(), result])).await
+    }
+}
+
+/// For how long the transaction that has this gate has been blocking others. The first call that asks notes the time in a row of its own.
+pub(super) async fn blocked_for<D: Driver>(
+    pool: &D::Pool,
+    id: RowId,
+) -> Result<Duration, DriverError> {
+    let id = id.sql();
+    let query = format!(
+        "INSERT INTO lockruntime.commits (id, key, token, expires) \
+         SELECT sha256({id} || convert_to(l.pid || ' ' || l.virtualtransaction, 'UTF8')), 'an open transaction has blocked a key', 0, \
+                now() + interval '1 hour' \
+         FROM pg_locks l WHERE {} AND l.pid IS NOT NULL LIMIT 1 ON CONFLICT (id) DO UPDATE SET token = 0 \
+         RETURNING (extract(epoch FROM now() + interval '1 hour' - expires) * 1000)::bigint::text AS reply",
+        is_held(&format!("lockruntime.gate({id})"))
+    );
+    let millis = number(alone::<D>(pool, HASTY, &query).await?);
+    Ok(Duration::from_millis(millis.unwrap_or_default()))
 }
 
 /// Ends the connection that has the gate, and returns the id of its server process.
-pub(super) async fn evict(pool: &PgPool, id: RowId, only_idle: bool) -> sqlx::Result<Option<i32>> {
-    let sql = format!("SELECT lockruntime.evict({}, {only_idle})", id.sql());
-    one(pool, &sql).await?.try_get(0)
+pub(super) async fn evict<D: Driver>(
+    pool: &D::Pool,
+    id: RowId,
+    only_idle: bool,
+) -> Result<Option<i32>, DriverError> {
+    let query = format!(
+        "SELECT lockruntime.evict({}, {only_idle})::text AS reply",
+        id.sql()
+    );
+    Ok(number(alone::<D>(pool, "", &query).await?))
 }
 
-pub(super) async fn sweep(pool: &PgPool, most: i32) -> sqlx::Result<i32> {
-    let sql = format!("SELECT lockruntime.sweep_commits({most})");
-    one(pool, &sql).await?.try_get(0)
+pub(super) async fn sweep<D: Driver>(
+    pool: &D::Pool,
+    most: i32,
+) -> Result<Option<i32>, DriverError> {
+    let query = format!("SELECT lockruntime.sweep_commits({most})::text AS reply");
+    Ok(number(alone::<D>(pool, HASTY, &query).await?))
+}
+
+/// The number of the database's latest migration.
+pub(super) async fn latest_migration<D: Driver>(
+    pool: &D::Pool,
+) -> Result<Option<u16>, DriverError> {
+    let query = "SELECT max(number)::text AS reply FROM lockruntime.migrations";
+    Ok(number(alone::<D>(pool, "", query).await?))
+}
+
+/// The role whose rights count.
+pub(super) async fn role<D: Driver>(pool: &D::Pool) -> Result<Option<String>, DriverError> {
+    alone::<D>(pool, "", "SELECT current_user::text AS reply").await
 }
 
 /// The stored result. With `forget` it is deleted. The row stays, because it still fences old holders.
-pub(super) async fn result(
-    pool: &PgPool,
+pub(super) async fn result<D: Driver>(
+    pool: &D::Pool,
     id: RowId,
     forget: bool,
-) -> sqlx::Result<Option<StoredResult>> {
+) -> Result<Option<StoredResult>, DriverError> {
     let found = format!(
-        "SELECT encode(result, 'hex'), (extract(epoch FROM result_until - now()) * 1000)::bigint \
-         FROM lockruntime.commits WHERE id = {} AND result_until > now()",
+        "SELECT id, CASE WHEN result_until > now() \
+                THEN encode(result, 'hex') || ' ' || (extract(epoch FROM result_until - now()) * 1000)::bigint END AS reply \
+         FROM lockruntime.commits WHERE id = {} AND result_until IS NOT NULL",
         id.sql()
     );
-    let sql = match forget {
+    let query = match forget {
         true => format!(
-            "{found} FOR UPDATE; UPDATE lockruntime.commits SET result = NULL, result_until = NULL \
-             WHERE id = {} AND result_until IS NOT NULL",
-            id.sql()
+            "UPDATE lockruntime.commits c SET result = NULL, result_until = NULL FROM ({found} FOR UPDATE) found WHERE c.id = found.id \
+             RETURNING reply"
         ),
-        false => found,
+        false => format!("SELECT reply FROM ({found}) found"),
     };
-    let row = alone(pool, &sql).await?;
-    row.map(|row| result_in(&row, 0)).transpose()
+    let Some(reply) = alone::<D>(pool, &format!("SELECT {DURABLE}"), &query).await? else {
+        return Ok(None);
+    };
+    let (text, kept) = reply.split_once(' ').ok_or_else(unexpected)?;
+    decoded(text, kept.parse().unwrap_or_default()).map(Some)
 }
 
-async fn one(pool: &PgPool, sql: &str) -> sqlx::Result<PgRow> {
-    alone(pool, sql).await?.ok_or(sqlx::Error::RowNotFound)
+/// A result in hexadecimal digits, which is kept for this many milliseconds.
+fn decoded(text: &str, millis: u64) -> Result<StoredResult, DriverError> {
+    let text = const_hex::decode(text).ok().ok_or_else(unexpected)?;
+    Ok(StoredResult::new(&text, Duration::from_millis(millis)))
 }
 
-/// Runs `sql` in a transaction of its own, which begins and ends within one request (invariant 7). Returns the first row.
-async fn alone(pool: &PgPool, sql: &str) -> sqlx::Result<Option<PgRow>> {
-    let sql = format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {sql}");
-    let mut connection = Borrowed::from(pool).await?;
-    let rows = sqlx::raw_sql(AssertSqlSafe(sql));
-    let rows = rows.fetch_all(connection.get()).await?;
-    connection.give_back_if(true);
-    Ok(rows.into_iter().next())
+fn number<T: std::str::FromStr>(reply: Option<String>) -> Option<T> {
+    reply?.parse().ok()
 }
 
-/// Reads two columns: a result in hexadecimal digits, and for how many milliseconds it is kept.
-fn result_in(row: &PgRow, column: usize) -> sqlx::Result<StoredResult> {
-    let text = const_hex::decode(row.try_get::<&str, _>(column)?);
-    let text = text.map_err(|error| sqlx::Error::Decode(error.to_string().into()))?;
-    let keep = u64::try_from(row.try_get::<i64, _>(column + 1)?).unwrap_or_default();
-    Ok(StoredResult {
-        text: text.into(),
-        keep: Duration::from_millis(keep),
-    })
+/// Without a backslash, whose meaning depends on `standard_conforming_strings`.
+fn bytes(bytes: &[u8]) -> String {
+    format!("decode('{}', 'hex')", const_hex::encode(bytes))
 }
 
 fn interval(time: Duration) -> String {
     // PostgreSQL before 15 refuses more than 2^31 of one unit
     let millis = millis_up(time);
-    format!("{}.{:03} seconds", millis / 1_000, millis % 1_000)
+    format!("'{}.{:03} seconds'", millis / 1_000, millis % 1_000)
 }
 
-fn unexpected(reply: &str) -> sqlx::Error {
-    sqlx::Error::Protocol(format!("a function of lockruntime replied {reply:?}"))
+pub(super) fn unexpected() -> DriverError {
+    let message = "a function of the schema `lockruntime` has an unexpected reply";
+    DriverError::of_client(BackendErrorKind::Protocol, message)
 }

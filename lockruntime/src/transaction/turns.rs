@@ -11,6 +11,7 @@ use tokio::task;
 use crate::guard::HeldLock;
 use crate::mutex::lock;
 use crate::token::OwnerToken;
+use crate::{clock, telemetry};
 
 type Turn = Arc<tokio::sync::Mutex<()>>;
 
@@ -40,7 +41,19 @@ impl Turns {
         };
         for owner in owners {
             let turn = Arc::clone(lock(&TURNS).entry(owner).or_default());
-            turns.taken.push(turn.lock_owned().await);
+            let mut waits = pin!(turn.lock_owned());
+            let spec = &held.first().acquisition.spec;
+            turns.taken.push(match clock::within(spec.lease, &mut waits).await {
+                Some(turn) => turn,
+                None => {
+                    telemetry::advise(&format!(
+                        "a transaction of the lock {:?} has waited a whole lease for another one of the same holder. If that one awaits \
+                         this one, in a task that it has spawned, neither ever ends: pass `tx` down instead",
+                        spec.key.logged().to_string()
+                    ));
+                    waits.await
+                }
+            });
         }
         turns
     }

@@ -22,7 +22,7 @@ fn caller() -> Option<Arc<ChainEntry>> {
 }
 
 /// That function, and those around it.
-fn callers() -> impl Iterator<Item = Arc<ChainEntry>> {
+pub(super) fn callers() -> impl Iterator<Item = Arc<ChainEntry>> {
     std::iter::successors(caller(), |entry| entry.outer.clone())
 }
 

@@ -24,6 +24,7 @@
 //! A nested call can be dropped at any point, because it has nothing in the storage: [`WaitingCall`](turns::WaitingCall) removes its wait, and
 //! [`NestedPermit`] ends its turn.
 
+mod aftermath;
 mod callers;
 mod turns;
 
@@ -43,6 +44,8 @@ use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, Sharing};
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
+use aftermath::Aftermath;
+pub(crate) use aftermath::{CommitUnderWay, release_after};
 pub(crate) use callers::{as_part, failed, interrupted, is_inner};
 pub(crate) use turns::NestedPermit;
 use turns::{TurnGuard, Turns};
@@ -75,6 +78,7 @@ pub(crate) struct ChainEntry {
     permit: Option<u64>,
     /// On a worker of rayon, the address of the function's waker while it is polled (invariant 4). Else 0.
     waker: AtomicUsize,
+    aftermath: Aftermath,
 }
 
 /// One key of a function that starts.
@@ -103,6 +107,7 @@ impl ChainEntry {
             turns: OnceLock::new(),
             permit: new.permit,
             waker: AtomicUsize::new(0),
+            aftermath: Aftermath::default(),
         };
         let mut keys = keys.into_iter();
         let mut first = entry(keys.next()?);

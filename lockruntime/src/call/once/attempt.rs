@@ -71,13 +71,13 @@ impl Attempt {
     }
 
     /// The function has succeeded, and its call knows that already.
-    #[cfg(feature = "sqlx-0_9")]
+    #[cfg(feature = "transaction")]
     pub(crate) fn end(mut self) {
         self.acquisition = None;
     }
 
     /// The function wasn't dropped by its caller, but its work may be half done.
-    #[cfg(feature = "sqlx-0_9")]
+    #[cfg(feature = "transaction")]
     pub(crate) fn interrupt(mut self) {
         self.report(false);
     }

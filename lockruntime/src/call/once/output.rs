@@ -62,7 +62,7 @@ pub struct Format<R> {
     pub(crate) read: fn(&[u8]) -> serde_json::Result<R>,
     /// Whether an output that isn't stored still tells its client of a success, as a stream of events does.
     #[cfg_attr(
-        not(feature = "sqlx-0_9"),
+        not(feature = "transaction"),
         expect(dead_code, reason = "only a transaction asks")
     )]
     pub(crate) succeeds: fn(&R) -> bool,

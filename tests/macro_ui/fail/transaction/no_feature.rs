@@ -1,4 +1,4 @@
-//! This package doesn't enable the feature `sqlx-0_9`.
+//! This package doesn't enable a driver.
 
 use lockruntime::{LockError, distributed_lock};
 

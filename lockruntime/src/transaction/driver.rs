@@ -1,0 +1,147 @@
+//! What `transaction` needs of a client library.
+
+use std::error::Error;
+use std::pin::Pin;
+
+use crate::error::BackendErrorKind;
+
+/// The reply to a request of a [`Driver`].
+pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, DriverError>> + Send + 'a>>;
+
+/// A kind of pool of connections to PostgreSQL. Implement this for a marker type, and [`AsDatabase<Marker>`](super::AsDatabase) for the
+/// pool. The crate `lockruntime-diesel-async` does that with nothing but this module's public items.
+///
+/// # Contract
+///
+/// 1. **All connections lead to one database, with one login.** That includes those of [`connect`](Self::connect).
+/// 2. **Requests run in their order, and once.** Never repeat one, and never move to another connection.
+/// 3. **Any future can be dropped.** Its request may still run, and the next request waits behind it. That next request may fail with the
+///    dropped one's error, but it must not take the dropped one's success for its own.
+/// 4. **Nothing stays in the session.** Behind a pooler, the next transaction has another one. So a named statement must be closed
+///    within its transaction.
+/// 5. **An error of the server has its SQLSTATE**, see [`DriverError::of_server`]. No other error has one.
+///
+/// The library sets the time limits. A method that is added to this trait will have a default.
+pub trait Driver: Sized + 'static {
+    /// The pool. Its clones share their connections.
+    type Pool: Clone + Send + Sync + 'static;
+    /// A connection with its place in the pool. Dropping it returns it to the pool.
+    type Pooled: Connection + 'static;
+    /// The client library's own transaction, inside which it makes savepoints.
+    type Open<'c>: Connection;
+    /// The function of a transaction gets a `&mut` of this.
+    type Tx<'c>: Send;
+
+    /// The server's address for errors, if the pool tells it. Never a password.
+    fn address(_pool: &Self::Pool) -> Option<String> {
+        None
+    }
+
+    /// Waits for a connection of the pool.
+    fn acquire(pool: &Self::Pool) -> Reply<'_, Self::Pooled>;
+
+    /// Opens a connection that needs no place in the pool. Dropping it closes it.
+    fn connect(pool: &Self::Pool) -> Reply<'_, Box<dyn Connection>>;
+
+    /// Closes the connection and frees its place, without waiting for the server.
+    fn close(pooled: Self::Pooled);
+
+    /// Sends `BEGIN`, with the connection's default isolation level.
+    fn begin(pooled: &mut Self::Pooled) -> Reply<'_, Self::Open<'_>>;
+
+    /// What the function gets.
+    fn tx<'a, 'c>(open: &'a mut Self::Open<'c>) -> &'a mut Self::Tx<'c>;
+
+    /// Sends `COMMIT`. If the function has left a savepoint open, the client library may release that instead: this fails, as it must.
+    fn commit<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()>;
+
+    /// Sends `ROLLBACK`. After a success, the connection must be fit for the pool.
+    fn roll_back<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()>;
+
+    /// Like [`roll_back`](Self::roll_back), for a transaction in which no function has run. This needn't wait for the reply, if the
+    /// `ROLLBACK` is sent when the connection returns to the pool.
+    fn leave<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()> {
+        Self::roll_back(open)
+    }
+
+    /// Lets go of the transaction **without sending anything**, because the library still has to ask whether it is open. The connection is
+    /// closed afterwards.
+    fn abandon(open: Self::Open<'_>) {
+        std::mem::forget(open);
+    }
+}
+
+/// A connection of a [`Driver`], whose contract applies. All SQL is ASCII, and has no value of a user.
+pub trait Connection: Send {
+    /// Runs statements as one simple query.
+    fn run<'a>(&'a mut self, statements: &'a str) -> Reply<'a, ()>;
+
+    /// Runs the statements `before`, and then `query`, which returns at most one row with one column of text, named `reply`. `None`
+    /// without a row, and for `NULL`.
+    ///
+    /// Outside a transaction, both together must be one transaction. Send them as one simple query if that returns rows.
+    fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>>;
+
+    /// Runs the statements `before`, and then `statement`, whose parameters `$1` and `$2` are of the type `bytea`. Both may be sent at
+    /// once. If both fail, this returns the first error.
+    fn execute<'a>(
+        &'a mut self,
+        before: &'a str,
+        statement: &'a str,
+        parameters: [&'a [u8]; 2],
+    ) -> Reply<'a, ()>;
+}
+
+/// Why a request of a [`Driver`] has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct DriverError {
+    pub(super) cause: Cause,
+    pub(super) message: String,
+    pub(super) source: Option<Box<dyn Error + Send + Sync>>,
+}
+
+#[derive(Debug)]
+pub(super) enum Cause {
+    /// With this SQLSTATE.
+    Server(String),
+    Client(BackendErrorKind),
+}
+
+impl DriverError {
+    /// An error that the server or a pooler has sent, with its SQLSTATE and its message.
+    #[must_use]
+    pub fn of_server(code: impl Into<String>, message: impl Into<String>) -> Self {
+        Self {
+            cause: Cause::Server(code.into()),
+            message: message.into(),
+            source: None,
+        }
+    }
+
+    /// Any other error: a broken connection is [`Unreachable`](BackendErrorKind::Unreachable), and a pool without a free place is
+    /// [`Timeout`](BackendErrorKind::Timeout).
+    #[must_use]
+    pub fn of_client(kind: BackendErrorKind, message: impl Into<String>) -> Self {
+        Self {
+            cause: Cause::Client(kind),
+            message: message.into(),
+            source: None,
+        }
+    }
+
+    /// Adds the client library's own error. It becomes the source of the [`BackendError`](crate::BackendError).
+    #[must_use]
+    pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+        self.source = Some(source.into());
+        self
+    }
+
+    /// The SQLSTATE. Empty if the error isn't from the server.
+    pub(super) fn code(&self) -> &str {
+        match &self.cause {
+            Cause::Server(code) => code,
+            Cause::Client(_) => "",
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! tokio-postgres with deadpool-postgres.
+
+use std::error::Error as _;
+use std::sync::{Arc, OnceLock};
+
+use deadpool::managed::Manager as _;
+use deadpool_postgres::tokio_postgres::types::Type;
+use deadpool_postgres::tokio_postgres::{Client, Error, SimpleQueryMessage};
+use deadpool_postgres::{ClientWrapper, Object, Pool, PoolError, StatementCache, Transaction};
+use futures_util::future::join;
+
+use crate::error::BackendErrorKind as Kind;
+use crate::transaction::{AsDatabase, Connection, Database, Driver, DriverError, Reply};
+
+/// The driver of a `Pool` of deadpool-postgres 0.15. `tx` is a `&mut deadpool_postgres::Transaction<'_>`. It isn't a client, on which a
+/// helper's `transaction()` would commit the outer transaction.
+#[derive(Debug)]
+pub enum DeadpoolPostgres0_15 {}
+
+impl AsDatabase<DeadpoolPostgres0_15> for Pool {
+    fn database(&self) -> Database<DeadpoolPostgres0_15> {
+        Database::with_pool(self.clone())
+    }
+}
+
+impl Driver for DeadpoolPostgres0_15 {
+    type Pool = Pool;
+    type Pooled = Link<Object>;
+    type Open<'c> = Link<Transaction<'c>>;
+    type Tx<'c> = Transaction<'c>;
+
+    fn acquire(pool: &Pool) -> Reply<'_, Self::Pooled> {
+        Box::pin(async { pool.get().await.map(Link).map_err(not_acquired) })
+    }
+
+    fn connect(pool: &Pool) -> Reply<'_, Box<dyn Connection>> {
+        Box::pin(async { Ok(Box::new(Link(pool.manager().create().await.map_err(failed)?)) as _) })
+    }
+
+    fn close(pooled: Self::Pooled) {
+        drop(Object::take(pooled.0));
+    }
+
+    fn begin(pooled: &mut Self::Pooled) -> Reply<'_, Self::Open<'_>> {
+        Box::pin(async { pooled.0.transaction().await.map(Link).map_err(failed) })
+    }
+
+    fn tx<'a, 'c>(open: &'a mut Self::Open<'c>) -> &'a mut Self::Tx<'c> {
+        &mut open.0
+    }
+
+    fn commit<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()> {
+        Box::pin(async { open.0.commit().await.map_err(failed) })
+    }
+
+    fn roll_back<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()> {
+        Box::pin(async { open.0.rollback().await.map_err(failed) })
+    }
+
+    fn abandon(Link(mut open): Self::Open<'_>) {
+        // A forgotten transaction leaks its cache, so all of them get the same one first.
+        static LEAKED: OnceLock<Arc<StatementCache>> = OnceLock::new();
+        open.statement_cache = Arc::clone(LEAKED.get_or_init(|| Arc::clone(&open.statement_cache)));
+        std::mem::forget(open);
+    }
+}
+
+/// Anything that leads to a client.
+#[derive(Debug)]
+pub struct Link<C>(C);
+
+macro_rules! connection {
+    ($($holder:ty: |$held:ident| $client:expr,)*) => {$(
+        impl Connection for Link<$holder> {
+            fn run<'a>(&'a mut self, statements: &'a str) -> Reply<'a, ()> {
+                let $held = &self.0;
+                Box::pin(async move { Client::batch_execute($client, statements).await.map_err(failed) })
+            }
+
+            fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>> {
+                let $held = &self.0;
+                Box::pin(fetch($client, before, query))
+            }
+
+            fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, parameters: [&'a [u8]; 2]) -> Reply<'a, ()> {
+                let $held = &self.0;
+                Box::pin(execute($client, before, statement, parameters))
+            }
+        }
+    )*};
+}
+
+connection! {
+    Object: |object| object,
+    ClientWrapper: |wrapper| wrapper,
+    Transaction<'_>: |transaction| transaction.client(),
+}
+
+async fn fetch(client: &Client, before: &str, query: &str) -> Result<Option<String>, DriverError> {
+    let messages = client.simple_query(&format!("{before}; {query}")).await;
+    let reply = |message: &SimpleQueryMessage| {
+        let SimpleQueryMessage::Row(row) = message else {
+            return None;
+        };
+        Some(row.try_get("reply").ok()??.to_owned())
+    };
+    Ok(messages.map_err(failed)?.iter().find_map(reply))
+}
+
+async fn execute(
+    client: &Client,
+    before: &str,
+    statement: &str,
+    [first, second]: [&[u8]; 2],
+) -> Result<(), DriverError> {
+    let parameters = [(&first as _, Type::BYTEA), (&second as _, Type::BYTEA)];
+    let statement = client.query_typed(statement, &parameters);
+    let (before, statement) = join(client.batch_execute(before), statement).await;
+    before.and(statement.map(drop)).map_err(failed)
+}
+
+fn not_acquired(error: PoolError) -> DriverError {
+    let kind = match error {
+        PoolError::Backend(error) => return failed(error),
+        PoolError::Timeout(_) => Kind::Timeout,
+        PoolError::Closed => Kind::Unreachable,
+        PoolError::NoRuntimeSpecified | PoolError::PostCreateHook(_) => Kind::Protocol,
+    };
+    DriverError::of_client(kind, error.to_string()).with_source(error)
+}
+
+fn failed(error: Error) -> DriverError {
+    let told = match (error.as_db_error(), error.source()) {
+        (Some(refusal), _) => DriverError::of_server(refusal.code().code(), refusal.message()),
+        (None, None) => DriverError::of_client(Kind::Unreachable, error.to_string()),
+        (None, Some(cause)) => {
+            let is_broken = cause.is::<std::io::Error>();
+            let kind = if is_broken {
+                Kind::Unreachable
+            } else {
+                Kind::Protocol
+            };
+            DriverError::of_client(kind, format!("{error}: {cause}"))
+        }
+    };
+    told.with_source(error)
+}
