@@ -8,15 +8,14 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use lockruntime::{LockError, distributed_lock};
-use sqlx::PgPool;
 use tests::timing;
-use tests_postgres::{Fault, book};
+use tests_postgres::{Fault, Pool, Tx};
 use tokio::sync::Notify;
 
 use crate::bank::{Bank, Failure, pay};
 
 struct Service {
-    db: Arc<PgPool>,
+    db: Arc<Pool>,
     calls: u32,
 }
 
@@ -24,7 +23,7 @@ impl Service {
     #[distributed_lock(key = "<key>", transaction = tx, pool = self.db, guard = lock)]
     async fn borrows<'a>(&self, key: &'a str, notes: &[&str]) -> Result<&'a str, Failure> {
         for _ in notes.iter().filter(|note| !note.is_empty()) {
-            book(tx, lock.key().as_str()).await?;
+            tx.book(lock.key().as_str()).await?;
         }
         Ok(key)
     }
@@ -38,7 +37,7 @@ impl Service {
         let key = key.to_string();
         while left > 0 {
             (self.calls, left) = (self.calls + 1, left - 1);
-            book(tx, &key).await?;
+            tx.book(&key).await?;
         }
         Ok(self.calls)
     }
@@ -46,7 +45,7 @@ impl Service {
     #[distributed_lock(key = "<key>", transaction = tx, pool = self.db, or_else = |_| Err(Failure::Declined))]
     async fn consumes(self, key: String) -> Result<Self, Failure> {
         if self.calls > 0 {
-            book(tx, &key).await?;
+            tx.book(&key).await?;
             return Ok(self);
         }
         Err(Failure::Declined)
@@ -62,13 +61,13 @@ trait Payments {
 impl Payments for Service {
     #[distributed_lock(key = "<key>", once = "1h", transaction = connection, pool = self.db)]
     async fn pay(&self, key: &str) -> Result<i64, Failure> {
-        Ok(book(connection, key).await?)
+        Ok(connection.book(key).await?)
     }
 }
 
 #[distributed_lock(key = "<key>", mode = "skip", transaction = tx, pool = db)]
-async fn job(db: &PgPool, key: &str) {
-    book(tx, key).await.unwrap();
+async fn job(db: &Pool, key: &str) {
+    tx.book(key).await.unwrap();
 }
 
 #[tokio::test]
@@ -107,13 +106,13 @@ async fn a_function_under_the_same_lock_can_have_the_transaction() {
 }
 
 #[distributed_lock(key = "<key>", transaction = tx, pool = db)]
-async fn handler(State(db): State<PgPool>, Path(key): Path<String>) -> Result<String, LockError> {
-    Ok(book(tx, &key).await.unwrap().to_string())
+async fn handler(State(db): State<Pool>, Path(key): Path<String>) -> Result<String, LockError> {
+    Ok(tx.book(&key).await.unwrap().to_string())
 }
 
 #[tokio::test]
 async fn a_response_says_whether_the_writes_were_undone() {
-    drop(axum::routing::post::<_, _, PgPool>(handler));
+    drop(axum::routing::post::<_, _, Pool>(handler));
     let bank = Bank::new();
     for (fault, status, name) in [
         (Fault::RequestLost, 503, "lock-rolled-back"),
@@ -144,7 +143,7 @@ async fn a_response_says_whether_the_writes_were_undone() {
 async fn a_result_belongs_to_its_function_and_its_fingerprint() {
     #[distributed_lock(key = "<bank.key>", once = "24h", fingerprint = "<amount>", transaction = tx, pool = bank.db, manager = bank.locks)]
     async fn charge(bank: &Bank, amount: u32) -> Result<i64, Failure> {
-        Ok(book(tx, &bank.key).await?)
+        Ok(tx.book(&bank.key).await?)
     }
     let bank = Bank::new();
     let receipt = charge(&bank, 100).await.unwrap();
@@ -168,10 +167,10 @@ async fn a_result_belongs_to_its_function_and_its_fingerprint() {
 async fn a_function_that_has_begun_commits_after_its_client_has_left() {
     static STEPS: [Notify; 2] = [const { Notify::const_new() }; 2];
     #[distributed_lock(key = "<key>", once = "24h", transaction = tx, pool = db)]
-    async fn slow(db: PgPool, key: String) -> Result<i64, Failure> {
+    async fn slow(db: Pool, key: String) -> Result<i64, Failure> {
         STEPS[0].notify_one();
         STEPS[1].notified().await;
-        Ok(book(tx, &key).await?)
+        Ok(tx.book(&key).await?)
     }
     let bank = Bank::new();
     let call = || {
@@ -189,23 +188,23 @@ async fn a_function_that_has_begun_commits_after_its_client_has_left() {
 
 #[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db)]
 async fn with_json(
-    db: &PgPool,
+    db: &Pool,
     key: &str,
     status: StatusCode,
 ) -> Result<(StatusCode, Json<i64>), LockError> {
-    Ok((status, Json(book(tx, key).await.unwrap())))
+    Ok((status, Json(tx.book(key).await.unwrap())))
 }
 
 #[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db)]
 async fn opaque_result(
-    db: PgPool,
+    db: Pool,
     key: String,
     status: StatusCode,
 ) -> Result<impl IntoResponse, LockError> {
     Ok((
         status,
         [("x-bank", "ours")],
-        book(tx, &key).await.unwrap().to_string(),
+        tx.book(&key).await.unwrap().to_string(),
     ))
 }
 
@@ -239,8 +238,8 @@ async fn a_response_commits_and_is_replayed_unless_its_status_is_not_stored() {
 }
 
 #[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db)]
-async fn with_events(db: &PgPool, key: &str) -> Result<impl IntoResponse, LockError> {
-    book(tx, key).await.unwrap();
+async fn with_events(db: &Pool, key: &str) -> Result<impl IntoResponse, LockError> {
+    tx.book(key).await.unwrap();
     let events = futures_util::stream::pending::<Result<String, LockError>>();
     Ok((
         [("content-type", "text/event-stream")],
@@ -260,8 +259,8 @@ async fn a_stream_of_events_commits() {
 #[tokio::test]
 async fn an_inner_transaction_that_cannot_begin_says_that_work_has_begun() {
     let bank = Bank::new();
-    bank.db.close().await;
-    let inner = || with_json(&bank.db, &bank.key, StatusCode::OK);
+    let db = bank.read_only();
+    let inner = || with_json(&db, &bank.key, StatusCode::OK);
     assert!(!bank.locks.scope(inner()).await.unwrap_err().is_inner());
     let outer = bank.locks.lock("order").run(bank.locks.scope(inner()));
     assert!(outer.await.unwrap().unwrap_err().is_inner());
@@ -272,10 +271,10 @@ async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
     let bank = Bank::new();
     // the call's row is locked by somebody who never commits
     let request = bank.locks.lock(&bank.key).lease(timing::lease());
-    let pay = async |tx: &mut sqlx::PgConnection| book(tx, &bank.key).await;
+    let pay = async |tx: &mut Tx<'_>| tx.book(&bank.key).await;
     request
         .clone()
-        .transaction(&bank.db, pay)
+        .transaction_in(&bank.db, pay)
         .await
         .unwrap()
         .unwrap();
@@ -287,7 +286,7 @@ async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
         .execute(&mut *blocker)
         .await
         .unwrap();
-    let error = request.transaction(&bank.db, pay).await.unwrap_err();
+    let error = request.transaction_in(&bank.db, pay).await.unwrap_err();
     assert!(
         error.to_string().contains("no reply within") && error.is_retryable(),
         "{error}"

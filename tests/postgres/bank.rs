@@ -5,41 +5,67 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use examples::Server;
-use lockruntime::transaction::AsDatabase;
-use lockruntime::{Event, HeldLock, LockError, LockGuard, LockManager, distributed_lock};
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use lockruntime::transaction::{AsDatabase, DriverError};
+use lockruntime::{
+    Done, Event, HeldLock, LockError, LockGuard, LockManager, OnInterrupted, distributed_lock,
+};
+use sqlx::{AssertSqlSafe, PgPool};
 use tests::server::{Port, manager_builder};
 use tests::timing::{self, soon};
-use tests_postgres::{CommitProxy, Fault, Postgres, ROLE, STRANGER, book, pool};
+use tests_postgres::{Any, CommitProxy, Fault, Kind, Pool, Postgres, ROLE, STRANGER, Tx, pool};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// Runs a test at each isolation level, directly and through PgBouncer.
+/// Runs a test at each isolation level, directly and through PgBouncer, and once on each other driver.
 macro_rules! everywhere {
     ($($(#[$doc:meta])* async fn $name:ident($bank:ident: Bank) $body:block)*) => {$(
         $(#[$doc])*
         async fn $name($bank: Bank) $body
 
         mod $name {
-            everywhere!(@ $name, read_committed, "read_committed", false);
-            everywhere!(@ $name, repeatable_read, "repeatable_read", false);
-            everywhere!(@ $name, serializable, "serializable", false);
-            everywhere!(@ $name, #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_read_committed, "read_committed", true);
-            everywhere!(@ $name, #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_repeatable_read, "repeatable_read", true);
-            everywhere!(@ $name, pooled_serializable, "serializable", true);
+            everywhere!(@drivers $name);
+            everywhere!(@ $name, repeatable_read, chosen(), "repeatable_read", false);
+            everywhere!(@ $name, serializable, chosen(), "serializable", false);
+            everywhere!(@ $name, #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_read_committed, chosen(), "read_committed", true);
+            everywhere!(@ $name, #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_repeatable_read, chosen(), "repeatable_read", true);
+            everywhere!(@ $name, pooled_serializable, chosen(), "serializable", true);
         }
     )*};
-    (@ $name:ident, $(#[$long:meta])? $test:ident, $database:literal, $pooled:literal) => {
+    (@drivers $name:ident) => {
+        everywhere!(@ $name, read_committed, chosen(), "read_committed", false);
+        everywhere!(@ $name, other_driver_sqlx_0_8, Sqlx08, "read_committed", false);
+        everywhere!(@ $name, other_driver_tokio_postgres, TokioPostgres, "read_committed", false);
+        everywhere!(@ $name, other_driver_diesel_deadpool, DieselDeadpool, "read_committed", false);
+        everywhere!(@ $name, other_driver_diesel_bb8, DieselBb8, "read_committed", false);
+    };
+    (@ $name:ident, $(#[$long:meta])? $test:ident, $kind:ident $(($($none:tt)*))?, $database:literal, $pooled:literal) => {
         #[tokio::test]
         $(#[$long])?
         async fn $test() {
-            let bank = crate::bank::Bank::at($database, $pooled);
+            let bank = crate::bank::Bank::on(tests_postgres::Kind::$kind $(($($none)*))?, $database, $pooled);
             // spawned, which shows that the calls are `Send`
             let test = tokio::spawn(super::$name(bank));
             tests::timing::soon("the test ends", test).await.unwrap();
         }
     };
 }
+
+/// Runs a test once on each driver.
+macro_rules! on_each_driver {
+    ($($(#[$doc:meta])* async fn $name:ident($bank:ident: Bank) $body:block)*) => {$(
+        $(#[$doc])*
+        async fn $name($bank: Bank) $body
+
+        mod $name {
+            everywhere!(@drivers $name);
+        }
+    )*};
+}
+
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The outcome of a function's statements.
+pub(crate) type Sql<T> = Result<T, DriverError>;
 
 pub(crate) struct Servers {
     pub(crate) postgres: Postgres,
@@ -72,7 +98,7 @@ pub(crate) static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
 #[derive(Debug)]
 pub(crate) enum Failure {
     Lock(LockError),
-    Sql(#[expect(dead_code, reason = "a test that fails shows it")] sqlx::Error),
+    Sql(#[expect(dead_code, reason = "a test that fails shows it")] DriverError),
     Declined,
 }
 
@@ -82,8 +108,8 @@ impl From<LockError> for Failure {
     }
 }
 
-impl From<sqlx::Error> for Failure {
-    fn from(error: sqlx::Error) -> Self {
+impl From<DriverError> for Failure {
+    fn from(error: DriverError) -> Self {
         Self::Sql(error)
     }
 }
@@ -93,12 +119,13 @@ pub(crate) struct Bank {
     /// The test's key, and the name of its payment.
     pub(crate) key: String,
     /// The service's pool. It has one connection, so a call that needs two, or keeps one, hangs.
-    pub(crate) db: PgPool,
+    pub(crate) db: Pool,
+    pub(crate) kind: Kind,
     pub(crate) locks: LockManager,
     /// The superuser's pool, without the pooler.
     pub(crate) admin: PgPool,
     pub(crate) database: &'static str,
-    port: u16,
+    pub(crate) port: u16,
     events: Arc<Mutex<Vec<&'static str>>>,
 }
 
@@ -108,6 +135,10 @@ impl Bank {
     }
 
     pub(crate) fn at(database: &'static str, pooled: bool) -> Self {
+        Self::on(Kind::chosen(), database, pooled)
+    }
+
+    pub(crate) fn on(kind: Kind, database: &'static str, pooled: bool) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let Servers {
             postgres, pooler, ..
@@ -119,7 +150,8 @@ impl Bank {
         let events = Arc::default();
         Self {
             key: format!("boleto-{:04}", COUNT.fetch_add(1, Ordering::Relaxed)),
-            db: pool(&url(ROLE, port, database), 1),
+            db: kind.pool(&url(ROLE, port, database), 1),
+            kind,
             locks: manager("memory://", &events),
             admin: pool(&admin, 2),
             database,
@@ -129,8 +161,38 @@ impl Bank {
     }
 
     /// The pool of another process.
-    pub(crate) fn pool_of(&self, role: &str) -> PgPool {
-        pool(&url(role, self.port, self.database), 1)
+    pub(crate) fn pool_of(&self, role: &str) -> Pool {
+        self.kind.pool(&self.url(role), 1)
+    }
+
+    pub(crate) fn url(&self, role: &str) -> String {
+        url(role, self.port, self.database)
+    }
+
+    /// A pool on which no transaction can begin.
+    pub(crate) fn read_only(&self) -> Pool {
+        let option = "options=-c%20default_transaction_read_only%3Don";
+        self.kind.pool(&format!("{}?{option}", self.url(ROLE)), 1)
+    }
+
+    /// Creates a role for this test, with the service's rights, and returns its name. `settings` are as in `ALTER ROLE … SET`.
+    pub(crate) async fn role(&self, settings: &[&str]) -> String {
+        let role = self.key.replace('-', "_");
+        let settings = settings
+            .iter()
+            .map(|it| format!("ALTER ROLE {role} SET {it};"));
+        self.sql(&format!(
+            "CREATE ROLE {role} LOGIN IN ROLE {ROLE}; {}",
+            String::from_iter(settings)
+        ))
+        .await;
+        role
+    }
+
+    /// A number that the superuser finds.
+    pub(crate) async fn count(&self, from: &str) -> i64 {
+        let query = sqlx::query_scalar(AssertSqlSafe(format!("SELECT count(*) FROM {from}")));
+        query.fetch_one(&self.admin).await.unwrap()
     }
 
     /// A manager that doesn't know the locks of the others, as if Redis had lost them. Its tokens still grow, because they are times.
@@ -162,7 +224,7 @@ impl Bank {
 
     /// Books the test's payment under this lock.
     pub(crate) async fn pay(&self, lock: &LockGuard) -> Result<i64, LockError> {
-        let paid = lock.transaction(&self.db, async |tx| book(tx, &self.key).await);
+        let paid = lock.transaction_in(&self.db, async |tx| tx.book(&self.key).await);
         Ok(paid.await?.unwrap())
     }
 
@@ -171,24 +233,24 @@ impl Bank {
         let (lock, db, key) = (lock.held_lock(), self.pool_of(role), self.key.clone());
         let ((booked, has_booked), (go_on, may_go_on)) = (oneshot::channel(), oneshot::channel());
         let task = tokio::spawn(async move {
-            let function = async |tx: &mut PgConnection| {
-                let receipt = book(tx, &key).await?;
+            let function = async |tx: &mut Tx<'_>| {
+                let receipt = tx.book(&key).await?;
                 booked.send(()).unwrap();
                 may_go_on.await.unwrap();
                 Ok(receipt)
             };
-            lock.transaction(&db, function).await
+            lock.transaction_in(&db, function).await
         });
         has_booked.await.unwrap();
         Open { task, go_on }
     }
 
     /// A pool whose first `COMMIT` meets this fault.
-    pub(crate) async fn breaking(&self, fault: Fault) -> (CommitProxy, PgPool) {
+    pub(crate) async fn breaking(&self, fault: Fault) -> (CommitProxy, Pool) {
         let first = AtomicBool::new(true);
         let choose = move || first.swap(false, Ordering::SeqCst).then_some(fault);
         let proxy = CommitProxy::before(self.port, choose).await;
-        let db = pool(&url(ROLE, proxy.port(), self.database), 1);
+        let db = self.kind.pool(&url(ROLE, proxy.port(), self.database), 1);
         (proxy, db)
     }
 
@@ -223,9 +285,12 @@ impl Bank {
         let gate = format!("lockruntime.gate(sha256('{}'))", self.record());
         self.until(&format!("pg_try_advisory_xact_lock({gate})"))
             .await;
-        let is_new = sqlx::raw_sql("SELECT now() = statement_timestamp()").fetch_one(&self.db);
-        let is_new = soon("the pool has its connection again", is_new).await;
-        assert!(is_new.unwrap().get::<bool, _>(0));
+        let is_new = self
+            .db
+            .run("SELECT 1 / (now() = statement_timestamp())::int");
+        soon("the pool has its connection again", is_new)
+            .await
+            .unwrap();
     }
 
     /// How many events of this kind the test's managers have emitted: `evicted`, `failed` or `replayed`.
@@ -237,7 +302,7 @@ impl Bank {
 
 /// A transaction whose function waits.
 pub(crate) struct Open {
-    pub(crate) task: JoinHandle<Result<sqlx::Result<i64>, LockError>>,
+    pub(crate) task: JoinHandle<Result<Sql<i64>, LockError>>,
     go_on: oneshot::Sender<()>,
 }
 
@@ -250,7 +315,7 @@ impl Open {
     }
 }
 
-fn url(role: &str, port: u16, database: &str) -> String {
+pub(crate) fn url(role: &str, port: u16, database: &str) -> String {
     format!("postgres://{role}@127.0.0.1:{port}/{database}")
 }
 
@@ -268,12 +333,24 @@ fn manager(url: &str, events: &Arc<Mutex<Vec<&'static str>>>) -> LockManager {
     builder.on_event(record).build().unwrap()
 }
 
+/// Books the test's payment once, and refuses after an interrupted attempt.
+pub(crate) async fn request(
+    bank: &Bank,
+    locks: &LockManager,
+    db: &Pool,
+) -> Result<Done<i64>, LockError> {
+    let once = locks.lock(&bank.key).once(DAY);
+    let once = once.on_interrupted(OnInterrupted::Refuse);
+    let done = once.transaction_in(db, async |tx| tx.book(&bank.key).await);
+    Ok(done.await?.unwrap())
+}
+
 /// Books a payment once.
 #[distributed_lock(key = "<key>", once = "24h", transaction = tx, pool = db, manager = locks)]
 pub(crate) async fn pay(
     locks: &LockManager,
-    db: &impl AsDatabase,
+    db: &impl AsDatabase<Any>,
     key: &str,
 ) -> Result<i64, Failure> {
-    Ok(book(tx, key).await?)
+    Ok(tx.book(key).await?)
 }

@@ -1,14 +1,25 @@
-//! Takes the service from the README, for the program `readme_service`.
+//! Takes the service from the README, for the program `readme_service`, and the example of each driver from the guide.
 
 use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
-    println!("cargo::rerun-if-changed=../../README.md");
-    let readme = fs::read_to_string("../../README.md")?.replace('\r', "");
-    let blocks = readme.split("```rust\n").skip(1).take(2);
-    let code: String = blocks
-        .filter_map(|block| block.split("```").next())
-        .collect();
     let folder = env::var("OUT_DIR").map_err(io::Error::other)?;
-    fs::write(format!("{folder}/readme.rs"), code)
+    let readme = blocks("../../README.md")?;
+    fs::write(
+        format!("{folder}/readme.rs"),
+        String::from_iter(readme.into_iter().take(2)),
+    )?;
+    let guide = blocks("../../lockruntime/src/docs/guide/transaction.md")?;
+    for (name, block) in ["sqlx", "deadpool", "diesel"].iter().zip(guide) {
+        fs::write(format!("{folder}/guide_{name}.rs"), block)?;
+    }
+    Ok(())
+}
+
+/// The Rust code of a page.
+fn blocks(path: &str) -> io::Result<Vec<String>> {
+    println!("cargo::rerun-if-changed={path}");
+    let page = fs::read_to_string(path)?.replace('\r', "");
+    let code = |block: &str| Some(block.split_once('\n')?.1.split("```").next()?.to_owned());
+    Ok(page.split("```rust").skip(1).filter_map(code).collect())
 }

@@ -1,14 +1,13 @@
 //! A `COMMIT` whose reply is late, or never comes.
 
 use lockruntime::{LockError, LockGuard};
-use sqlx::PgPool;
 use tests::timing;
-use tests_postgres::{Fault, Postgres, ROLE, book, pool};
+use tests_postgres::{Fault, Pool, Postgres, ROLE, pool};
 
 use crate::bank::Bank;
 
-async fn pay(bank: &Bank, guard: &LockGuard, db: &PgPool) -> Result<i64, LockError> {
-    let paid = guard.transaction(db, async |tx| book(tx, &bank.key).await);
+async fn pay(bank: &Bank, guard: &LockGuard, db: &Pool) -> Result<i64, LockError> {
+    let paid = guard.transaction_in(db, async |tx| tx.book(&bank.key).await);
     Ok(paid.await?.unwrap())
 }
 
@@ -89,13 +88,51 @@ everywhere! {
     }
 }
 
+on_each_driver! {
+    async fn a_commit_on_a_silent_connection_is_settled_on_another(bank: Bank) {
+        let (_proxy, db) = bank.breaking(Fault::Silence).await;
+        let guard = bank.successor(timing::lease()).await;
+        let receipt = pay(&bank, &guard, &db).await.unwrap();
+        assert_eq!(bank.receipts().await, [receipt]);
+    }
+}
+
+/// The transaction has the lock of the function around it, or one of its own.
 #[tokio::test]
-async fn a_commit_on_a_silent_connection_is_settled_on_another() {
-    let bank = Bank::new();
-    let (_proxy, db) = bank.breaking(Fault::Silence).await;
-    let guard = bank.successor(timing::lease()).await;
-    let receipt = pay(&bank, &guard, &db).await.unwrap();
-    assert_eq!(bank.receipts().await, [receipt]);
+async fn a_function_that_is_stopped_during_a_commit_inside_it_is_not_called_safe_to_repeat() {
+    for has_own_lock in [false, true] {
+        let bank = Bank::new();
+        let (proxy, db) = bank.breaking(Fault::None).await;
+        proxy.hold(true);
+        let (tell, lock) = tokio::sync::oneshot::channel();
+        let outer = bank.locks.lock(&bank.key).run(async {
+            let lock = lockruntime::current().unwrap();
+            tell.send(lock.clone()).unwrap();
+            match has_own_lock {
+                true => {
+                    drop(crate::bank::pay(&bank.locks, &db, &format!("{}:inner", bank.key)).await)
+                }
+                false => drop(
+                    lock.transaction_in(&db, async |tx| tx.book(&bank.key).await)
+                        .await,
+                ),
+            }
+        });
+        let (stopped, ()) = tokio::join!(outer, async {
+            proxy.struck().await;
+            bank.take_away(&lock.await.unwrap()).await;
+        });
+        let error = stopped.unwrap_err();
+        assert!(
+            matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(),
+            "{error}"
+        );
+        assert_eq!(
+            bank.count(&format!("ledger WHERE payment LIKE '{}%'", bank.key))
+                .await,
+            1
+        );
+    }
 }
 
 #[tokio::test]
@@ -105,8 +142,9 @@ async fn a_commit_is_settled_after_a_crash_of_the_server() {
     let first = std::sync::Mutex::new(Some(Fault::ReplyLost));
     let choose = move || first.lock().unwrap().take();
     let proxy = tests_postgres::CommitProxy::before(postgres.server.port(), choose).await;
-    let db = format!("postgres://{ROLE}@127.0.0.1:{}/bank", proxy.port());
-    let (bank, db) = (Bank::new(), pool(&db, 1));
+    let url = format!("postgres://{ROLE}@127.0.0.1:{}/bank", proxy.port());
+    let bank = Bank::new();
+    let db = bank.kind.pool(&url, 1);
     let guard = bank.guard().await;
     proxy.hold(true);
     let (paid, _postgres) = tokio::join!(pay(&bank, &guard, &db), async {
@@ -117,5 +155,8 @@ async fn a_commit_is_settled_after_a_crash_of_the_server() {
         tokio::task::spawn_blocking(restart).await.unwrap().unwrap()
     });
     let ledger = sqlx::query_scalar::<_, i64>("SELECT receipt FROM ledger");
-    assert_eq!(ledger.fetch_all(&db).await.unwrap(), [paid.unwrap()]);
+    assert_eq!(
+        ledger.fetch_all(&pool(&url, 1)).await.unwrap(),
+        [paid.unwrap()]
+    );
 }

@@ -5,13 +5,13 @@ use std::panic::AssertUnwindSafe;
 use std::task::Poll;
 
 use futures_util::FutureExt;
+use lockruntime::transaction::Connection;
 use lockruntime::{BackendErrorKind, LockError};
-use sqlx::{Connection, PgConnection, raw_sql};
-use tests::timing;
-use tests_postgres::{ROLE, book};
+use tests::{logs, timing};
+use tests_postgres::{Kind, ROLE, Tx};
 use tokio::sync::Notify;
 
-use crate::bank::{Bank, Failure};
+use crate::bank::{Bank, Failure, Sql};
 
 fn kind(error: &LockError) -> Option<BackendErrorKind> {
     let LockError::Backend { source, .. } = error else {
@@ -23,10 +23,9 @@ fn kind(error: &LockError) -> Option<BackendErrorKind> {
 everywhere! {
     async fn ok_commits_the_writes_with_the_token(bank: Bank) {
         let guard = bank.guard().await;
-        let level = guard.transaction(&bank.db, async |tx| {
-            book(tx, &bank.key).await?;
-            let level = sqlx::query_scalar::<_, String>("SHOW transaction_isolation");
-            level.persistent(false).fetch_one(tx).await
+        let level = guard.transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await?;
+            tx.value("current_setting('transaction_isolation')").await
         });
         assert_eq!(level.await.unwrap().unwrap(), bank.database.replace('_', " "));
         assert_eq!(bank.receipts().await.len(), 1);
@@ -38,8 +37,8 @@ everywhere! {
 
     async fn err_rolls_back(bank: Bank) {
         let guard = bank.guard().await;
-        let declined = guard.transaction(&bank.db, async |tx| {
-            book(tx, &bank.key).await?;
+        let declined = guard.transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await?;
             Err::<(), _>(Failure::Declined)
         });
         assert!(matches!(declined.await, Ok(Err(Failure::Declined))));
@@ -49,8 +48,8 @@ everywhere! {
 
     async fn a_panic_rolls_back(bank: Bank) {
         let guard = bank.guard().await;
-        let panics = guard.transaction(&bank.db, async |tx| -> sqlx::Result<()> {
-            book(tx, &bank.key).await?;
+        let panics = guard.transaction_in(&bank.db, async |tx| -> Sql<()> {
+            tx.book(&bank.key).await?;
             std::panic::resume_unwind(Box::new("in the function"))
         });
         assert!(AssertUnwindSafe(panics).catch_unwind().await.is_err());
@@ -88,10 +87,10 @@ everywhere! {
     async fn a_lost_lock_stops_the_function_and_rolls_back(bank: Bank) {
         let guard = bank.guard().await;
         let booked = Notify::new();
-        let call = guard.transaction(&bank.db, async |tx| {
-            book(tx, &bank.key).await?;
+        let call = guard.transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await?;
             booked.notify_one();
-            pending::<sqlx::Result<()>>().await
+            pending::<Sql<()>>().await
         });
         let (stopped, ()) = tokio::join!(call, async {
             booked.notified().await;
@@ -105,10 +104,10 @@ everywhere! {
 
     async fn a_function_that_ignores_an_sql_error_does_not_succeed(bank: Bank) {
         let guard = bank.guard().await;
-        let careless = guard.transaction(&bank.db, async |tx| {
-            book(tx, &bank.key).await?;
-            assert!(raw_sql("SELECT 1 / 0").execute(tx).await.is_err());
-            Ok::<_, sqlx::Error>(())
+        let careless = guard.transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await?;
+            assert!(tx.run("SELECT 1 / 0").await.is_err());
+            Sql::Ok(())
         });
         let error = careless.await.unwrap_err();
         assert_eq!(kind(&error), Some(BackendErrorKind::Protocol));
@@ -119,38 +118,27 @@ everywhere! {
 
     async fn a_savepoint_contains_an_sql_error(bank: Bank) {
         let guard = bank.guard().await;
-        let careful = guard.transaction(&bank.db, async |tx| {
-            let mut savepoint = tx.begin().await?;
-            assert!(raw_sql("SELECT 1 / 0").execute(&mut *savepoint).await.is_err());
-            drop(savepoint);
-            let mut savepoint = tx.begin().await?;
-            let receipt = book(&mut savepoint, &bank.key).await?;
-            savepoint.commit().await?;
+        let careful = guard.transaction_in(&bank.db, async |tx| {
+            let book = format!("INSERT INTO ledger (payment) VALUES ('{}')", bank.key);
+            assert!(tx.in_savepoint(&format!("{book}; SELECT 1 / 0")).await.is_err());
+            tx.in_savepoint(&book).await?;
             assert_eq!(bank.receipts().await.len(), 0, "a savepoint commits nothing");
-            Ok::<_, sqlx::Error>(receipt)
+            Sql::Ok(())
         });
-        assert_eq!(vec![careful.await.unwrap().unwrap()], bank.receipts().await);
-    }
-
-    async fn a_function_that_ends_its_transaction_does_not_succeed(bank: Bank) {
-        let guard = bank.guard().await;
-        for sql in ["ROLLBACK", "COMMIT", "COMMIT AND CHAIN"] {
-            let ends = guard.transaction(&bank.db, async |tx| raw_sql(sql).execute(tx).await);
-            let error = ends.await.unwrap_err();
-            assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(), "{error}");
-            bank.assert_closed().await;
-        }
+        careful.await.unwrap().unwrap();
+        assert_eq!(bank.receipts().await.len(), 1);
+        bank.assert_closed().await;
     }
 
     async fn a_transaction_inside_a_transaction_is_refused(bank: Bank) {
         let (guard, other) = (bank.guard().await, format!("{}:other", bank.key));
         let other = bank.locks.lock(&other).acquire().await.unwrap();
-        let outer = guard.transaction(&bank.db, async |tx| {
+        let outer = guard.transaction_in(&bank.db, async |tx| {
             for lock in [&guard, &other] {
                 let error = bank.pay(lock).await.unwrap_err();
                 assert!(matches!(error, LockError::SelfDeadlock { .. }), "{error}");
             }
-            book(tx, &bank.key).await
+            tx.book(&bank.key).await
         });
         assert_eq!(vec![outer.await.unwrap().unwrap()], bank.receipts().await);
     }
@@ -169,18 +157,57 @@ everywhere! {
     }
 }
 
+on_each_driver! {
+    /// tokio-postgres doesn't count its savepoints, so there a leaked one commits with the rest.
+    async fn a_leaked_savepoint_is_not_taken_for_a_commit(bank: Bank) {
+        let guard = bank.guard().await;
+        let leaks = guard.transaction_in(&bank.db, async |tx| {
+            tx.leak_savepoint().await?;
+            tx.book(&bank.key).await
+        });
+        let leaks = leaks.await;
+        bank.assert_closed().await;
+        if bank.kind == Kind::TokioPostgres {
+            return assert_eq!(bank.receipts().await, [leaks.unwrap().unwrap()]);
+        }
+        let error = leaks.unwrap_err();
+        assert_eq!(kind(&error), Some(BackendErrorKind::Protocol), "{error}");
+        assert!(error.is_rolled_back() && error.to_string().contains("savepoint open"), "{error}");
+        assert_eq!(bank.receipts().await.len(), 0);
+    }
+
+    async fn a_commit_that_the_server_refuses_is_an_error(bank: Bank) {
+        let guard = bank.guard().await;
+        let late = "CREATE TEMPORARY TABLE late (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)";
+        let trigger = |code| format!(
+            "CREATE FUNCTION pg_temp.no() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'late_no' USING ERRCODE = '{code}'; END $$;
+             CREATE CONSTRAINT TRIGGER no AFTER INSERT ON late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pg_temp.no();
+             INSERT INTO late VALUES (1)"
+        );
+        for sql in ["INSERT INTO late VALUES (1), (1)".to_owned(), trigger("P0001"), trigger("22003"), trigger("UB001")] {
+            let refused = guard.transaction_in(&bank.db, async |tx| {
+                tx.run(&format!("{late}; {sql}")).await?;
+                tx.book(&bank.key).await
+            });
+            let error = refused.await.unwrap_err();
+            assert_eq!(kind(&error), Some(BackendErrorKind::Protocol), "{error}");
+            assert!(error.to_string().contains("late_") && error.is_rolled_back(), "{error}");
+        }
+        assert_eq!(bank.receipts().await.len(), 0);
+    }
+}
+
 #[tokio::test]
-async fn a_leaked_savepoint_is_not_taken_for_a_commit() {
+async fn a_transaction_that_waits_a_lease_for_its_own_holder_warns() {
     let bank = Bank::new();
-    let guard = bank.guard().await;
-    let leaks = guard.transaction(&bank.db, async |tx| {
-        std::mem::forget(tx.begin().await?);
-        book(tx, &bank.key).await
+    let guard = bank.successor(timing::lease()).await;
+    let first = bank.open(&guard, ROLE).await;
+    let (second, first) = tokio::join!(bank.pay(&guard), async {
+        let has_warned = || !logs::warnings_about(&[&bank.key, "neither ever ends"]).is_empty();
+        timing::until("it warns", timing::timeout(), has_warned).await;
+        first.end().await
     });
-    let error = leaks.await.unwrap_err();
-    assert_eq!(kind(&error), Some(BackendErrorKind::Protocol), "{error}");
-    bank.assert_closed().await;
-    assert_eq!(bank.receipts().await.len(), 0);
+    assert_eq!(bank.receipts().await, [first.unwrap(), second.unwrap()]);
 }
 
 #[tokio::test]
@@ -188,29 +215,14 @@ async fn a_function_that_returns_ok_after_its_lock_has_ended_rolls_back() {
     let bank = Bank::new();
     let guard = bank.guard().await;
     let lock = guard.held_lock();
-    let late = lock.transaction(&bank.db, async |tx| {
-        let receipt = book(tx, &bank.key).await;
+    let late = lock.transaction_in(&bank.db, async |tx| {
+        let receipt = tx.book(&bank.key).await;
         // without an `.await`, at which the function would be stopped
         drop(guard);
         receipt
     });
     assert!(late.await.unwrap_err().is_lost());
     bank.assert_closed().await;
-    assert_eq!(bank.receipts().await.len(), 0);
-}
-
-#[tokio::test]
-async fn a_commit_that_the_server_refuses_is_an_error() {
-    let bank = Bank::new();
-    let guard = bank.guard().await;
-    let sql = "CREATE TEMPORARY TABLE late (id int UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO late VALUES (1), (1)";
-    let refused = guard.transaction(&bank.db, async |tx| {
-        raw_sql(sql).execute(&mut *tx).await?;
-        book(tx, &bank.key).await
-    });
-    let error = refused.await.unwrap_err();
-    assert_eq!(kind(&error), Some(BackendErrorKind::Protocol), "{error}");
-    assert!(error.to_string().contains("late_id_key"), "{error}");
     assert_eq!(bank.receipts().await.len(), 0);
 }
 
@@ -226,16 +238,20 @@ async fn a_serialization_failure_is_retryable_and_the_function_is_not_run_again(
     let (both, runs) = (tokio::sync::Barrier::new(2), std::sync::Mutex::new(0));
     let skew = async |reads: &str, writes: &str| {
         let guard = bank.locks.lock(writes).acquire().await.unwrap();
-        let function = async |tx: &mut PgConnection| {
+        let function = async |tx: &mut Tx<'_>| {
             *runs.lock().unwrap() += 1;
-            let read = sqlx::query("SELECT balance FROM accounts WHERE name = $1");
-            read.bind(reads).execute(&mut *tx).await?;
-            let write = sqlx::query("UPDATE accounts SET balance = 1 WHERE name = $1");
-            write.bind(writes).execute(tx).await?;
+            tx.run(&format!(
+                "SELECT balance FROM accounts WHERE name = '{reads}'"
+            ))
+            .await?;
+            tx.run(&format!(
+                "UPDATE accounts SET balance = 1 WHERE name = '{writes}'"
+            ))
+            .await?;
             both.wait().await;
-            Ok::<_, sqlx::Error>(())
+            Sql::Ok(())
         };
-        guard.transaction(&bank.pool_of(ROLE), function).await
+        guard.transaction_in(&bank.pool_of(ROLE), function).await
     };
     let outcomes = tokio::join!(skew(&a, &b), skew(&b, &a));
     let errors: Vec<_> = [outcomes.0.err(), outcomes.1.err()]
@@ -291,25 +307,6 @@ async fn vacuum_is_not_held_back_before_the_first_statement_of_the_function() {
     let holding = "SELECT coalesce(backend_xid, backend_xmin) IS NOT NULL FROM pg_stat_activity JOIN pg_locks USING (pid) \
         WHERE locktype = 'advisory' AND (classid::bigint << 32 | objid::bigint) = lockruntime.gate(sha256($1))";
     let holding = sqlx::query_scalar::<_, bool>(holding).bind(bank.record().into_bytes());
-    let holding = guard.transaction(&bank.db, async |_| holding.fetch_one(&bank.admin).await);
+    let holding = guard.transaction_in(&bank.db, async |_| holding.fetch_one(&bank.admin).await);
     assert!(!holding.await.unwrap().unwrap());
-}
-
-/// Behind a pooler, the library's next statement may fail for having reached two servers. Here it fails for a missing right.
-#[tokio::test]
-async fn a_function_that_has_committed_is_never_called_rolled_back() {
-    let bank = Bank::new();
-    let guard = bank.guard().await;
-    let commits = guard.transaction(&bank.admin, async |tx| {
-        book(tx, &bank.key).await?;
-        raw_sql("COMMIT; SET ROLE pg_monitor").execute(tx).await
-    });
-    let error = commits.await.unwrap_err();
-    assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
-    let text = error.to_string();
-    assert!(
-        text.contains("must not run COMMIT"),
-        "{text}"
-    );
-    assert_eq!(bank.receipts().await.len(), 1);
 }

@@ -1,19 +1,17 @@
 //! Holders that overlap: an earlier one still believes in its lock.
 
-use lockruntime::transaction::Database;
+use lockruntime::transaction::{AsDatabase, Connection};
 use lockruntime::{LockError, LockGuard};
-use sqlx::PgConnection;
-use sqlx::postgres::PgPoolOptions;
 use tests::{logs, meters, timing};
-use tests_postgres::{Postgres, ROLE, STRANGER, book, pool};
+use tests_postgres::{Postgres, ROLE, STRANGER, Tx, pool};
 
-use crate::bank::{Bank, SERVERS};
+use crate::bank::{Bank, SERVERS, Sql};
 
 everywhere! {
     async fn an_earlier_holder_does_not_run_after_a_later_one_has_committed(bank: Bank) {
         let (old, new) = (bank.guard().await, bank.successor(timing::long_lease()).await);
         let receipt = bank.pay(&new).await.unwrap();
-        let late = old.transaction(&bank.db, async |_| -> sqlx::Result<()> { panic!("it ran") });
+        let late = old.transaction_in(&bank.db, async |_| -> Sql<()> { panic!("it ran") });
         assert!(late.await.unwrap_err().is_lost());
         assert_eq!((bank.receipts().await, bank.events("failed")), (vec![receipt], 1));
         bank.assert_closed().await;
@@ -24,18 +22,16 @@ everywhere! {
         let old = bank.guard().await;
         let open = bank.open(&old, ROLE).await;
         let new = bank.successor(timing::long_lease()).await;
-        let db = Database::new(bank.db.clone()).evict(false);
-        let reads = new.transaction(&db, async |tx| {
-            let all = sqlx::query_scalar::<_, i64>("SELECT receipt FROM ledger WHERE payment = $1");
-            all.bind(&bank.key).persistent(false).fetch_all(tx).await
-        });
+        let db = bank.db.database().evict(false);
+        let all = format!("SELECT string_agg(receipt::text, ' ') FROM ledger WHERE payment = '{}'", bank.key);
+        let reads = new.transaction_in(&db, async |tx| tx.value(&all).await);
         let (seen, receipt) = tokio::join!(reads, async {
             timing::until("the call has connected", timing::timeout(), || bank.db.size() == 1).await;
             // the pool has one connection, so the call that waits can't keep it
-            drop(bank.db.acquire().await.unwrap());
+            bank.db.run("SELECT").await.unwrap();
             open.end().await.unwrap()
         });
-        assert_eq!(seen.unwrap().unwrap(), [receipt]);
+        assert_eq!(seen.unwrap().unwrap(), receipt.to_string());
     }
 
     async fn a_paused_holder_is_evicted_and_cannot_commit(bank: Bank) {
@@ -54,13 +50,13 @@ everywhere! {
     async fn without_evictions_a_call_waits_as_for_its_lock(bank: Bank) {
         let old = bank.guard().await;
         let open = bank.open(&old, ROLE).await;
-        let db = Database::new(bank.db.clone()).evict(false);
+        let db = bank.db.database().evict(false);
         let locks = [bank.forgetful(), bank.forgetful()];
         let [queues, rejects] = locks.each_ref().map(|locks| locks.lock(&bank.key).lease(timing::lease()));
         let queues = queues.wait(timing::lease() / 2).acquire().await.unwrap();
         let rejects = rejects.try_acquire().await.unwrap();
-        let pay = async |tx: &mut PgConnection| book(tx, &bank.key).await;
-        let errors = tokio::join!(queues.transaction(&db, pay), rejects.transaction(&db, pay));
+        let pay = async |tx: &mut Tx<'_>| tx.book(&bank.key).await;
+        let errors = tokio::join!(queues.transaction_in(&db, pay), rejects.transaction_in(&db, pay));
         assert!(matches!(errors, (Err(LockError::WaitTimedOut { .. }), Err(LockError::Busy { .. }))), "{errors:?}");
         assert_eq!(vec![open.end().await.unwrap()], bank.receipts().await);
         assert_eq!(bank.events("evicted"), 0);
@@ -141,15 +137,14 @@ async fn a_snapshot_that_is_older_than_the_gate_begins_again_before_the_function
             let mut stop = bank.admin.begin().await.unwrap();
             let lock = sqlx::raw_sql("SELECT pg_advisory_xact_lock(1)");
             lock.execute(&mut *stop).await.unwrap();
-            let slow = (*bank.db.connect_options())
-                .clone()
-                .application_name("slow");
-            let slow = PgPoolOptions::new().connect_lazy_with(slow);
+            let slow = bank
+                .kind
+                .pool(&format!("{}?application_name=slow", bank.url(ROLE)), 1);
             let (old, new) = (
                 bank.guard().await,
                 bank.successor(timing::long_lease()).await,
             );
-            let late = old.transaction(&slow, async |_| -> sqlx::Result<()> { panic!("it ran") });
+            let late = old.transaction_in(&slow, async |_| -> Sql<()> { panic!("it ran") });
             let (late, ()) = tokio::join!(late, async {
                 bank.until("EXISTS (SELECT FROM pg_locks WHERE objid = 1 AND NOT granted)")
                     .await;
@@ -173,11 +168,9 @@ async fn a_commit_that_waits_for_a_synchronous_replica_is_not_evicted() {
     postgres.create_bank("bank", "read committed").await;
     let (bank, db) = (Bank::new(), pool(&postgres.url(ROLE, "bank"), 2));
     let guard = bank.guard().await;
-    let waits = guard.transaction(&db, async |tx| {
-        sqlx::raw_sql("SET LOCAL synchronous_commit = on")
-            .execute(tx)
-            .await
-    });
+    let own = bank.kind.pool(&postgres.url(ROLE, "bank"), 1);
+    // the call overrides the server's `local`
+    let waits = guard.transaction_in(&own, async |tx| tx.run("SELECT").await);
     let evicts = async {
         let sql = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')";
         let is_waiting = || async { sqlx::query_scalar(sql).fetch_one(&db).await.unwrap() };
@@ -217,4 +210,72 @@ async fn evictions_and_failures_are_counted_by_template() {
         "{}",
         meters::scrape()
     );
+}
+
+#[tokio::test]
+async fn calls_that_give_up_early_add_up_their_time_until_one_evicts() {
+    let bank = Bank::new();
+    let old = bank.guard().await;
+    let open = bank.open(&old, ROLE).await;
+    let (lease, since) = (timing::lease() * 3, std::time::Instant::now());
+    let receipt = timing::soon("a call evicts", async {
+        loop {
+            let (locks, db) = (bank.forgetful(), bank.pool_of(ROLE));
+            let call = locks.lock(&bank.key).lease(lease).max_hold(lease / 6);
+            match call
+                .transaction_in(&db, async |tx| tx.book(&bank.key).await)
+                .await
+            {
+                Ok(receipt) => return receipt.unwrap(),
+                // only a call that has evicted can have begun its function
+                Err(error) => assert!(error.is_busy() || bank.events("evicted") > 0, "{error}"),
+            }
+        }
+    });
+    let receipt = receipt.await;
+    assert!(since.elapsed() >= lease / 3, "the old holder had its time");
+    assert!(open.end().await.is_err());
+    assert_eq!(bank.receipts().await, [receipt]);
+}
+
+/// As with the short-lived logins of Vault.
+#[tokio::test]
+async fn a_login_that_works_as_another_role_evicts_its_own_and_with_the_advised_right_others() {
+    SERVERS
+        .postgres
+        .create_bank("leased", "read committed")
+        .await;
+    let bank = Bank::at("leased", false);
+    bank.sql(
+        "REVOKE SELECT ON pg_stat_activity FROM PUBLIC; CREATE ROLE worker IN ROLE app;
+         CREATE ROLE monday LOGIN NOINHERIT IN ROLE worker; ALTER ROLE monday SET role = worker;
+         CREATE ROLE tuesday LOGIN NOINHERIT IN ROLE worker; ALTER ROLE tuesday SET role = worker",
+    )
+    .await;
+    let pay_as = async |login| {
+        let (guard, db) = (bank.successor(timing::lease()).await, bank.pool_of(login));
+        guard
+            .transaction_in(&db, async |tx| tx.book(&bank.key).await)
+            .await
+    };
+    for login in ["monday", "tuesday"] {
+        let old = bank.successor(timing::long_lease()).await;
+        let open = bank.open(&old, "monday").await;
+        if login == "tuesday" {
+            let advice = pay_as(login).await.unwrap_err().to_string();
+            bank.sql(
+                advice
+                    .split("run: ")
+                    .nth(1)
+                    .unwrap()
+                    .split(" (")
+                    .next()
+                    .unwrap(),
+            )
+            .await;
+        }
+        pay_as(login).await.unwrap().unwrap();
+        assert!(open.end().await.is_err());
+    }
+    assert_eq!(bank.receipts().await.len(), 2);
 }

@@ -4,23 +4,12 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lockruntime::{Done, LockError, LockManager, OnInterrupted};
-use sqlx::{PgConnection, PgPool};
+use lockruntime::LockError;
 use tests::timing;
-use tests_postgres::{Fault, ROLE, book};
+use tests_postgres::{Fault, ROLE, Tx};
 use tokio::sync::oneshot;
 
-use crate::bank::{Bank, Failure, pay};
-
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Books the test's payment once, and refuses after an interrupted attempt.
-async fn request(bank: &Bank, locks: &LockManager, db: &PgPool) -> Result<Done<i64>, LockError> {
-    let once = locks.lock(&bank.key).once(DAY);
-    let once = once.on_interrupted(OnInterrupted::Refuse);
-    let done = once.transaction(db, async |tx| book(tx, &bank.key).await);
-    Ok(done.await?.unwrap())
-}
+use crate::bank::{Bank, DAY, Failure, Sql, pay, request};
 
 async fn until_marked(bank: &Bank) {
     let is_marked = || async { bank.locks.interrupted(&bank.key).await.unwrap().is_some() };
@@ -50,7 +39,7 @@ everywhere! {
         let locks = bank.forgetful();
         let briefly = async || {
             let once = locks.lock(&bank.key).once(Duration::from_millis(1));
-            let done = once.transaction(&bank.db, async |tx| book(tx, &bank.key).await).await;
+            let done = once.transaction_in(&bank.db, async |tx| tx.book(&bank.key).await).await;
             let row = format!("lockruntime.commits WHERE key = '{}'", bank.record());
             bank.until(&format!("result_until < now() FROM {row}")).await;
             done.unwrap().unwrap()
@@ -91,9 +80,9 @@ everywhere! {
         let (proxy, db) = bank.breaking(Fault::ReplyLost).await;
         proxy.hold(true);
         let (tell, lock) = oneshot::channel();
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&db, async |tx| {
             tell.send(lockruntime::current().unwrap()).unwrap();
-            book(tx, &bank.key).await
+            tx.book(&bank.key).await
         });
         let (done, ()) = tokio::join!(call, async {
             proxy.struck().await;
@@ -105,10 +94,10 @@ everywhere! {
 
     async fn a_call_that_loses_its_lock_earlier_rolls_back(bank: Bank) {
         let (tell, lock) = oneshot::channel();
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
-            book(tx, &bank.key).await?;
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await?;
             tell.send(lockruntime::current().unwrap()).unwrap();
-            pending::<sqlx::Result<()>>().await
+            pending::<Sql<()>>().await
         });
         let (stopped, ()) = tokio::join!(call, async { bank.take_away(&lock.await.unwrap()).await });
         assert!(stopped.unwrap_err().is_lost());
@@ -120,9 +109,9 @@ everywhere! {
     async fn only_the_keys_of_the_outer_call_are_protected_until_the_commit(bank: Bank) {
         let [named, inner] = ["named", "inner"].map(|name| format!("{}:{name}", bank.key));
         let others = bank.locks.clone();
-        let outer = bank.locks.lock_all([&*bank.key, &*named]).transaction(&bank.db, async |tx| {
+        let outer = bank.locks.lock_all([&*bank.key, &*named]).transaction_in(&bank.db, async |tx| {
             for (key, is_held) in [(&named, true), (&inner, false)] {
-                bank.locks.lock(key).run(book(tx, &bank.key)).await??;
+                bank.locks.lock(key).run(tx.book(&bank.key)).await??;
                 assert_eq!(others.snapshot(key).await?.held.is_some(), is_held);
                 let Err(Failure::Lock(error)) = pay(&bank.locks, &bank.db, key).await else {
                     panic!("a transaction has begun inside another one");
@@ -140,8 +129,8 @@ everywhere! {
 async fn err_stores_nothing_and_leaves_no_mark() {
     let bank = Bank::new();
     let once = bank.locks.lock(&bank.key).once(DAY);
-    let declined = once.transaction(&bank.db, async |tx| {
-        book(tx, &bank.key).await?;
+    let declined = once.transaction_in(&bank.db, async |tx| {
+        tx.book(&bank.key).await?;
         Err::<i64, _>(Failure::Declined)
     });
     assert!(matches!(declined.await, Ok(Err(Failure::Declined))));
@@ -163,7 +152,7 @@ async fn a_commit_that_fails_leaves_the_mark() {
         .locks
         .lock(&bank.key)
         .once(DAY)
-        .transaction(&db, async |_| {
+        .transaction_in(&db, async |_| {
             Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted())
         });
     assert!(told.await.unwrap().unwrap().value);
@@ -172,9 +161,9 @@ async fn a_commit_that_fails_leaves_the_mark() {
 #[tokio::test]
 async fn a_transaction_that_cannot_begin_leaves_no_mark() {
     let bank = Bank::new();
-    let closed = bank.pool_of(ROLE);
-    closed.close().await;
-    let error = request(&bank, &bank.locks, &closed).await.unwrap_err();
+    let error = request(&bank, &bank.locks, &bank.read_only())
+        .await
+        .unwrap_err();
     assert!(!error.is_rolled_back(), "{error}");
     assert!(
         !request(&bank, &bank.locks, &bank.db)
@@ -187,14 +176,14 @@ async fn a_transaction_that_cannot_begin_leaves_no_mark() {
 #[tokio::test]
 async fn calls_that_wait_get_the_result_of_a_function_that_outlasts_once() {
     let bank = Bank::new();
-    let function = async |tx: &mut PgConnection| {
+    let function = async |tx: &mut Tx<'_>| {
         let all_wait =
             || async { bank.locks.snapshot(&bank.key).await.unwrap().waiting.len() == 3 };
         timing::until_async("the others wait", all_wait).await;
-        book(tx, &bank.key).await
+        tx.book(&bank.key).await
     };
     let once = bank.locks.lock(&bank.key).once(Duration::from_millis(1));
-    let all = join_all((0..4).map(|_| once.clone().transaction(&bank.db, function))).await;
+    let all = join_all((0..4).map(|_| once.clone().transaction_in(&bank.db, function))).await;
     let all: Vec<_> = (all.into_iter().map(|done| done.unwrap().unwrap().value)).collect();
     assert_eq!(all, bank.receipts().await.repeat(4));
 }
@@ -202,15 +191,14 @@ async fn calls_that_wait_get_the_result_of_a_function_that_outlasts_once() {
 #[tokio::test]
 async fn a_value_that_is_too_large_commits_and_is_not_paid_again() {
     let bank = Bank::new();
-    let large =
-        async |tx: &mut PgConnection| book(tx, &bank.key).await.map(|_| "x".repeat(300_000));
+    let large = async |tx: &mut Tx<'_>| tx.book(&bank.key).await.map(|_| "x".repeat(300_000));
     let once = bank.locks.lock(&bank.key).once(DAY * 365);
     once.clone()
-        .transaction(&bank.db, large)
+        .transaction_in(&bank.db, large)
         .await
         .unwrap()
         .unwrap();
-    let error = once.try_transaction(&bank.db, large).await.unwrap_err();
+    let error = once.try_transaction_in(&bank.db, large).await.unwrap_err();
     assert!(matches!(error, LockError::NoResult { .. }), "{error}");
     assert_eq!(bank.receipts().await.len(), 1);
     let row = format!("lockruntime.commits WHERE key = '{}'", bank.record());

@@ -4,22 +4,21 @@ use futures_util::future::join_all;
 use lockruntime::schema::MIGRATIONS;
 use lockruntime::transaction::migrate;
 use lockruntime::{BackendErrorKind, LockError};
-use sqlx::PgPool;
-use sqlx::postgres::PgPoolOptions;
-use tests_postgres::{ROLE, pool};
+use tests::{logs, timing};
+use tests_postgres::{Pool, ROLE};
 
-use crate::bank::{Bank, SERVERS};
+use crate::bank::{Bank, SERVERS, Sql};
 
 /// The error of a transaction whose function must not run.
-async fn refusal(bank: &Bank, db: &PgPool) -> LockError {
+async fn refusal(bank: &Bank, db: &Pool) -> LockError {
     let guard = bank.guard().await;
-    let refused = guard.transaction(db, async |_| -> sqlx::Result<()> { panic!("it ran") });
+    let refused = guard.transaction_in(db, async |_| -> Sql<()> { panic!("it ran") });
     refused.await.unwrap_err()
 }
 
-async fn assert_works(bank: &Bank, db: &PgPool) {
+async fn assert_works(bank: &Bank, db: &Pool) {
     let guard = bank.guard().await;
-    let empty = guard.transaction(db, async |_| Ok::<_, ()>(()));
+    let empty = guard.transaction_in(db, async |_| Ok::<_, ()>(()));
     empty.await.unwrap().unwrap();
 }
 
@@ -58,10 +57,8 @@ async fn a_missing_schema_or_right_is_an_error_whose_command_helps() {
     }
     assert_eq!(migrate(&bank.admin).await.unwrap(), 0);
 
-    let role = "the \"service\"";
     bank.sql(r#"CREATE ROLE "the ""service""" LOGIN"#).await;
-    let options = (*bank.db.connect_options()).clone().username(role);
-    let db = PgPoolOptions::new().connect_lazy_with(options);
+    let db = bank.pool_of("the%20%22service%22");
     let table = ["SELECT", "INSERT", "UPDATE", "DELETE"]
         .map(|right| format!("{right} ON lockruntime.commits"));
     let others = [
@@ -98,12 +95,7 @@ async fn a_missing_schema_or_right_is_an_error_whose_command_helps() {
 #[tokio::test]
 async fn no_function_runs_on_a_connection_that_cannot_write() {
     let bank = Bank::new();
-    let url = SERVERS.postgres.url(ROLE, bank.database);
-    let db = pool(
-        &format!("{url}?options=-c%20default_transaction_read_only%3Don"),
-        1,
-    );
-    let error = refusal(&bank, &db).await;
+    let error = refusal(&bank, &bank.read_only()).await;
     assert!(error.to_string().contains("primary"), "{error}");
 }
 
@@ -144,4 +136,44 @@ async fn a_row_of_the_first_version_still_fences() {
     .await;
     let guard = bank.locks.lock("pinned:1").acquire().await.unwrap();
     assert!(bank.pay(&guard).await.unwrap_err().is_lost());
+}
+
+/// `CREATE INDEX IF NOT EXISTS` would wait for the payment, and all other keys behind it.
+#[tokio::test]
+async fn a_schema_that_is_applied_again_waits_for_no_payment() {
+    SERVERS
+        .postgres
+        .create_bank("again", "repeatable read")
+        .await;
+    let bank = Bank::at("again", false);
+    let guard = bank.guard().await;
+    let open = bank.open(&guard, ROLE).await;
+    let script = tests::lockctl::lockctl("", &["schema"]).out;
+    bank.sql(&format!("SET lock_timeout = 1; {script}")).await;
+    let (admin, url) = (bank.pool_of("postgres"), bank.url("postgres"));
+    let both = async {
+        (
+            migrate(&admin).await.unwrap(),
+            lockruntime::backend::postgres::migrate(&url).await.unwrap(),
+        )
+    };
+    assert_eq!(timing::soon("they don't wait", both).await, (0, 0));
+    // so does the migration that is new
+    bank.sql(&format!("SET lock_timeout = 1; {}", MIGRATIONS[2].sql))
+        .await;
+    open.end().await.unwrap();
+}
+
+#[tokio::test]
+async fn without_the_last_migration_transactions_work_and_warn_once() {
+    SERVERS.postgres.create("behind", "read committed").await;
+    let bank = Bank::at("behind", false);
+    bank.sql(MIGRATIONS[0].sql).await;
+    let db = bank.pool_of("postgres");
+    let warnings = || logs::warnings_about(&["database of `transaction`", "migration 3"]).len();
+    assert_works(&bank, &db).await;
+    timing::until("it warns", timing::timeout(), || warnings() > 0).await;
+    assert_works(&bank, &db).await;
+    assert_eq!(migrate(&db).await.unwrap(), 2);
+    assert_eq!(warnings(), 1);
 }

@@ -2,11 +2,11 @@
 
 use futures_util::future::join_all;
 use lockruntime::LockError;
-use lockruntime::transaction::Database;
+use lockruntime::transaction::AsDatabase;
 use tests::RedisServer;
 use tests::masters::Masters;
 use tests::topology::{Cluster, Topology};
-use tests_postgres::{ROLE, book};
+use tests_postgres::ROLE;
 
 use crate::bank::{Bank, Failure, pay};
 
@@ -31,7 +31,7 @@ async fn assert_pays_once(url: &str, servers: &[RedisServer]) {
     let other = format!("{}:other", bank.key);
     for (locks, _) in &replicas {
         let both = locks.lock_all([&*bank.key, &*other]);
-        let paid = both.transaction(&bank.db, async |tx| book(tx, &bank.key).await);
+        let paid = both.transaction_in(&bank.db, async |tx| tx.book(&bank.key).await);
         paid.await.unwrap().unwrap();
     }
     assert_eq!(bank.receipts().await.len(), 4);
@@ -55,7 +55,7 @@ async fn on_a_quorum_which_has_no_results_of_its_own() {
     assert_pays_once(&masters.url(), &masters.servers).await;
 
     let bank = Bank::new();
-    let copies = Database::new(bank.db.clone()).copy_results(true);
+    let copies = bank.db.database().copy_results(true);
     let refused = pay(&masters.manager(), &copies, &bank.key).await;
     assert!(matches!(
         refused,

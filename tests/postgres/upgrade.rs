@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lockruntime::transaction::Database;
+use lockruntime::transaction::AsDatabase;
 use lockruntime::{LockManager, distributed_lock};
 use sqlx::PgPool;
 use tests::{RedisServer, timing};
@@ -14,9 +14,9 @@ use crate::bank::{self, Bank, Failure};
 /// The function before the deployment. In a real one, both versions have the same path, and need no `result_name`.
 #[distributed_lock(key = "<key>", once = "24h", result_name = "pay", manager = locks)]
 async fn pay(locks: &LockManager, db: &PgPool, key: &str) -> Result<i64, Failure> {
-    let mut tx = db.begin().await?;
-    let receipt = book(&mut tx, key).await?;
-    tx.commit().await?;
+    let mut tx = db.begin().await.unwrap();
+    let receipt = book(&mut tx, key).await.unwrap();
+    tx.commit().await.unwrap();
     Ok(receipt)
 }
 
@@ -30,9 +30,12 @@ enum Replica {
 impl Replica {
     async fn pay(self, bank: &Bank, redis: &RedisServer) -> i64 {
         let locks = bank.manager(&redis.url());
-        let db = Database::new(bank.db.clone()).copy_results(matches!(self, Self::Copies));
+        let db = bank
+            .db
+            .database()
+            .copy_results(matches!(self, Self::Copies));
         match self {
-            Self::Old => pay(&locks, &bank.db, &bank.key).await.unwrap(),
+            Self::Old => pay(&locks, &bank.admin, &bank.key).await.unwrap(),
             Self::Copies | Self::New => bank::pay(&locks, &db, &bank.key).await.unwrap(),
         }
     }

@@ -63,11 +63,16 @@ impl Postgres {
     }
 
     /// Creates a database with the library's schema, and the tables `ledger` and `accounts`.
+    pub async fn create_bank(&self, database: &str, isolation: &str) {
+        self.create(database, isolation).await;
+        self.furnish(database).await;
+    }
+
+    /// Gives an empty database that schema and those tables.
     ///
     /// # Panics
     /// If the migrations fail.
-    pub async fn create_bank(&self, database: &str, isolation: &str) {
-        self.create(database, isolation).await;
+    pub async fn furnish(&self, database: &str) {
         let url = self.url("postgres", database);
         let owner = pool(&url, 1);
         let migrated = lockruntime::transaction::migrate(&owner).await;

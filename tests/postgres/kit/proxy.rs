@@ -10,6 +10,8 @@ use tokio::task::JoinSet;
 
 /// The simple query `COMMIT`, as a client sends it.
 const COMMIT: &[u8] = b"Q\0\0\0\x0bCOMMIT\0";
+/// The end of a reply after which there is no transaction.
+const IDLE: &[u8] = b"Z\0\0\0\x05I";
 
 /// What happens to a `COMMIT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,15 +120,15 @@ async fn relay(
         if read == 0 {
             return Ok(());
         }
-        // a client sends its `COMMIT` alone, after all earlier replies
-        let Some(fault) = (request == COMMIT).then(|| choose()).flatten() else {
+        // diesel-async closes a statement right before its `COMMIT`
+        let Some(fault) = request.ends_with(COMMIT).then(|| choose()).flatten() else {
             server.write_all(&request).await?;
             client.write_all(&reply).await?;
             continue;
         };
         if matches!(fault, Fault::ReplyLost | Fault::Silence | Fault::None) {
             server.write_all(&request).await?;
-            server.read_buf(&mut reply).await?;
+            while !reply.ends_with(IDLE) && server.read_buf(&mut reply).await? > 0 {}
         } else if fault == Fault::RequestLost {
             server.shutdown().await?;
         }

@@ -1,0 +1,166 @@
+//! A function that ends its transaction behind the library's back, or whose connection ends under it.
+
+use std::future::pending;
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt;
+use lockruntime::transaction::Connection;
+use lockruntime::{LockError, OnInterrupted};
+use tests::timing;
+use tests_postgres::{Kind, Tx};
+use tokio::sync::Notify;
+
+use crate::bank::{Bank, DAY, Failure, Sql, pay, request};
+
+fn assert_ended(error: &LockError, case: &str) {
+    let is_right = matches!(error, LockError::CommitUnknown { once: false, .. })
+        && !error.is_retryable()
+        && !error.is_rolled_back();
+    assert!(
+        is_right && error.to_string().contains("must not run COMMIT"),
+        "{case}: {error}"
+    );
+}
+
+/// No retry runs until somebody forgets the key.
+async fn assert_blocked(bank: &Bank, case: &str) {
+    let before = bank.receipts().await.len();
+    let retry = pay(&bank.locks, &bank.db, &bank.key).await;
+    assert!(
+        matches!(retry, Err(Failure::Lock(LockError::NoResult { .. }))),
+        "{case}: {retry:?}"
+    );
+    assert_eq!(bank.receipts().await.len(), before, "{case}");
+    assert!(
+        bank.locks
+            .forget_result_in(&bank.db, &bank.key)
+            .await
+            .unwrap(),
+        "{case}"
+    );
+}
+
+everywhere! {
+    async fn ok_and_err_both_say_that_the_function_has_ended_its_transaction(bank: Bank) {
+        let helpers = [
+            "COMMIT",
+            "ROLLBACK",
+            "COMMIT AND CHAIN",
+            "BEGIN; SELECT; COMMIT",
+            // the connection is in a transaction that has failed, but not in the library's
+            "COMMIT; BEGIN; SELECT 1 / 0",
+            "ROLLBACK AND CHAIN; SAVEPOINT inner_one; SELECT 1 / 0",
+        ];
+        for (sql, ends) in helpers.into_iter().flat_map(|sql| [(sql, Ok(0)), (sql, Err(()))]) {
+            let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+                tx.book(&bank.key).await.unwrap();
+                drop(tx.run(sql).await);
+                ends
+            });
+            let case = format!("{sql}, then {ends:?}");
+            assert_ended(&call.await.unwrap_err(), &case);
+            assert_blocked(&bank, &case).await;
+        }
+        bank.assert_closed().await;
+    }
+}
+
+on_each_driver! {
+    async fn a_function_that_has_committed_blocks_its_key_after_a_drop_a_panic_and_a_stop(bank: Bank) {
+        for way in ["drop", "panic", "stop"] {
+            let committed = Notify::new();
+            let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| -> Sql<i64> {
+                tx.book(&bank.key).await?;
+                tx.run("COMMIT").await?;
+                match way {
+                    "drop" => committed.notify_one(),
+                    "panic" => std::panic::resume_unwind(Box::new("in the function")),
+                    _ => bank.take_away(&lockruntime::current().unwrap()).await,
+                }
+                pending().await
+            });
+            tokio::select! {
+                ended = AssertUnwindSafe(call).catch_unwind() => match ended {
+                    Ok(stopped) => assert_ended(&stopped.unwrap_err(), way),
+                    Err(_) => assert_eq!(way, "panic"),
+                },
+                () = committed.notified() => {}
+            }
+            assert_blocked(&bank, way).await;
+        }
+        assert_eq!(bank.receipts().await.len(), 3);
+    }
+
+    /// sqlx then rolls the whole transaction back, and the credit commits alone. The other drivers stay within the transaction.
+    async fn a_savepoint_that_is_dropped_as_it_begins_never_leads_to_two_credits(bank: Bank) {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            tx.book(&format!("{} debit", bank.key)).await?;
+            // the savepoint waits behind a step whose row somebody else has
+            let step = format!("SELECT pg_advisory_xact_lock(hashtext('{}'))", bank.key);
+            let mut other = bank.admin.begin().await.unwrap();
+            sqlx::raw_sql(sqlx::AssertSqlSafe(&*step)).execute(&mut *other).await.unwrap();
+            let waits = format!("EXISTS (SELECT FROM pg_locks WHERE objid = hashtext('{}')::oid AND NOT granted)", bank.key);
+            tokio::select! {
+                done = tx.run(&step) => panic!("{done:?}"),
+                () = bank.until(&waits) => {}
+            }
+            assert!(tx.in_savepoint("SELECT").now_or_never().is_none());
+            other.rollback().await.unwrap();
+            tx.book(&bank.key).await
+        });
+        let outcome = call.await;
+        let debits = bank.count(&format!("ledger WHERE payment = '{} debit'", bank.key)).await;
+        if matches!(bank.kind, Kind::Sqlx08 | Kind::Sqlx09) {
+            assert_ended(&outcome.unwrap_err(), "sqlx");
+            assert_blocked(&bank, "sqlx").await;
+            assert_eq!(debits, 0);
+        } else {
+            assert_eq!((vec![outcome.unwrap().unwrap().value], debits), (bank.receipts().await, 1));
+        }
+        assert_eq!(bank.receipts().await.len(), 1);
+    }
+
+    /// The function has charged, and the restart of the server is why it fails.
+    async fn an_err_whose_rollback_is_not_confirmed_leaves_the_mark(bank: Bank) {
+        let once = bank.locks.lock(&bank.key).once(DAY).on_interrupted(OnInterrupted::Refuse);
+        let fails_with = async |sql: &str| {
+            let function = async |tx: &mut Tx<'_>| tx.run(sql).await.map(|()| 0);
+            once.clone().transaction_in(&bank.db, function).await.unwrap().unwrap_err();
+        };
+        for code in ["40001", "40P01", "23505"] {
+            fails_with(&format!("DO $$ BEGIN RAISE USING ERRCODE = '{code}'; END $$")).await;
+        }
+        assert_eq!(bank.locks.interrupted(&bank.key).await.unwrap(), None);
+        fails_with("SELECT pg_terminate_backend(pg_backend_pid())").await;
+        let error = request(&bank, &bank.locks, &bank.db).await.unwrap_err();
+        assert!(matches!(error, LockError::Interrupted { .. }), "{error}");
+    }
+
+    async fn an_err_after_a_statement_that_still_waits_is_an_ordinary_err(bank: Bank) {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await.unwrap();
+            let sleeps = format!("SELECT pg_sleep(1000), '{}'", bank.key);
+            let is_sleeping = format!("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%{}%')", bank.key);
+            tokio::select! {
+                slept = tx.run(&sleeps) => panic!("{slept:?}"),
+                () = bank.until(&is_sleeping) => Err::<i64, _>(Failure::Declined),
+            }
+        });
+        assert!(matches!(timing::soon("it is cancelled", call).await, Ok(Err(Failure::Declined))));
+        let done = request(&bank, &bank.locks, &bank.db).await.unwrap();
+        assert_eq!(bank.receipts().await, [done.value]);
+    }
+}
+
+/// Behind a pooler, the library's next statement may also fail for having reached another server.
+#[tokio::test]
+async fn a_function_that_has_committed_and_has_no_rights_any_more_is_not_called_rolled_back() {
+    let bank = Bank::new();
+    let (guard, admin) = (bank.guard().await, bank.pool_of("postgres"));
+    let commits = guard.transaction_in(&admin, async |tx| {
+        tx.book(&bank.key).await?;
+        tx.run("COMMIT; SET ROLE pg_monitor").await
+    });
+    assert_ended(&commits.await.unwrap_err(), "without `once`");
+    assert_eq!(bank.receipts().await.len(), 1);
+}
