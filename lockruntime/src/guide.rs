@@ -43,6 +43,7 @@
 //! # Deciding
 //!
 //! - [`faq`]: questions and objections.
+//! - [`review`]: for the person who approves the dependency.
 //! - [`comparison`]: other libraries beside this one.
 //! - [`migrating`]: coming from Redisson, ShedLock, redsync or rslock.
 //!
@@ -86,6 +87,7 @@ pages! {
     rights: "rights",
     wire: "wire",
     faq: "guide/faq",
+    review: "review",
     comparison: "comparison",
     migrating: "guide/migrating",
 }
