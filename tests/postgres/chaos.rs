@@ -16,7 +16,16 @@ fn ledger(arguments: &[&str]) -> (bool, String) {
 fn under_all_faults_each_payment_is_in_the_ledger_exactly_once() {
     let (holds, report) = ledger(&[]);
     assert!(holds, "{report}");
-    assert!(report.contains("paid more than once: 0\n"), "{report}");
+    for line in ["paid more than once: 0\n", "confirmed and lost: 0\n"] {
+        assert!(report.contains(line), "{report}");
+    }
+}
+
+#[test]
+#[ignore = "repeats the run with another storage; ./tests/run --long runs it"]
+fn the_same_holds_with_the_locks_in_postgres() {
+    let (holds, report) = ledger(&["--locks-in-postgres"]);
+    assert!(holds, "{report}");
 }
 
 #[test]

@@ -14,6 +14,16 @@ pub(crate) struct Evidence {
     /// Payments and their receipts.
     pub(crate) ledger: Vec<(i64, i64)>,
     pub(crate) lines: Vec<Line>,
+    pub(crate) connections: Connections,
+}
+
+/// The workers' connections on the server.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Connections {
+    /// The largest sample.
+    pub(crate) most: u32,
+    /// What their pools and managers may have.
+    pub(crate) allowed: u32,
 }
 
 #[derive(Default)]
@@ -24,9 +34,15 @@ pub(crate) struct Verdict {
     replies: usize,
     errors: BTreeMap<String, usize>,
     evictions: usize,
+    dropped: usize,
+    connections: Connections,
+    /// The errors that weren't retryable.
+    refusals: Vec<String>,
     missing: usize,
     doubles: usize,
-    /// Payments with different replies, or with a reply that isn't in the ledger.
+    /// Payments with a reply that isn't in the ledger.
+    lost: usize,
+    /// Payments with different replies, or with none.
     wrong_replies: usize,
 }
 
@@ -36,6 +52,7 @@ impl Evidence {
             payments: self.last + 1,
             rows: self.ledger.len(),
             under_faults: self.under_faults,
+            connections: self.connections,
             ..Verdict::default()
         };
         // for each payment: its receipts in the ledger, and those in replies
@@ -51,14 +68,16 @@ impl Evidence {
                     all.entry(id).or_default().1.insert(receipt);
                 }
                 Line::Failed(kind) => *verdict.errors.entry(kind).or_default() += 1,
+                Line::Refused(text) => verdict.refusals.push(text),
+                Line::Dropped => verdict.dropped += 1,
                 Line::Evicted => verdict.evictions += 1,
             }
         }
         for (rows, replies) in all.values() {
             verdict.missing += usize::from(rows.is_empty());
             verdict.doubles += usize::from(rows.len() > 1);
-            let is_right = replies.len() == 1 && replies.iter().all(|reply| rows.contains(reply));
-            verdict.wrong_replies += usize::from(!is_right);
+            verdict.lost += usize::from(replies.iter().any(|reply| !rows.contains(reply)));
+            verdict.wrong_replies += usize::from(replies.len() != 1);
         }
         verdict
     }
@@ -66,7 +85,10 @@ impl Evidence {
 
 impl Verdict {
     pub(crate) fn holds(&self) -> bool {
-        self.missing + self.doubles + self.wrong_replies == 0
+        // the server counts a connection that a pool has replaced until it notices the end
+        let Connections { most, allowed } = self.connections;
+        self.missing + self.doubles + self.lost + self.wrong_replies + self.refusals.len() == 0
+            && (1..=2 * allowed).contains(&most)
     }
 }
 
@@ -79,15 +101,24 @@ impl fmt::Display for Verdict {
             replies,
             errors,
             evictions,
+            dropped,
+            connections: Connections { most, allowed },
+            refusals,
             missing,
             doubles,
+            lost,
             wrong_replies,
         } = self;
         write!(
             f,
-            "calls: {replies} successful replies, errors {errors:?}, {evictions} evictions\n\
+            "calls: {replies} successful replies, errors {errors:?}, {dropped} dropped, {evictions} evictions\n\
              ledger: {rows} rows for {payments} payments, {under_faults} of them written under faults\n\
-             missing: {missing}\npaid more than once: {doubles}\nwith wrong or different replies: {wrong_replies}"
-        )
+             missing: {missing}\npaid more than once: {doubles}\nconfirmed and lost: {lost}\nwith different replies: {wrong_replies}\n\
+             most connections: {most}; pools and managers may have {allowed}, and the server twice that\n\
+             errors that forbid a retry: {}",
+            refusals.len()
+        )?;
+        let first = refusals.first();
+        first.map_or(Ok(()), |text| write!(f, ", such as: {text}"))
     }
 }

@@ -6,12 +6,16 @@
 //! ```
 //!
 //! Four processes request the same payments, with their locks in a Redis behind Sentinel. Meanwhile they are killed and paused inside their
-//! transactions, connections break around `COMMIT`, Redis is emptied and fails over, and PostgreSQL crashes. At the end, every payment is
-//! requested once more.
+//! transactions, and drop calls that wait for a table. Connections break around `COMMIT`, logins are refused with an unknown code, Redis is
+//! emptied and fails over, and PostgreSQL crashes while the role has `synchronous_commit = off`. At the end, every payment is requested once
+//! more.
 
 #![expect(clippy::print_stdout, reason = "the program prints its report")]
 
+mod bank;
+mod census;
 mod judge;
+mod outage;
 mod stage;
 mod worker;
 
@@ -23,9 +27,10 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use stage::{ROUND, Stage};
+use stage::Stage;
 
-/// Pays boletos under random faults. Exit code 1: a payment is missing, was made twice, or got different replies.
+/// Pays boletos under random faults. Exit code 1: a payment is missing or was made twice, a reply was false, or the server had too many
+/// connections.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// For how long. The run goes on until every kind of fault has happened
@@ -37,6 +42,9 @@ struct Arguments {
     /// The control: `once` with a plain transaction, to show that double payments are found
     #[arg(long)]
     without_transaction: bool,
+    /// Keep the locks in the same PostgreSQL, instead of Redis
+    #[arg(long)]
+    locks_in_postgres: bool,
     /// Run as one of the processes that pay
     #[arg(long, hide = true)]
     worker: Option<String>,
@@ -54,12 +62,12 @@ async fn main() -> ExitCode {
         worker::work(order).await;
         return ExitCode::SUCCESS;
     }
-    let mut stage = Stage::start(!arguments.without_transaction, arguments.seed).await;
+    let mut stage = Stage::start(&arguments).await;
     let (began, mut random) = (Instant::now(), StdRng::seed_from_u64(arguments.seed));
-    let mut round = ROUND;
+    let mut round = stage.round();
     loop {
         round.shuffle(&mut random);
-        for fault in round {
+        for &fault in &round {
             stage.strike(fault, &mut random).await;
         }
         if began.elapsed() >= arguments.minutes && stage.has_had_all_faults() {

@@ -9,16 +9,22 @@ use futures_util::{StreamExt, stream};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use sqlx::PgPool;
+use sqlx::{AssertSqlSafe, PgPool};
 use tests::server::Folder;
 use tests::topology::{Sentinel, Topology};
 use tests::{Child, timing};
-use tests_postgres::{CommitProxy, Fault as Break, Postgres, ROLE, pool};
+use tests_postgres::{CommitProxy, Fault as Break, Postgres, ROLE, execute, pool};
 
-use crate::judge::Evidence;
-use crate::worker::{Order, Payer};
+use crate::Arguments;
+use crate::bank::POOL;
+use crate::census::Census;
+use crate::judge::{Connections, Evidence};
+use crate::outage::Relay;
+use crate::worker::{Line, Order, Payer};
 
 const WORKERS: usize = 4;
+/// How many connections a manager has to PostgreSQL, by default.
+const MANAGER: u32 = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -31,32 +37,39 @@ pub(crate) enum Fault {
     Failover,
     /// PostgreSQL stops without a checkpoint, and starts again.
     Restart,
+    /// Somebody locks the ledger, as `CREATE INDEX` does. The workers drop their calls while the statements wait.
+    TableLocked,
+    /// All connections end, and logins are refused with an unknown code for longer than a lease.
+    Outage,
 }
-
-/// The faults of one round. Connections break all the time.
-pub(crate) const ROUND: [Fault; 9] = {
-    use Fault::{Failover, FlushAll, Kill, Pause, Restart};
-    [
-        Kill, Kill, Kill, Kill, Pause, Pause, FlushAll, Failover, Restart,
-    ]
-};
 
 pub(crate) struct Stage {
     workers: Vec<Child>,
     order: Order,
+    relay: Relay,
     proxy: CommitProxy,
+    census: Census,
     admin: PgPool,
     postgres: Postgres,
-    redis: Sentinel,
+    /// Without one, the locks are in PostgreSQL.
+    redis: Option<Sentinel>,
     counts: BTreeMap<Fault, usize>,
     _folder: Folder,
 }
 
 impl Stage {
     /// Returns when the first payments are in the ledger.
-    pub(crate) async fn start(with_transaction: bool, seed: u64) -> Self {
-        let postgres = Postgres::start(&[]).await;
+    pub(crate) async fn start(arguments: &Arguments) -> Self {
+        let (with_transaction, seed) = (!arguments.without_transaction, arguments.seed);
+        // with this delay, a crash is likely to lose the last commits that didn't wait for the disk
+        let postgres = Postgres::start(&["wal_writer_delay=10s"]).await;
         postgres.create_bank("bank", "read committed").await;
+        let superuser = postgres.url("postgres", "bank");
+        // the control is about double payments, so it must not lose any
+        if with_transaction {
+            let setting = format!("ALTER ROLE {ROLE} SET synchronous_commit = off");
+            execute(&superuser, &setting).await;
+        }
         let random = Mutex::new(StdRng::seed_from_u64(seed));
         let choose = move || {
             let mut random = random.lock().expect("nobody panics under it");
@@ -68,10 +81,14 @@ impl Stage {
             fault.or(half_open.then_some(Break::HalfOpen))
         };
         let proxy = CommitProxy::before(postgres.server.port(), choose).await;
-        let (redis, folder) = (Sentinel::start(), Folder::new("ledger"));
+        let relay = Relay::before(proxy.port()).await;
+        let redis = (!arguments.locks_in_postgres).then(Sentinel::start);
+        let database = format!("postgres://{ROLE}@127.0.0.1:{}/bank", relay.port);
+        let folder = Folder::new("ledger");
         let order = Order {
-            locks: redis.url_in("ledger"),
-            database: format!("postgres://{ROLE}@127.0.0.1:{}/bank", proxy.port()),
+            locks: (redis.as_ref())
+                .map_or_else(|| database.clone(), |redis| redis.url_in("ledger")),
+            database,
             with_transaction,
             start: SystemTime::now(),
             journal: folder.path().join("journal"),
@@ -79,8 +96,10 @@ impl Stage {
         let stage = Self {
             workers: (0..WORKERS).map(|place| worker(&order, place)).collect(),
             order,
+            relay,
             proxy,
-            admin: pool(&postgres.url("postgres", "bank"), 1),
+            census: Census::start(&superuser),
+            admin: pool(&superuser, 1),
             postgres,
             redis,
             counts: BTreeMap::new(),
@@ -88,6 +107,24 @@ impl Stage {
         };
         stage.progress().await;
         stage
+    }
+
+    /// The faults of one round. Connections break all the time.
+    pub(crate) fn round(&self) -> Vec<Fault> {
+        use Fault::{Failover, FlushAll, Kill, Outage, Pause, Restart, TableLocked};
+        let mut round = vec![
+            Kill,
+            Kill,
+            Kill,
+            Kill,
+            Pause,
+            Pause,
+            Restart,
+            TableLocked,
+            Outage,
+        ];
+        round.extend(self.redis.iter().flat_map(|_| [FlushAll, Failover]));
+        round
     }
 
     /// Causes a fault, ends it, and waits until payments are made again.
@@ -104,16 +141,33 @@ impl Stage {
                 self.worker(place).resume();
             }
             Fault::FlushAll => {
-                let master = self.redis.master();
-                self.redis.server(master).raw().run::<()>(&["FLUSHALL"]);
+                let redis = self.redis.as_mut().expect("its round has this fault");
+                let master = redis.master();
+                redis.server(master).raw().run::<()>(&["FLUSHALL"]);
             }
             Fault::Failover => {
-                let master = self.redis.master();
-                self.redis.server(master).kill();
-                let replaced = || self.redis.master() != master;
+                let redis = self.redis.as_mut().expect("its round has this fault");
+                let master = redis.master();
+                redis.server(master).kill();
+                let replaced = || redis.master() != master;
                 timing::until("another master", timing::timeout() * 3, replaced).await;
-                self.redis.server(master).restart();
-                self.redis.settle();
+                redis.server(master).restart();
+                redis.settle();
+            }
+            Fault::TableLocked => {
+                // statements also wait behind the request for the lock, so the timeout counts that time too
+                let time = (timing::lease() * 2).as_millis();
+                let sql = format!(
+                    "SET LOCAL statement_timeout = {time}; DO $$ BEGIN LOCK ledger IN SHARE MODE; PERFORM pg_sleep(3600);
+                     EXCEPTION WHEN query_canceled THEN NULL; END $$"
+                );
+                let locked = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.admin);
+                locked.await.expect("PostgreSQL runs");
+            }
+            Fault::Outage => {
+                self.relay.set_down(true);
+                timing::pass(timing::lease().mul_f64(random.random_range(1.2..2.0))).await;
+                self.relay.set_down(false);
             }
             Fault::Restart => {
                 let server = &mut self.postgres.server;
@@ -159,17 +213,38 @@ impl Stage {
     }
 
     pub(crate) fn has_had_all_faults(&self) -> bool {
-        ROUND.iter().all(|fault| self.counts.contains_key(fault)) && self.proxy.faults() > 0
+        let has_dropped = self
+            .lines()
+            .iter()
+            .any(|line| matches!(line, Line::Dropped));
+        (self.round().iter()).all(|fault| self.counts.contains_key(fault))
+            && self.proxy.faults() > 0
+            && self.relay.refused() > 0
+            && has_dropped
     }
 
     pub(crate) fn faults(&self) -> String {
-        let broken = self.proxy.faults();
-        format!("faults: {:?}, and {broken} broken commits", self.counts)
+        let (broken, refused) = (self.proxy.faults(), self.relay.refused());
+        format!(
+            "faults: {:?}, {broken} broken commits, {refused} refused logins",
+            self.counts
+        )
+    }
+
+    fn lines(&self) -> Vec<Line> {
+        let journal = std::fs::read_to_string(&self.order.journal).expect("it was written");
+        // a process may have been killed in the middle of a line
+        journal.lines().flat_map(serde_json::from_str).collect()
     }
 
     /// Ends the processes, and requests every payment once more, without faults.
     pub(crate) async fn end(mut self) -> Evidence {
         self.workers.clear();
+        let each = POOL + if self.redis.is_some() { 0 } else { MANAGER };
+        let connections = Connections {
+            most: self.census.most(),
+            allowed: each * u32::try_from(WORKERS).expect("they are few"),
+        };
         let last = self.order.due();
         let calm = Order {
             database: self.postgres.url(ROLE, "bank"),
@@ -180,17 +255,15 @@ impl Stage {
             rows.fetch_all(&self.admin).await.expect("PostgreSQL runs")
         };
         let under_faults = ledger().await.len();
-        let payer = Payer::new(&calm);
-        let pay = |id| timing::soon("a payment without faults", payer.pay(id));
+        let payer = &Payer::new(&calm);
+        let pay = |id| timing::until_async("a payment without faults", move || payer.pay(id));
         stream::iter(0..=last).for_each_concurrent(6, pay).await;
-        let journal = std::fs::read_to_string(&calm.journal).expect("it was written");
-        // a process may have been killed in the middle of a line
-        let lines = journal.lines().flat_map(serde_json::from_str);
         Evidence {
             last,
             under_faults,
             ledger: ledger().await,
-            lines: lines.collect(),
+            lines: self.lines(),
+            connections,
         }
     }
 }

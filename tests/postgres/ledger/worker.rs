@@ -8,18 +8,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
-use lockruntime::{Event, LockError, LockManager, distributed_lock};
+use lockruntime::{Event, LockError, LockManager};
 use serde::{Deserialize, Serialize};
-use sqlx::{PgConnection, PgPool};
 use tests::server::manager_builder;
 use tests::timing;
-use tests_postgres::{book, pool};
+use tokio::sync::Notify;
+
+use crate::bank::{Bank, POOL};
 
 /// How often a new payment is due.
 const EVERY: Duration = Duration::from_millis(50);
 /// A process that has fallen further behind than this many payments skips the older ones.
 const BEHIND: u64 = 20;
-const TASKS: u32 = 3;
+const TASKS: u32 = POOL;
 
 /// What a process has to do.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -45,52 +46,55 @@ impl Order {
 pub(crate) enum Line {
     Paid { id: u64, receipt: i64 },
     Failed(String),
+    Refused(String),
+    Dropped,
     Evicted,
 }
 
-/// The kind of an error.
-struct Failure(&'static str);
+/// Why a call failed.
+pub(crate) enum Failure {
+    /// The kind of an error after which the client may repeat its request.
+    Passing(&'static str),
+    /// The text of an error that isn't retryable. Every fault of a run passes, so such an error is false.
+    Permanent(String),
+}
 
 impl From<LockError> for Failure {
     fn from(error: LockError) -> Self {
+        if !error.is_retryable() {
+            return Self::Permanent(error.to_string());
+        }
         let kinds = [
             error.is_lost().then_some("lost"),
             error.is_rolled_back().then_some("rolled back"),
             matches!(error, LockError::CommitUnknown { .. }).then_some("commit unknown"),
         ];
-        Self(kinds.into_iter().flatten().next().unwrap_or("not begun"))
+        Self::Passing(kinds.into_iter().flatten().next().unwrap_or("not begun"))
     }
 }
 
-impl From<sqlx::Error> for Failure {
-    fn from(_: sqlx::Error) -> Self {
-        Self("SQL")
+/// Tells a client that a statement of its call waits for long, so that the client drops the call.
+#[derive(Default)]
+pub(crate) struct Patience(Notify);
+
+impl Patience {
+    pub(crate) async fn watch<T>(&self, statement: impl Future<Output = T>) -> T {
+        let alarm = async {
+            timing::pass(timing::millis(100)).await;
+            self.0.notify_one();
+            std::future::pending().await
+        };
+        tokio::select! {
+            output = statement => output,
+            never = alarm => never,
+        }
     }
-}
-
-#[distributed_lock(key = "boleto:<id>", once = "24h", transaction = tx, pool = db, manager = locks)]
-async fn pay(locks: &LockManager, db: &PgPool, id: u64) -> Result<i64, Failure> {
-    Ok(book_slowly(tx, id).await?)
-}
-
-#[distributed_lock(key = "boleto:<id>", once = "24h", manager = locks)]
-async fn pay_without(locks: &LockManager, db: &PgPool, id: u64) -> Result<i64, Failure> {
-    let mut tx = db.begin().await?;
-    let receipt = book_slowly(&mut tx, id).await?;
-    tx.commit().await?;
-    Ok(receipt)
-}
-
-async fn book_slowly(tx: &mut PgConnection, id: u64) -> sqlx::Result<i64> {
-    let receipt = book(tx, &id.to_string()).await?;
-    timing::pass(Duration::from_millis(rand::random_range(0..30))).await;
-    Ok(receipt)
 }
 
 /// A client that repeats its requests.
 pub(crate) struct Payer {
     locks: LockManager,
-    db: PgPool,
+    bank: Bank,
     with_transaction: bool,
     journal: Arc<File>,
 }
@@ -108,22 +112,33 @@ impl Payer {
         });
         Self {
             locks: locks.build().expect("the kit's URLs are valid"),
-            db: pool(&order.database, TASKS),
+            bank: Bank::new(&order.database),
             with_transaction: order.with_transaction,
             journal,
         }
     }
 
-    /// Requests this payment until it gets a receipt.
-    pub(crate) async fn pay(&self, id: u64) {
+    /// Requests this payment until it gets a receipt, or drops a call. Returns whether it has a receipt.
+    pub(crate) async fn pay(&self, id: u64) -> bool {
+        let (Self { locks, bank, .. }, patience) = (self, Patience::default());
         loop {
-            let paid = match self.with_transaction {
-                true => pay(&self.locks, &self.db, id).await,
-                false => pay_without(&self.locks, &self.db, id).await,
+            let call = async {
+                match self.with_transaction {
+                    true => bank.pay(locks, id, &patience).await,
+                    false => bank.pay_without_transaction(locks, id, &patience).await,
+                }
             };
-            match paid {
-                Ok(receipt) => return note(&self.journal, &Line::Paid { id, receipt }),
-                Err(Failure(kind)) => note(&self.journal, &Line::Failed(kind.to_owned())),
+            let line = tokio::select! {
+                paid = call => match paid {
+                    Ok(receipt) => Line::Paid { id, receipt },
+                    Err(Failure::Passing(kind)) => Line::Failed(kind.to_owned()),
+                    Err(Failure::Permanent(text)) => Line::Refused(text),
+                },
+                () = patience.0.notified() => Line::Dropped,
+            };
+            note(&self.journal, &line);
+            if matches!(line, Line::Paid { .. } | Line::Dropped) {
+                return matches!(line, Line::Paid { .. });
             }
             timing::pass(EVERY).await;
         }
