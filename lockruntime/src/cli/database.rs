@@ -15,11 +15,14 @@ pub(super) async fn result(
 ) -> Result<Option<Duration>, Stop> {
     // sqlx accepts every scheme, and its errors may quote the URL with its password
     let is_postgres = url.starts_with("postgres://") || url.starts_with("postgresql://");
-    let options = sqlx::postgres::PgPoolOptions::new().acquire_timeout(Duration::from_secs(5));
-    let Some(Ok(pool)) = is_postgres.then(|| options.connect_lazy(url)) else {
+    let Some(Ok(login)) = is_postgres.then(|| url.parse::<sqlx::postgres::PgConnectOptions>())
+    else {
         let message = "--database or LOCK_DATABASE_URL must look like postgres://user:password@host:5432/database";
         return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
     };
+    let options = sqlx::postgres::PgPoolOptions::new().acquire_timeout(Duration::from_secs(5));
+    // PgBouncer refuses this parameter by default
+    let pool = options.connect_lazy_with(login.extra_float_digits(None));
     let database = crate::transaction::Database::new(pool.clone());
     let result = (locks.result_in(database, locks.key_as_listed(key)?, forget)).await?;
     pool.close().await;

@@ -24,7 +24,7 @@ pub enum Any {}
 macro_rules! drivers {
     ($($name:ident: $driver:ty,)*) => {
         /// One of the drivers.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize, serde::Serialize)]
         #[expect(missing_docs, reason = "their names say it")]
         pub enum Kind { $($name,)* }
 

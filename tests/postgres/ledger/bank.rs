@@ -2,31 +2,37 @@
 
 use std::time::Duration;
 
+use lockruntime::transaction::DriverError;
 use lockruntime::{LockManager, distributed_lock};
-use sqlx::{PgConnection, PgPool};
+use sqlx::PgPool;
 use tests::timing;
-use tests_postgres::{book, pool};
+use tests_postgres::{Kind, Pool, book, pool};
 
 use crate::worker::{Failure, Patience};
 
 /// How many connections a pool may have.
 pub(crate) const POOL: u32 = 3;
 
-pub(crate) struct Bank(PgPool);
+/// A run only uses one of the pools, and the other never connects.
+pub(crate) struct Bank {
+    db: Pool,
+    control: PgPool,
+}
 
 impl Bank {
-    pub(crate) fn new(url: &str) -> Self {
-        Self(pool(url, POOL))
+    pub(crate) fn new(driver: Kind, url: &str) -> Self {
+        let (db, control) = (driver.pool(url, POOL), pool(url, POOL));
+        Self { db, control }
     }
 
-    #[distributed_lock(key = "boleto:<id>", once = "24h", transaction = tx, pool = &self.0, manager = locks)]
+    #[distributed_lock(key = "boleto:<id>", once = "24h", transaction = tx, pool = self.db, manager = locks)]
     pub(crate) async fn pay(
         &self,
         locks: &LockManager,
         id: u64,
         patience: &Patience,
     ) -> Result<i64, Failure> {
-        Ok(book_slowly(tx, id, patience).await?)
+        Ok(slowly(patience, tx.book(&id.to_string())).await?)
     }
 
     /// The control.
@@ -37,21 +43,30 @@ impl Bank {
         id: u64,
         patience: &Patience,
     ) -> Result<i64, Failure> {
-        let mut tx = self.0.begin().await?;
-        let receipt = book_slowly(&mut tx, id, patience).await?;
+        let mut tx = self.control.begin().await?;
+        let receipt = slowly(patience, book(&mut tx, &id.to_string())).await?;
         tx.commit().await?;
         Ok(receipt)
     }
 }
 
-async fn book_slowly(tx: &mut PgConnection, id: u64, patience: &Patience) -> sqlx::Result<i64> {
-    let receipt = patience.watch(book(tx, &id.to_string())).await?;
+async fn slowly<E>(
+    patience: &Patience,
+    books: impl Future<Output = Result<i64, E>>,
+) -> Result<i64, E> {
+    let receipt = patience.watch(books).await?;
     timing::pass(Duration::from_millis(rand::random_range(0..30))).await;
     Ok(receipt)
 }
 
 impl From<sqlx::Error> for Failure {
     fn from(_: sqlx::Error) -> Self {
+        Self::Passing("SQL")
+    }
+}
+
+impl From<DriverError> for Failure {
+    fn from(_: DriverError) -> Self {
         Self::Passing("SQL")
     }
 }

@@ -26,6 +26,7 @@ use clap::Parser;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
+use tests_postgres::Kind;
 
 use stage::Stage;
 
@@ -45,6 +46,9 @@ struct Arguments {
     /// Keep the locks in the same PostgreSQL, instead of Redis
     #[arg(long)]
     locks_in_postgres: bool,
+    /// The client library
+    #[arg(long, value_enum, default_value_t = Kind::chosen())]
+    driver: Kind,
     /// Run as one of the processes that pay
     #[arg(long, hide = true)]
     worker: Option<String>,
@@ -74,7 +78,8 @@ async fn main() -> ExitCode {
             break;
         }
     }
-    println!("{:.0?} of faults, seed {}", began.elapsed(), arguments.seed);
+    let Arguments { seed, driver, .. } = arguments;
+    println!("{:.0?} of faults, seed {seed}, {driver:?}", began.elapsed());
     println!("{}", stage.faults());
     let verdict = stage.end().await.judge();
     println!("{verdict}");

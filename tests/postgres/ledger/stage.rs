@@ -86,6 +86,7 @@ impl Stage {
         let database = format!("postgres://{ROLE}@127.0.0.1:{}/bank", relay.port);
         let folder = Folder::new("ledger");
         let order = Order {
+            driver: arguments.driver,
             locks: (redis.as_ref())
                 .map_or_else(|| database.clone(), |redis| redis.url_in("ledger")),
             database,

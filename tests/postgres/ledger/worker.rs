@@ -27,6 +27,7 @@ const TASKS: u32 = POOL;
 pub(crate) struct Order {
     pub(crate) locks: String,
     pub(crate) database: String,
+    pub(crate) driver: tests_postgres::Kind,
     pub(crate) with_transaction: bool,
     /// When payment 0 is due.
     pub(crate) start: SystemTime,
@@ -112,7 +113,7 @@ impl Payer {
         });
         Self {
             locks: locks.build().expect("the kit's URLs are valid"),
-            bank: Bank::new(&order.database),
+            bank: Bank::new(order.driver, &order.database),
             with_transaction: order.with_transaction,
             journal,
         }
