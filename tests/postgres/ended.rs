@@ -120,6 +120,38 @@ on_each_driver! {
         assert_eq!(bank.receipts().await.len(), 1);
     }
 
+    /// The cancellation can't reach that statement, because the gate has gone with the transaction.
+    async fn a_function_that_has_committed_and_then_waits_blocks_its_key_at_once(bank: Bank) {
+        let step = format!("SELECT pg_advisory_xact_lock(hashtext('{}'))", bank.key);
+        let mut other = bank.admin.begin().await.unwrap();
+        sqlx::raw_sql(sqlx::AssertSqlSafe(&*step)).execute(&mut *other).await.unwrap();
+        let (db, (tell, lock)) = (bank.pool_of(tests_postgres::ROLE), tokio::sync::oneshot::channel());
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&db, async |tx| {
+            tell.send(lockruntime::current().unwrap()).unwrap();
+            tx.book(&bank.key).await?;
+            tx.run("COMMIT").await?;
+            tx.run(&step).await.map(|()| 0)
+        });
+        let (stopped, ()) = tokio::join!(call, async {
+            bank.until(&format!("EXISTS (SELECT FROM pg_locks WHERE objid = hashtext('{}')::oid AND NOT granted)", bank.key)).await;
+            bank.take_away(&lock.await.unwrap()).await;
+        });
+        assert_ended(&stopped.unwrap_err(), "it waits");
+        assert_blocked(&bank, "it waits").await;
+    }
+
+    /// sqlx rolls the whole transaction back here too, but nothing runs after that.
+    async fn a_savepoint_that_cannot_begin_is_an_ordinary_err(bank: Bank) {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await?;
+            assert!(tx.run("SELECT 1 / 0").await.is_err());
+            tx.in_savepoint("SELECT").await.map(|()| 0)
+        });
+        assert!(call.await.unwrap().is_err());
+        let done = request(&bank, &bank.locks, &bank.db).await.unwrap();
+        assert_eq!(bank.receipts().await, [done.value]);
+    }
+
     /// The function has charged, and the restart of the server is why it fails.
     async fn an_err_whose_rollback_is_not_confirmed_leaves_the_mark(bank: Bank) {
         let once = bank.locks.lock(&bank.key).once(DAY).on_interrupted(OnInterrupted::Refuse);
@@ -163,4 +195,20 @@ async fn a_function_that_has_committed_and_has_no_rights_any_more_is_not_called_
     });
     assert_ended(&commits.await.unwrap_err(), "without `once`");
     assert_eq!(bank.receipts().await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_function_that_is_stopped_around_an_ended_transaction_is_not_called_safe_to_repeat() {
+    let bank = Bank::new();
+    let outer = bank.locks.lock(&bank.key).run(async {
+        let lock = lockruntime::current().unwrap();
+        let inner = lock.transaction_in(&bank.db, async |tx| -> Sql<()> {
+            tx.book(&bank.key).await?;
+            tx.run("COMMIT").await?;
+            bank.take_away(&lock).await;
+            pending().await
+        });
+        drop(inner.await);
+    });
+    assert_ended(&outer.await.unwrap_err(), "around it");
 }

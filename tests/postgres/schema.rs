@@ -174,6 +174,17 @@ async fn without_the_last_migration_transactions_work_and_warn_once() {
     assert_works(&bank, &db).await;
     timing::until("it warns", timing::timeout(), || warnings() > 0).await;
     assert_works(&bank, &db).await;
+    bank.sql(
+        "GRANT USAGE ON SCHEMA lockruntime TO app; GRANT SELECT ON lockruntime.migrations TO app",
+    )
+    .await;
+    for unable in [bank.pool_of(ROLE), bank.read_only()] {
+        assert_eq!(
+            migrate(&unable).await.unwrap(),
+            0,
+            "the service still starts"
+        );
+    }
     assert_eq!(migrate(&db).await.unwrap(), 2);
     assert_eq!(warnings(), 1);
 }

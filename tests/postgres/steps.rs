@@ -38,7 +38,10 @@ impl Service {
 
     async fn pay(&self, key: &str) -> Result<i64, LockError> {
         let once = self.locks.lock(key).lease(timing::lease()).once(DAY);
-        let call = once.transaction_in(&self.db, async |tx| tx.book(key).await.map_err(Box::new));
+        let call = once.transaction_in(&self.db, async |tx| {
+            let receipt = tx.book(key).await?;
+            tx.in_savepoint("SELECT").await.map(|()| receipt)
+        });
         // the function's own error says that nothing is booked, like a rollback
         Ok(call.await?.map_or(0, |done| done.value))
     }

@@ -42,6 +42,8 @@ enum Stage {
     Entering(Entering),
     Running(Entered),
     Releasing(BoxedFuture),
+    /// The function was stopped. A transaction inside it may change the error.
+    Stopped(Pin<Box<dyn Future<Output = LockError> + Send>>),
     Over,
 }
 
@@ -139,6 +141,11 @@ impl LockedCall {
         context: &mut Context<'_>,
         function: &mut dyn Function<T>,
     ) -> Poll<Result<T, LockError>> {
+        if let Stage::Stopped(error) = &mut self.stage {
+            let error = ready!(error.as_mut().poll(context));
+            self.stage = Stage::Over;
+            return Poll::Ready(Err(nesting::failed(error)));
+        }
         let mut value = None;
         let polled = self.poll_function(context, &mut |context| {
             function.poll(context).map(|ended| value = Some(ended))
@@ -153,14 +160,16 @@ impl LockedCall {
         self.span.left(outcome);
         let error = match polled {
             Polled::Refused(error) => error,
-            Polled::Stopped(key, reason) => match &self.stage {
-                Stage::Running(Entered {
+            Polled::Stopped(key, reason) => {
+                let Stage::Running(Entered {
                     chain: Some(chain), ..
-                }) => chain.explain(key.ended(reason)),
-                Stage::Entering(_) | Stage::Running(_) | Stage::Releasing(_) | Stage::Over => {
-                    key.ended(reason)
-                }
-            },
+                }) = &self.stage
+                else {
+                    unreachable!("only a function with a lock is stopped")
+                };
+                self.stage = Stage::Stopped(chain.explain(key.ended(reason)));
+                return self.poll_to_end(context, function);
+            }
             Polled::Ended | Polled::Pending => {
                 return Poll::Ready(Ok(value.expect("a function that ended has a value")));
             }
@@ -175,7 +184,11 @@ impl LockedCall {
             Stage::Running(Entered {
                 chain: Some(chain), ..
             }) => chain.run(drop),
-            Stage::Entering(_) | Stage::Running(_) | Stage::Releasing(_) | Stage::Over => drop(),
+            Stage::Entering(_)
+            | Stage::Running(_)
+            | Stage::Releasing(_)
+            | Stage::Stopped(_)
+            | Stage::Over => drop(),
         }
     }
 

@@ -44,11 +44,7 @@ pub const MIGRATIONS: &[Migration] = &[
     Migration {
         number: 3,
         name: "repairs",
-        sql: concat!(
-            include_str!("0003_transaction.sql"),
-            include_str!("0003_storage.sql"),
-            "\nINSERT INTO lockruntime.migrations (number, name) VALUES (3, 'repairs') ON CONFLICT DO NOTHING;\n"
-        ),
+        sql: include_str!("0003_repairs.sql"),
     },
 ];
 

@@ -13,7 +13,7 @@ pub(crate) const COUNT: &str = "SELECT current_setting('lockruntime.applied') AS
 
 /// One statement that applies the migrations that the database lacks. For the others, it takes no lock on a table.
 ///
-/// If the database has the migration `enough`, a role that may not apply a later one applies none, and gets no error.
+/// If the database has the migration `enough`, a connection that may not apply a later one applies none, and gets no error.
 pub(crate) fn script(enough: Option<u16>) -> String {
     let mut steps = String::new();
     for migration in MIGRATIONS {
@@ -25,7 +25,7 @@ pub(crate) fn script(enough: Option<u16>) -> String {
     }
     let excuse = enough.map_or(String::new(), |enough| {
         format!(
-            "EXCEPTION WHEN insufficient_privilege THEN
+            "EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN
     IF {enough} <> ALL (present) THEN RAISE; END IF;
     PERFORM set_config('lockruntime.applied', '0', true);
 "

@@ -1,11 +1,10 @@
 //! One transaction under a held lock, from `BEGIN` until its outcome is known.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::cleanup::{self, BRIEFLY, Fate, FateWatch};
+use super::cleanup;
 use super::connection::{Begun, Borrowed, in_time, reply_limit};
-use super::driver::{Driver, DriverError};
+use super::driver::{Connection, Driver, DriverError};
 use super::failure::{self, Step};
 use super::gate::GateWait;
 use super::settle::{Settled, settle};
@@ -14,7 +13,7 @@ use super::statements::{self, Entry, Record, Session, Statements};
 use super::turns::{self, Turns};
 use super::{Database, upkeep};
 use crate::acquisition::{Acquisition, CallSpec};
-use crate::call::nesting::CommitUnderWay;
+use crate::call::nesting::{BRIEFLY, CommitUnderWay, Fate, FateWatch, ended_by_function};
 use crate::clock;
 use crate::error::{BackendError, LockError, LossReason};
 use crate::guard::HeldLock;
@@ -177,16 +176,24 @@ impl<D: Driver> Attempt<'_, D> {
         let blocker = self
             .once
             .map(|call| call.kept(call.text(None), clock::now()));
-        let fate = (tx.left)
-            .runs(blocker.map(|result| statements.record(self.lock, session, Some(result))));
-        self.shield
-            .begin(fate.clone(), Arc::clone(&self.lock.first().acquisition));
+        let fate = (tx.left).runs(
+            session.backend,
+            blocker.map(|result| statements.record(self.lock, session, Some(result))),
+        );
+        self.shield.begin(fate.clone());
         fate
     }
 
     /// Waits for the rollback, so that the next holder finds the gate free.
     async fn roll_back(&self, mut tx: Begun<'_, D>) -> Rollback {
-        if clock::within(QUICK_ROLLBACK, cleanup::ask(tx.open())).await != Some(Fate::RolledBack) {
+        let found = match tx.open().has_unsent_rollback() {
+            true => None,
+            false => clock::within(QUICK_ROLLBACK, cleanup::ask(tx.open())).await,
+        };
+        if found == Some(Fate::Ended) {
+            tx.left.has_ended();
+        }
+        if found != Some(Fate::RolledBack) {
             return Rollback::Pending(self.reply_limit());
         }
         tx.left.is_undone();
@@ -200,6 +207,9 @@ impl<D: Driver> Attempt<'_, D> {
         // the function may have blocked its thread for longer than the lease
         shield::check(self.lock)?;
         if let Err(error) = in_time(self.reply_limit(), record.finish(tx.open())).await {
+            if statements::lacks_savepoint(&error) {
+                tx.left.has_ended();
+            }
             let rollback = match error.code() {
                 "" => Rollback::Pending(BRIEFLY),
                 _ => self.roll_back(tx).await,
@@ -249,10 +259,10 @@ impl<D: Driver> Attempt<'_, D> {
             Rollback::Done | Rollback::Spoilt => Fate::RolledBack,
             Rollback::Pending(limit) => fate.within(limit).await,
         };
-        let was_missing = cause.as_ref().is_some_and(statements::lacks_savepoint);
         match (fate, cause) {
-            (Fate::Ended, _) => Err(self.report(failure::ended(self.spec()))),
-            (Fate::Unknown, _) if was_missing => Err(self.report(failure::ended(self.spec()))),
+            (Fate::Ended, _) => {
+                Err(self.report(ended_by_function(&self.spec().key, self.spec().mode)))
+            }
             (Fate::RolledBack, None) => Ok(Ended::RolledBack(output)),
             (Fate::Unknown, None) => Ok(Ended::Broken(output)),
             (_, Some(error)) => Err(self.failed(

@@ -6,7 +6,7 @@
 //! 1. It asks the connection whether the function's transaction was still open. The question waits behind a statement that still runs.
 //! 2. Until there is a reply, it looks for the transaction's [`Tag`] from one extra connection, and cancels that statement. It never
 //!    cancels after `COMMIT` was sent, because the commit may only wait for a replica.
-//! 3. If the function has ended its transaction, the task stores a result that can't be replayed.
+//! 3. If either connection shows that the function has ended its transaction, the task stores a result that can't be replayed.
 //! 4. It closes the connection. So it does if neither connection has shown a sign of life for [`SILENCE`].
 
 use std::collections::BTreeMap;
@@ -19,9 +19,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::driver::{Connection, Driver, DriverError};
-use super::statements::{self, Record, Tag};
+use super::statements::{self, Backend, Record, Sight, Tag};
 use crate::backoff::Backoff;
-use crate::call::nesting;
+use crate::call::nesting::{self, Fate, FateWatch};
 use crate::clock;
 use crate::mutex::lock;
 
@@ -31,35 +31,9 @@ const SILENCE: Duration = Duration::from_secs(30);
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// How long one such look may take.
 const LONGEST_LOOK: Duration = Duration::from_secs(5);
-/// How long a call that was stopped waits for its [`Fate`], and how long a dropped call keeps its lock for step 3.
-pub(super) const BRIEFLY: Duration = Duration::from_secs(2);
 
 /// For each server, the right to have the extra connection.
 static EXTRA: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
-
-/// What became of the transaction in which a function has run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// The server hasn't said.
-    Unknown,
-    /// It was still open, and is rolled back.
-    RolledBack,
-    /// The function has ended it, so writes may have committed.
-    Ended,
-}
-
-/// Tells the fate of a transaction. It is closed when the cleanup is over.
-#[derive(Clone)]
-pub(super) struct FateWatch(watch::Receiver<Fate>);
-
-impl FateWatch {
-    /// Waits for the end of the cleanup, but not for longer than `limit`.
-    pub(super) async fn within(mut self, limit: Duration) -> Fate {
-        let over = async { while self.0.changed().await.is_ok() {} };
-        clock::within(limit, over).await;
-        *self.0.borrow()
-    }
-}
 
 /// What a call leaves on its connection.
 pub(super) struct Left {
@@ -72,9 +46,35 @@ pub(super) struct Left {
 enum Stage {
     /// Only statements of the library have run.
     Entering,
-    /// With `once`, the record is the one for step 3.
-    Running(watch::Sender<Fate>, Option<Record>),
+    Running(Running),
     Committing,
+}
+
+struct Running {
+    backend: Backend,
+    fate: watch::Sender<Fate>,
+    /// With `once`, the result for step 3.
+    blocker: Option<Record>,
+}
+
+impl Running {
+    /// The first answer stands, because the cleanup's own requests may end the transaction.
+    fn decide(&self, found: Fate) -> Fate {
+        self.fate.send_modify(|fate| {
+            if *fate == Fate::Unknown {
+                *fate = found;
+            }
+        });
+        *self.fate.borrow()
+    }
+
+    /// Step 3, if this answer calls for it.
+    async fn conclude(&self, found: Fate, connection: &mut dyn Connection) {
+        if let (Fate::Ended, Some(blocker)) = (self.decide(found), &self.blocker) {
+            // This fails if a later holder has committed, and then its result counts.
+            drop(blocker.commit_alone(connection).await);
+        }
+    }
 }
 
 impl Left {
@@ -87,10 +87,22 @@ impl Left {
     }
 
     /// The function begins. If it ends its transaction, `blocker` is stored.
-    pub(super) fn runs(&mut self, blocker: Option<Record>) -> FateWatch {
-        let (sender, receiver) = watch::channel(Fate::Unknown);
-        self.stage = Stage::Running(sender, blocker);
-        FateWatch(receiver)
+    pub(super) fn runs(&mut self, backend: Backend, blocker: Option<Record>) -> FateWatch {
+        let fate = watch::Sender::new(Fate::Unknown);
+        let watch = FateWatch::of(&fate);
+        self.stage = Stage::Running(Running {
+            backend,
+            fate,
+            blocker,
+        });
+        watch
+    }
+
+    /// The server has said that the function has ended its transaction.
+    pub(super) fn has_ended(&self) {
+        if let Stage::Running(running) = &self.stage {
+            running.decide(Fate::Ended);
+        }
     }
 
     /// The function's writes are rolled back.
@@ -115,16 +127,20 @@ impl<D: Driver> Drop for Closing<D> {
 
 /// Starts the task.
 pub(super) fn start<D: Driver>(runtime: &Handle, pool: D::Pool, pooled: D::Pooled, left: Left) {
-    if let Stage::Running(fate, Some(_)) = &left.stage {
-        // the next holder must find the result of step 3
-        let over = FateWatch(fate.subscribe()).within(BRIEFLY);
-        nesting::release_after(Box::pin(async { _ = over.await }));
+    if let Stage::Running(running) = &left.stage {
+        nesting::leave_undecided(&FateWatch::of(&running.fate));
     }
     let mut closing = Closing::<D>(Some(pooled));
     drop(runtime.spawn(async move {
         let Some(connection) = &mut closing.0 else {
             return;
         };
+        // That ROLLBACK would look like one of the function. Until it is sent, the tag shows that the transaction is still open.
+        if let (Stage::Running(running), true) = (&left.stage, connection.has_unsent_rollback())
+            && let Some(Sight::Busy | Sight::Idle) = look::<D>(&pool, &left).await
+        {
+            running.decide(Fate::RolledBack);
+        }
         let (winds_up, watches) = (
             wind_up(connection, &left.stage),
             watch_over::<D>(&pool, &left),
@@ -136,22 +152,22 @@ pub(super) fn start<D: Driver>(runtime: &Handle, pool: D::Pool, pooled: D::Poole
         drop(closing);
         if was_silent && !matches!(left.stage, Stage::Committing) {
             // A pooler may have had no server for the extra connection until now.
-            look::<D>(&pool, &left).await;
+            let tries = async {
+                while look::<D>(&pool, &left).await.is_none() {
+                    clock::sleep(Duration::from_secs(1)).await;
+                }
+            };
+            clock::within(SILENCE, tries).await;
         }
     }));
 }
 
 /// Steps 1 and 3.
 async fn wind_up(connection: &mut dyn Connection, stage: &Stage) {
-    let Stage::Running(fate, blocker) = stage else {
+    match stage {
+        Stage::Running(running) => running.conclude(ask(connection).await, connection).await,
         // any reply shows that the earlier statements are over
-        return drop(connection.run(statements::PING).await);
-    };
-    let found = ask(connection).await;
-    fate.send_replace(found);
-    if let (Fate::Ended, Some(blocker)) = (found, blocker) {
-        // This fails if a later holder has committed, and then its result counts.
-        drop(blocker.commit_alone(connection).await);
+        Stage::Entering | Stage::Committing => drop(connection.run(statements::PING).await),
     }
 }
 
@@ -185,23 +201,32 @@ async fn watch_over<D: Driver>(pool: &D::Pool, left: &Left) {
         };
         match clock::within(rest, next).await {
             None => return,
-            Some(Some(true)) => last_seen = clock::now(),
+            Some(Some(Sight::Busy | Sight::Ended { waits: true })) => last_seen = clock::now(),
             // nothing runs, and there is nothing to find out; the call may need the place to settle
-            Some(Some(false)) if matches!(left.stage, Stage::Committing) => return,
-            Some(Some(false) | None) => {}
+            Some(Some(_)) if matches!(left.stage, Stage::Committing) => return,
+            Some(_) => {}
         }
     }
 }
 
-/// Whether the server works for the connection. Unless that commits, this cancels the statement. `None` if there is no answer.
-async fn look<D: Driver>(pool: &D::Pool, left: &Left) -> Option<bool> {
+/// What the extra connection sees. Unless the connection commits, this cancels its statement. `None` if there is no answer.
+async fn look<D: Driver>(pool: &D::Pool, left: &Left) -> Option<Sight> {
     let extra = extra_of(&left.server);
     let _turn = extra.lock().await;
-    let cancels = !matches!(left.stage, Stage::Committing);
+    let (cancels, running) = match &left.stage {
+        Stage::Entering => (true, None),
+        Stage::Running(running) => (true, Some(running)),
+        Stage::Committing => (false, None),
+    };
     let asks = async {
         let mut connection = D::connect(pool).await?;
-        let is_busy = left.tag.is_busy(&mut *connection, cancels).await?;
-        Ok::<_, DriverError>(is_busy)
+        let backend = running.map(|running| running.backend);
+        let sight = left.tag.look(&mut *connection, cancels, backend).await?;
+        // the function's own connection may still wait for a statement that it has begun afterwards
+        if let (Sight::Ended { .. }, Some(running)) = (sight, running) {
+            running.conclude(Fate::Ended, &mut *connection).await;
+        }
+        Ok::<_, DriverError>(sight)
     };
     clock::within(LONGEST_LOOK, asks).await?.ok()
 }

@@ -90,6 +90,12 @@ pub trait Connection: Send {
         statement: &'a str,
         parameters: [&'a [u8]; 2],
     ) -> Reply<'a, ()>;
+
+    /// Whether the client library wants to roll the whole transaction back by itself, and sends that with the next request. sqlx does so
+    /// if the function is dropped while a savepoint begins.
+    fn has_unsent_rollback(&self) -> bool {
+        false
+    }
 }
 
 /// Why a request of a [`Driver`] has failed.

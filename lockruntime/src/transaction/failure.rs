@@ -1,9 +1,9 @@
 //! Errors of a driver as errors of this library, with what to do about them.
 
-use super::cleanup::BRIEFLY;
 use super::driver::{Cause, Driver, DriverError};
 use super::statements;
 use crate::acquisition::{Acquisition, CallSpec};
+use crate::call::nesting::BRIEFLY;
 use crate::clock;
 use crate::error::{BackendError, BackendErrorKind as Kind, LockError};
 use crate::schema::sqlstate::{ServerError, Task, identifier};
@@ -155,13 +155,6 @@ pub(super) fn unknown(spec: &CallSpec, source: BackendError, once: bool) -> Lock
         source,
         once,
     }
-}
-
-/// The error of a call whose function has ended its transaction.
-pub(super) fn ended(spec: &CallSpec) -> LockError {
-    let message = "the function has ended its transaction, so some of its writes may have committed without the others; check them. A \
-                   function must not run COMMIT or ROLLBACK, and with sqlx it must not drop a `begin()` that hasn't returned";
-    unknown(spec, BackendError::new(Kind::Protocol, message), false)
 }
 
 /// Emits the event of a transaction that ends with this error.

@@ -3,14 +3,12 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock};
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 
-use super::cleanup::{BRIEFLY, Fate, FateWatch};
-use super::failure;
-use crate::acquisition::Acquisition;
+use crate::call::nesting::FateWatch;
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold};
 use crate::mutex::lock;
@@ -19,13 +17,13 @@ use crate::mutex::lock;
 #[derive(Default)]
 pub(crate) struct Shield {
     /// Set when the function begins.
-    begun: OnceLock<(FateWatch, Arc<Acquisition>)>,
+    begun: OnceLock<FateWatch>,
     commits: AtomicBool,
 }
 
 impl Shield {
-    pub(super) fn begin(&self, fate: FateWatch, acquisition: Arc<Acquisition>) {
-        self.begun.get_or_init(|| (fate, acquisition));
+    pub(super) fn begin(&self, fate: FateWatch) {
+        self.begun.get_or_init(|| fate);
     }
 
     pub(super) fn raise(&self) {
@@ -38,15 +36,12 @@ impl Shield {
 
     /// The error of a transaction that has ended with `error`. If its function was stopped, it may have committed some writes by itself.
     pub(super) async fn explain(&self, error: LockError) -> LockError {
-        if let (
-            LockError::Lost { .. } | LockError::HoldCapReached { .. },
-            Some((fate, acquisition)),
-        ) = (&error, self.begun.get())
-            && fate.clone().within(BRIEFLY).await == Fate::Ended
-        {
-            return failure::report(acquisition, failure::ended(&acquisition.spec));
+        match (&error, self.begun.get()) {
+            (LockError::Lost { .. } | LockError::HoldCapReached { .. }, Some(fate)) => {
+                fate.clone().explain(error).await
+            }
+            _ => error,
         }
-        error
     }
 
     pub(crate) fn keep<F>(&self, transaction: Pin<Box<F>>) -> Kept<'_, F> {
@@ -112,7 +107,7 @@ impl<T, F: Future<Output = Result<T, LockError>>> Kept<'_, F> {
                     inner: false,
                 })
             }
-            (None, error) => Err(self.shield.explain(error).await),
+            (None, error) => Err(error),
         }
     }
 }

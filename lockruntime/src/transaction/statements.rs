@@ -67,22 +67,61 @@ impl Tag {
         )
     }
 
-    /// Whether a statement of this transaction runs. With `cancels` it is cancelled, unless it waits for a replica.
-    pub(super) async fn is_busy(
+    /// Looks for this transaction from another connection. With `cancels`, its statement is cancelled, unless that waits for a replica.
+    pub(super) async fn look(
         self,
         connection: &mut dyn Connection,
         cancels: bool,
-    ) -> Result<bool, DriverError> {
+        backend: Option<Backend>,
+    ) -> Result<Sight, DriverError> {
+        let Backend { pid, seen_at } = backend.unwrap_or_default();
         let query = format!(
-            "SELECT (CASE WHEN {cancels} AND a.wait_event IS DISTINCT FROM 'SyncRep' THEN pg_cancel_backend(a.pid) ELSE true END \
-                     AND a.wait_event_type IS DISTINCT FROM 'Client')::text AS reply \
-             FROM pg_locks l, pg_stat_get_activity(l.pid) a WHERE {} AND a.state NOT LIKE 'idle%'",
+            "SELECT coalesce( \
+                (SELECT CASE WHEN a.state LIKE 'idle%' THEN 'idle' \
+                             WHEN CASE WHEN {cancels} AND a.wait_event IS DISTINCT FROM 'SyncRep' THEN pg_cancel_backend(a.pid) ELSE true END \
+                                  AND a.wait_event_type IS DISTINCT FROM 'Client' THEN 'busy' ELSE 'idle' END \
+                 FROM pg_locks l, pg_stat_get_activity(l.pid) a WHERE {} LIMIT 1), \
+                (SELECT CASE WHEN wait_event_type = 'Lock' THEN 'ended, waits' ELSE 'ended' END \
+                 FROM pg_stat_get_activity({pid}) WHERE backend_start <= to_timestamp({seen_at}))) AS reply",
             is_held(&self.0.to_string())
         );
         // The login may see and cancel its own statements. A role that it works as may not.
-        let reply = connection.fetch("SET LOCAL ROLE NONE", &query).await?;
-        Ok(reply.is_some_and(|reply| reply == "true"))
+        Ok(
+            match connection
+                .fetch("SET LOCAL ROLE NONE", &query)
+                .await?
+                .as_deref()
+            {
+                Some("busy") => Sight::Busy,
+                Some("idle") => Sight::Idle,
+                Some(ended) => Sight::Ended {
+                    waits: ended != "ended",
+                },
+                None => Sight::Gone,
+            },
+        )
     }
+}
+
+/// The server process of a transaction. After a restart, its id may be that of a process that is younger than `seen_at`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Backend {
+    pid: i32,
+    /// In seconds since 1970.
+    seen_at: f64,
+}
+
+/// What another connection sees of a transaction.
+#[derive(Clone, Copy)]
+pub(super) enum Sight {
+    /// It is open, and the server works on a statement.
+    Busy,
+    /// It is open, and the server waits for the client.
+    Idle,
+    /// It is over, and its server process lives on. `waits`: that process waits for a lock.
+    Ended { waits: bool },
+    /// It is over, or hasn't begun.
+    Gone,
 }
 
 /// The condition for the row `l` of `pg_locks` that holds this advisory lock.
@@ -111,6 +150,7 @@ pub(super) struct Session {
     pub(super) schema: Option<String>,
     /// The same for all connections to one database.
     pub(super) server: String,
+    pub(super) backend: Backend,
 }
 
 /// The reply to `settle`.
@@ -155,7 +195,8 @@ impl Statements {
         let waited = waited.map_or("NULL".to_owned(), interval);
         let query = format!(
             "SELECT json_build_array(outcome, place - 1, encode(stored, 'hex'), kept_ms, current_setting('role'), getdatabaseencoding(), \
-                    current_schema(), current_database(), extract(epoch FROM pg_postmaster_start_time()))::text AS reply \
+                    current_schema(), current_database(), \
+                    date_part('epoch', pg_postmaster_start_time()), pg_backend_pid(), date_part('epoch', now()))::text AS reply \
              FROM lockruntime.enter({ids}, {tokens}, '{attempt}', {waited})"
         );
         let before = format!("{}; {SAVEPOINTS}", tag.take());
@@ -170,9 +211,12 @@ impl Statements {
             Option<String>,
             String,
             f64,
+            i32,
+            f64,
         );
         let row: Row<'_> = serde_json::from_str(&reply).ok().ok_or_else(unexpected)?;
-        let (outcome, place, stored, kept, role, encoding, schema, database, started) = row;
+        let (outcome, place, stored, kept, role, encoding, schema, database, started, pid, seen_at) =
+            row;
         let entry = match (outcome, stored.zip(kept)) {
             ("run", _) => Entry::Run,
             ("done", Some((stored, kept))) => Entry::Done(decoded(stored, kept)?),
@@ -184,6 +228,7 @@ impl Statements {
             role,
             is_unicode: matches!(encoding, "UTF8" | "SQL_ASCII"),
             schema,
+            backend: Backend { pid, seen_at },
             server: format!("{database} {started}"),
         };
         Ok((entry, session))

@@ -113,6 +113,15 @@ macro_rules! connections {
             fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, parameters: [&'a [u8]; 2]) -> Reply<'a, ()> {
                 self.inner().execute(before, statement, parameters)
             }
+            fn has_unsent_rollback(&self) -> bool {
+                match self {
+                    Self::Sqlx09(inner) => inner.has_unsent_rollback(),
+                    Self::Sqlx08(inner) => inner.has_unsent_rollback(),
+                    Self::TokioPostgres(inner) => inner.has_unsent_rollback(),
+                    Self::DieselDeadpool(inner) => inner.has_unsent_rollback(),
+                    Self::DieselBb8(inner) => inner.has_unsent_rollback(),
+                }
+            }
         }
     )*};
 }

@@ -45,7 +45,9 @@ use crate::options::{Mode, Sharing};
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
 use aftermath::Aftermath;
-pub(crate) use aftermath::{CommitUnderWay, release_after};
+pub(crate) use aftermath::{
+    BRIEFLY, CommitUnderWay, Fate, FateWatch, ended_by_function, leave_undecided,
+};
 pub(crate) use callers::{as_part, failed, interrupted, is_inner};
 pub(crate) use turns::NestedPermit;
 use turns::{TurnGuard, Turns};

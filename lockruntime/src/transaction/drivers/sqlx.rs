@@ -91,6 +91,10 @@ macro_rules! driver {
                     self.0.execute(query.persistent(false)).await.map(drop).map_err(failed)
                 })
             }
+
+            fn has_unsent_rollback(&self) -> bool {
+                !self.0.is_in_transaction() && self.0.should_flush()
+            }
         }
 
         fn failed(error: Error) -> DriverError {
