@@ -1,4 +1,4 @@
-//! Takes the service from the README, for the program `readme_service`, and the example of each driver from the guide.
+//! Takes code from the pages: the README's service, for the program `readme_service`, and the examples with `transaction`.
 
 use std::{env, fs, io};
 
@@ -13,7 +13,13 @@ fn main() -> io::Result<()> {
     for (name, block) in ["sqlx", "deadpool", "diesel"].iter().zip(guide) {
         fs::write(format!("{folder}/guide_{name}.rs"), block)?;
     }
-    Ok(())
+    // The macros of sqlx take long to build, so the test makes the database itself.
+    let testing = blocks("../../lockruntime/src/docs/testing.md")?;
+    let test = testing
+        .iter()
+        .find_map(|it| it.strip_prefix("#[sqlx::test]"));
+    let test = test.ok_or_else(|| io::Error::other("testing.md has no #[sqlx::test]"))?;
+    fs::write(format!("{folder}/testing.rs"), test)
 }
 
 /// The Rust code of a page.

@@ -17,6 +17,7 @@ mod fencing;
 mod guide;
 mod lockctl;
 mod once;
+mod pages;
 mod schema;
 mod settings;
 mod steps;

@@ -1,4 +1,4 @@
-#![doc = include_str!("../docs/testing.md")]
+#![doc = concat!(include_str!("../docs/links.md"), "\n", include_str!("../docs/testing.md"))]
 
 mod faulty;
 #[cfg(test)]

@@ -1,0 +1,45 @@
+//! What the README and the page on testing show of `transaction`, taken from their text.
+
+use lockruntime::LockManager;
+use tests_postgres::{execute, pool};
+
+use crate::bank::SERVERS;
+
+include!(concat!(env!("OUT_DIR"), "/guide_sqlx.rs"));
+include!(concat!(env!("OUT_DIR"), "/testing.rs"));
+
+const TESTING: &str = include_str!("../../lockruntime/src/docs/testing.md");
+
+/// A new database with only the table `ledger`, as `#[sqlx::test]` makes it.
+async fn database(name: &str) -> (String, PgPool) {
+    SERVERS.postgres.create(name, "read committed").await;
+    let url = SERVERS.postgres.url("postgres", name);
+    execute(&url, "CREATE TABLE ledger (id bigserial, boleto bigint)").await;
+    let db = pool(&url, 2);
+    (url, db)
+}
+
+async fn rows(db: &PgPool) -> Vec<i64> {
+    let ids = sqlx::query_scalar("SELECT id FROM ledger");
+    ids.fetch_all(db).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_test_that_empties_its_table_pays_again_only_after_forgetting_the_result() {
+    let (url, db) = database("page_on_testing").await;
+    pays_once(db.clone()).await;
+    assert_eq!(rows(&db).await, [1]);
+
+    let locks = LockManager::memory();
+    execute(&url, "TRUNCATE ledger").await;
+    assert_eq!(locks.scope(pay(&db, 42)).await.unwrap(), 1);
+    assert!(rows(&db).await.is_empty());
+
+    assert!(locks.forget_result_in(&db, "boleto:42").await.unwrap());
+    assert_eq!(locks.scope(pay(&db, 42)).await.unwrap(), 2);
+
+    let (_, sql) = TESTING.split_once("```sql").unwrap();
+    execute(&url, sql.split_once("```").unwrap().0).await;
+    assert_eq!(locks.scope(pay(&db, 42)).await.unwrap(), 3);
+    assert_eq!(rows(&db).await, [3]);
+}
