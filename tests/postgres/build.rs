@@ -5,10 +5,11 @@ use std::{env, fs, io};
 fn main() -> io::Result<()> {
     let folder = env::var("OUT_DIR").map_err(io::Error::other)?;
     let readme = blocks("../../README.md")?;
-    fs::write(
-        format!("{folder}/readme.rs"),
-        String::from_iter(readme.into_iter().take(2)),
-    )?;
+    let [handler, main, exactly_once] = readme.as_slice() else {
+        return Err(io::Error::other("the README must have three Rust blocks"));
+    };
+    fs::write(format!("{folder}/readme.rs"), format!("{handler}{main}"))?;
+    fs::write(format!("{folder}/readme_transaction.rs"), exactly_once)?;
     let guide = blocks("../../lockruntime/src/docs/guide/transaction.md")?;
     for (name, block) in ["sqlx", "deadpool", "diesel"].iter().zip(guide) {
         fs::write(format!("{folder}/guide_{name}.rs"), block)?;

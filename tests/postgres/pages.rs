@@ -43,3 +43,20 @@ async fn a_test_that_empties_its_table_pays_again_only_after_forgetting_the_resu
     assert_eq!(locks.scope(pay(&db, 42)).await.unwrap(), 3);
     assert_eq!(rows(&db).await, [3]);
 }
+
+mod readme {
+    use lockruntime::{LockManager, distributed_lock};
+
+    include!(concat!(env!("OUT_DIR"), "/readme_transaction.rs"));
+
+    #[tokio::test]
+    async fn its_function_books_once_even_if_the_storage_loses_its_data() {
+        let (_, db) = super::database("readme").await;
+        lockruntime::transaction::migrate(&db).await.unwrap();
+        for _ in 0..2 {
+            let locks = LockManager::memory();
+            assert_eq!(locks.scope(book(&db, 42)).await.unwrap(), 1);
+        }
+        assert_eq!(super::rows(&db).await, [1]);
+    }
+}
