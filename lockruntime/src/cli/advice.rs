@@ -70,7 +70,7 @@ fn url_option(option: &str, variable: &str, url: Option<&str>) -> String {
 
 /// Quotes a text for a shell.
 fn word(text: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "_-:./@%+,=".contains(c);
+    let plain = |c: char| c.is_alphanumeric() && !is_deceptive(c) || "_-:./@%+,=".contains(c);
     if !text.is_empty() && text.chars().all(plain) {
         return text.to_owned();
     }
@@ -141,6 +141,7 @@ mod tests {
             ("$(reboot)", "'$(reboot)'"),
             ("it's;x", "'it'\\''s;x'"),
             ("a\u{202e}", "$'a\\xe2\\x80\\xae'"),
+            ("a\u{3164}", "$'a\\xe3\\x85\\xa4'"),
             ("", "''"),
         ] {
             assert_eq!(word(key), expected);
