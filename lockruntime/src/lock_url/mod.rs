@@ -35,7 +35,8 @@ impl LockUrl {
                 "the lock URL has no scheme; write {examples}"
             )));
         };
-        let scheme = typed::scheme(scheme, examples)?;
+        let of_jdbc = scheme.strip_prefix("jdbc:");
+        let scheme = typed::scheme(of_jdbc.unwrap_or(scheme), examples)?;
         if rest.contains(char::is_control) {
             return Err(ambiguous("a line break or another control character"));
         }
@@ -68,6 +69,10 @@ impl LockUrl {
                 "app" | "env" if value.is_empty() => {}
                 "app" => url.app = Some(value),
                 "env" => url.environment = Some(value),
+                // what it means there; it comes first, because the URL's own `sslmode` overrides it
+                "ssl" if of_jdbc.is_some() && matches!(&*value, "" | "true") => {
+                    (url.parameters).insert(0, ("sslmode".to_owned(), "verify-full".to_owned()));
+                }
                 _ => url.parameters.push((name, value)),
             }
         }

@@ -18,8 +18,8 @@ const EXAMPLES: &str = "memory://, redis://host:6379, rediss://host:6379, redis+
                         redis+sentinel://host:26379,host:26379,host:26379/mymaster, redis+cluster://host:6379,host:6379, \
                         redlock://host:6379,host:6379,host:6379 or postgres://user@host:5432/database";
 
-/// What people copy together with a URL.
-const COMMANDS: [&str; 4] = ["redis-cli -u ", "valkey-cli -u ", "psql ", "jdbc:"];
+/// Commands that people copy together with a URL.
+const COMMANDS: [&str; 3] = ["redis-cli -u ", "valkey-cli -u ", "psql "];
 
 /// Texts that aren't URLs: a part that shows it, and the error.
 const OTHER_FORMS: [(&str, &str); 2] = [

@@ -4,10 +4,10 @@ use futures_util::future::join_all;
 use lockruntime::LockManager;
 use lockruntime::backend::postgres::migrate;
 use tests::postgres::{ROLE, Sql, url};
-use tests::timing;
+use tests::{logs, timing};
 use tests_postgres::{SETTINGS, Setting};
 
-use super::{LONG, SERVER, builder, database, manager, refusal, waiter};
+use super::{LONG, SERVER, assert_works, builder, database, manager, refusal, waiter};
 
 const KEY: &str = "payout:Łukasz \\x00 'a'";
 const RECEIPT: &str = "支払い \\ '\0";
@@ -86,4 +86,28 @@ async fn a_login_that_works_as_another_role_ends_a_stuck_request() {
         assert!(stuck.attempt("COMMIT").is_err());
     });
     join_all(each).await;
+}
+
+#[tokio::test]
+async fn a_manager_that_only_its_schema_tells_apart_warns_once() {
+    let (url, mut sql) = database("stages");
+    let cases = [
+        ("stage_named", "env=test&options=-csearch_path%3D", 0),
+        ("stage_session", "options=-csearch_path%3D", 1),
+        ("stage_of_sqlx", "options[search_path]=", 1),
+    ];
+    let warnings = |schema| logs::warnings_about(&[schema]).len();
+    let mut managers = Vec::new();
+    for (schema, parameters, expected) in cases {
+        sql.run(&format!("CREATE SCHEMA {schema} AUTHORIZATION {ROLE}"));
+        let locks = manager(&format!("{url}&{parameters}{schema}"));
+        assert_works(&locks).await;
+        let has_warned = || warnings(schema) >= expected;
+        timing::until("it warns", timing::timeout(), has_warned).await;
+        assert_works(&locks).await;
+        managers.push(locks);
+    }
+    for (schema, _, expected) in cases {
+        assert_eq!(warnings(schema), expected, "{schema}");
+    }
 }

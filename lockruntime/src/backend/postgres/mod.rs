@@ -100,6 +100,7 @@ impl PostgresBackend {
         let connector = |location: &Location| Connector::new(location, credentials, certificates);
         let direct = |location: &Location| Ok(Route::Direct(Box::new(connector(location)?)));
         let pool = Pool::new(connector(&location)?, location.connections);
+        let sweeper = Sweeper::new(location.schema.clone());
         let route = match location.listen.clone() {
             Listen::Nowhere => Route::Nowhere,
             Listen::LikeRequests => Route::LikeRequests,
@@ -109,7 +110,7 @@ impl PostgresBackend {
         Ok(Self(Arc::new(Parts {
             pool,
             listener: Listener::new(route),
-            sweeper: Sweeper::default(),
+            sweeper,
         })))
     }
 
@@ -147,13 +148,13 @@ impl Backend for PostgresBackend {
     }
 
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
-        let channel = listener::channel(channel);
+        let (name, channel) = (channel.to_owned(), listener::channel(channel));
         self.with(async move |parts| {
             let pool = &parts.pool;
             join4(
                 pool.run(&notifier),
                 parts.listener.run(pool, &channel, &notifier),
-                parts.sweeper.run(pool, &notifier),
+                parts.sweeper.run(pool, &name, &notifier),
                 pool.connector().keep_credentials_fresh(),
             )
             .await;

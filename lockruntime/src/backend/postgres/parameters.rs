@@ -26,14 +26,22 @@ pub(super) const KNOWN: [&str; 20] = [
 /// Their values may have an `@` that isn't escaped, as in `user=service@project.iam`.
 pub(super) const WITH_AT: [&str; 4] = ["application_name", "options", "password", "user"];
 
+/// They choose the schema of another client. The manager only uses them for a warning.
+pub(super) const SCHEMA: [&str; 4] = [
+    "currentSchema",
+    "options[search_path]",
+    "schema",
+    "search_path",
+];
+
 /// They only tune another client. A line each for libpq (two), sqlx and node-postgres, Prisma and Supabase, pgx, JDBC, and other ORMs.
 const IGNORED: &str = "
     client_encoding fallback_application_name gssdelegation gsslib keepalives keepalives_count keepalives_idle keepalives_interval
     krbsrvname load_balance_hosts sslcompression sslnegotiation sslsni tcp_user_timeout
     statement-cache-capacity idle_in_transaction_session_timeout lock_timeout query_timeout statement_timeout uselibpqcompat
-    connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer schema socket_timeout statement_cache_size supa workaround
-    default_query_exec_mode description_cache_capacity statement_cache_capacity binary_parameters search_path timezone TimeZone
-    connectTimeout currentSchema loginTimeout prepareThreshold reWriteBatchedInserts socketTimeout stringtype tcpKeepAlive
+    connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer socket_timeout statement_cache_size supa workaround
+    default_query_exec_mode description_cache_capacity statement_cache_capacity binary_parameters timezone TimeZone
+    connectTimeout loginTimeout prepareThreshold reWriteBatchedInserts socketTimeout stringtype tcpKeepAlive
     charset checkout_timeout encoding pool prepare prepared_statement_cache_size prepared_statements reaping_frequency serverVersion";
 
 /// The same for whole families: of sqlx, of several pools, and of golang-migrate.

@@ -1,4 +1,5 @@
-//! Deletes expired rows in the background (invariant 9). Before that, it warns of a missing migration.
+//! Deletes expired rows in the background (invariant 9). Before that, it warns of a missing migration, and of
+//! environments that only their schemas tell apart.
 
 use std::time::Duration;
 
@@ -9,24 +10,43 @@ use super::pool::Pool;
 use super::value::Value;
 use crate::backend::Notifier;
 use crate::clock;
+use crate::health::Finding;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How many keys one statement deletes. Each takes an advisory lock.
 const BATCH: u64 = 64;
+/// How the channel of a manager begins that has neither `app` nor `env`.
+const UNNAMED: &str = "lib_lock_wake:app:prod:";
 
-#[derive(Default)]
 pub(super) struct Sweeper {
     started: Notify,
+    /// The schema that the URL names for another client.
+    schema: Option<String>,
 }
 
 impl Sweeper {
+    pub(super) fn new(schema: Option<String>) -> Self {
+        let started = Notify::new();
+        Self { started, schema }
+    }
+
     /// This manager has acquired a lock. Until then it doesn't sweep, so a manager that only inspects never writes.
     pub(super) fn start(&self) {
         self.started.notify_one();
     }
 
-    pub(super) async fn run(&self, pool: &Pool, notifier: &Notifier) {
+    pub(super) async fn run(&self, pool: &Pool, channel: &str, notifier: &Notifier) {
         self.started.notified().await;
+        if channel.starts_with(UNNAMED)
+            && let Some(schema) = self.other_schema(pool).await
+        {
+            let finding = Finding::other(format!(
+                "the schema {schema:?} separates no locks and no results of `once`: this manager shares them with each environment in \
+                 this database that also has the default `app` and `env`; name both in the lock's URL, but mind that a change forgets \
+                 all stored results, and that old and new processes don't share locks"
+            ));
+            notifier.found(pool.connector().name(), &finding);
+        }
         let sql = "SELECT lockruntime.sweep_locks($1) AS more";
         let mut knows_schema = false;
         loop {
@@ -43,5 +63,15 @@ impl Sweeper {
             {}
             clock::sleep(INTERVAL).await;
         }
+    }
+
+    /// The schema of the URL or of the session, if it may be that of one environment.
+    async fn other_schema(&self, pool: &Pool) -> Option<String> {
+        let sql = "SELECT current_schema()::text AS schema";
+        let schema = match &self.schema {
+            Some(schema) => schema.clone(),
+            None => pool.row(sql, Vec::new()).await.ok()?.get("schema").ok()?,
+        };
+        Some(schema).filter(|it| !matches!(&**it, "" | "public" | "lockruntime"))
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Location {
     pub(super) connect_timeout: Duration,
     pub(super) connections: usize,
     pub(super) listen: Listen,
+    /// The schema that the URL names for another client.
+    pub(super) schema: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +107,7 @@ fn wrong(what: &str) -> ConfigError {
 
 impl Location {
     pub(super) fn of_text(text: &str) -> Result<Self, ConfigError> {
-        let url = LockUrl::parse(url_alone(text, &["psql ", "jdbc:"]), EXAMPLE)?;
+        let url = LockUrl::parse(url_alone(text, &["psql "]), EXAMPLE)?;
         if !url.is_of_postgres() {
             return Err(wrong(&format!(
                 "scheme isn't PostgreSQL's; write {EXAMPLE}"
@@ -133,17 +135,18 @@ impl Location {
             connect_timeout: Duration::from_secs(5),
             connections: 4,
             listen: Listen::LikeRequests,
+            schema: None,
         };
         location.login.application_name("lockruntime");
         let (mut names, mut ports, mut ips) = (decoded(authority)?, None, None);
-        let password = url
-            .parameters
-            .iter()
-            .position(|(name, _)| name == "password");
+        // the URL in `listen` may have one too
+        let password = (url.parameters.iter())
+            .position(|(name, value)| name == "password" || value.contains("password="));
         // the rest of a password with an `&` looks like the parameters behind it
         let first_secret = password.map_or(usize::MAX, |at| all.len() - url.parameters.len() + at);
         for (place, (name, value)) in all.into_iter().enumerate() {
             match parameters::as_in_libpq(&name, &value) {
+                name if parameters::SCHEMA.contains(&name) => location.schema = Some(value),
                 name if parameters::is_ignored(name, &value) => {}
                 "gssencmode" => location.tls.gssapi = value == "require",
                 name if !KNOWN.contains(&name) => {
@@ -388,6 +391,20 @@ mod tests {
     }
 
     #[test]
+    fn ssl_in_a_url_of_jdbc_verifies_the_server_as_it_does_there() {
+        for (parameters, mode) in [
+            ("ssl=true", SslMode::VerifyFull),
+            ("ssl", SslMode::VerifyFull),
+            ("ssl=true&sslmode=require", SslMode::Require),
+            ("sslmode=require&ssl=true", SslMode::Require),
+        ] {
+            let url = format!("DATABASE_URL=jdbc:postgresql://a/db?{parameters}");
+            let tls = Location::of_text(&url).unwrap().tls;
+            assert_eq!(tls.mode, Some(mode), "{url}");
+        }
+    }
+
+    #[test]
     fn the_login_is_decoded_and_parameters_override_it() {
         let login = |url| Location::of_text(url).unwrap().login;
         let one = login("postgres://u%40x:p%3A+%2F:q@a/d%20b?sslmode=&pgbouncer=true");
@@ -443,6 +460,7 @@ mod tests {
             ("postgres://u:secret%ff@a", "%25"),
             ("postgres://u:secret%00@a", "%00"),
             ("postgres://a?password=x&secret", "%26"),
+            ("postgres://a?listen=postgres://b?password=x&secret1", "%26"),
             ("postgres://u:secret@a?ssl_mode=require", "\"ssl_mode\""),
             ("postgres://u:secret@a?sslMode=require", "\"sslMode\""),
             (
