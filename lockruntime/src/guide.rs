@@ -52,10 +52,10 @@
 // A page links to another page or to an item by a label. The page's own definitions of these labels lead to files, for those who
 // read it in the repository. Rustdoc takes those of `links.md`, because they come first.
 macro_rules! pages {
-    ($($name:ident: $file:literal $(if $feature:literal)?,)*) => {
+    ($($name:ident: $file:literal $(if $($feature:literal)&&+)?,)*) => {
         $(
             // the examples of some pages only compile with a feature
-            #[cfg(any(not(doctest), all($(feature = $feature)?)))]
+            #[cfg(any(not(doctest), all($($(feature = $feature),+)?)))]
             #[doc = concat!(include_str!("docs/links.md"), "\n", include_str!(concat!("docs/", $file, ".md")))]
             pub mod $name {}
         )*
@@ -67,7 +67,7 @@ macro_rules! pages {
 
 pages! {
     payments: "guide/payments" if "axum",
-    idempotency: "guide/idempotency" if "sqlx-0_9",
+    idempotency: "guide/idempotency" if "axum" && "sqlx-0_9",
     choosing: "guide/choosing",
     settings: "settings",
     guarantees: "guarantees",
