@@ -30,7 +30,7 @@ impl Bank {
         &self,
         locks: &LockManager,
         id: u64,
-        patience: &Patience,
+        patience: &Patience<'_>,
     ) -> Result<i64, Failure> {
         Ok(slowly(patience, tx.book(&id.to_string())).await?)
     }
@@ -41,7 +41,7 @@ impl Bank {
         &self,
         locks: &LockManager,
         id: u64,
-        patience: &Patience,
+        patience: &Patience<'_>,
     ) -> Result<i64, Failure> {
         let mut tx = self.control.begin().await?;
         let receipt = slowly(patience, book(&mut tx, &id.to_string())).await?;
@@ -51,7 +51,7 @@ impl Bank {
 }
 
 async fn slowly<E>(
-    patience: &Patience,
+    patience: &Patience<'_>,
     books: impl Future<Output = Result<i64, E>>,
 ) -> Result<i64, E> {
     let receipt = patience.watch(books).await?;

@@ -163,7 +163,9 @@ impl Stage {
                      EXCEPTION WHEN query_canceled THEN NULL; END $$"
                 );
                 let locked = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.admin);
+                std::fs::write(self.order.locked(), "").expect("the folder is writable");
                 locked.await.expect("PostgreSQL runs");
+                std::fs::remove_file(self.order.locked()).expect("it was just written");
             }
             Fault::Outage => {
                 self.relay.set_down(true);

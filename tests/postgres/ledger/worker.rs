@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -35,6 +35,11 @@ pub(crate) struct Order {
 }
 
 impl Order {
+    /// A file that exists while the ledger is locked.
+    pub(crate) fn locked(&self) -> PathBuf {
+        self.journal.with_file_name("locked")
+    }
+
     /// The latest payment that is due.
     pub(crate) fn due(&self) -> u64 {
         let elapsed = self.start.elapsed().unwrap_or_default();
@@ -74,15 +79,23 @@ impl From<LockError> for Failure {
     }
 }
 
-/// Tells a client that a statement of its call waits for long, so that the client drops the call.
-#[derive(Default)]
-pub(crate) struct Patience(Notify);
+/// Tells a client that a statement of its call waits for the locked table, so that the client drops the call. A client that dropped every
+/// slow call would never pay on a busy machine, because the first statement of each new connection is slow.
+pub(crate) struct Patience<'a> {
+    is_over: Notify,
+    locked: &'a Path,
+}
 
-impl Patience {
+impl Patience<'_> {
     pub(crate) async fn watch<T>(&self, statement: impl Future<Output = T>) -> T {
         let alarm = async {
-            timing::pass(timing::millis(100)).await;
-            self.0.notify_one();
+            loop {
+                timing::pass(timing::millis(100)).await;
+                if self.locked.exists() {
+                    break;
+                }
+            }
+            self.is_over.notify_one();
             std::future::pending().await
         };
         tokio::select! {
@@ -98,6 +111,7 @@ pub(crate) struct Payer {
     bank: Bank,
     with_transaction: bool,
     journal: Arc<File>,
+    locked: PathBuf,
 }
 
 impl Payer {
@@ -116,12 +130,22 @@ impl Payer {
             bank: Bank::new(order.driver, &order.database),
             with_transaction: order.with_transaction,
             journal,
+            locked: order.locked(),
         }
     }
 
     /// Requests this payment until it gets a receipt, or drops a call. Returns whether it has a receipt.
     pub(crate) async fn pay(&self, id: u64) -> bool {
-        let (Self { locks, bank, .. }, patience) = (self, Patience::default());
+        let Self {
+            locks,
+            bank,
+            locked,
+            ..
+        } = self;
+        let patience = Patience {
+            is_over: Notify::new(),
+            locked,
+        };
         loop {
             let call = async {
                 match self.with_transaction {
@@ -135,7 +159,7 @@ impl Payer {
                     Err(Failure::Passing(kind)) => Line::Failed(kind.to_owned()),
                     Err(Failure::Permanent(text)) => Line::Refused(text),
                 },
-                () = patience.0.notified() => Line::Dropped,
+                () = patience.is_over.notified() => Line::Dropped,
             };
             note(&self.journal, &line);
             if matches!(line, Line::Paid { .. } | Line::Dropped) {
