@@ -172,7 +172,7 @@ async fn without_the_last_migration_transactions_work_and_warn_once() {
     let db = bank.pool_of("postgres");
     let warnings = || logs::warnings_about(&["database of `transaction`", "migration 3"]).len();
     assert_works(&bank, &db).await;
-    timing::until("it warns", timing::timeout(), || warnings() > 0).await;
+    assert_eq!(warnings(), 1);
     assert_works(&bank, &db).await;
     bank.sql(
         "GRANT USAGE ON SCHEMA lockruntime TO app; GRANT SELECT ON lockruntime.migrations TO app",

@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::ops::DerefMut;
 
 use diesel::result::{ConnectionError, DatabaseErrorKind, Error};
-use diesel::sql_types::{Binary, Nullable, Text};
+use diesel::sql_types::{Array, Binary, Nullable, Text};
 use diesel::{QueryableByName, sql_query};
 use diesel_async::pooled_connection::PoolError;
 use diesel_async::{
@@ -49,13 +49,14 @@ impl<C: DerefMut<Target = AsyncPgConnection> + Send> Connection for Link<C> {
         &'a mut self,
         before: &'a str,
         statement: &'a str,
-        [first, second]: [&'a [u8]; 2],
+        keys: &'a [String],
+        result: Option<&'a [u8]>,
     ) -> Reply<'a, ()> {
         let connection: &AsyncPgConnection = &self.0;
         Box::pin(async move {
             let statement = sql_query(statement)
-                .bind::<Binary, _>(first)
-                .bind::<Binary, _>(second);
+                .bind::<Array<Text>, _>(keys)
+                .bind::<Nullable<Binary>, _>(result);
             let (before, done) = join(
                 run(connection, before),
                 statement.execute(&mut &*connection),

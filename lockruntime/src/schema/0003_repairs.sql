@@ -28,7 +28,8 @@ BEGIN
     RETURN ended;
 END $$;
 
--- As in migration 1, but it also fails if row-level security would make `finish` fail.
+-- As in migration 1, but it also fails if row-level security would make `finish` fail. It describes the session in the setting
+-- lockruntime.session, because its columns can't change. Each expression is prepared again in each transaction, so there are few.
 CREATE OR REPLACE FUNCTION lockruntime.enter(
     ids bytea[], tokens bigint[], this uuid, waited interval,
     OUT outcome text, OUT place integer, OUT stored bytea, OUT kept_ms bigint
@@ -36,18 +37,19 @@ CREATE OR REPLACE FUNCTION lockruntime.enter(
 DECLARE
     last_token bigint;
     last_until timestamptz;
-    last_result bytea;
     gated boolean;
 BEGIN
     -- what would fail in `finish` fails here, before the function has run
-    IF current_setting('transaction_read_only') = 'on' THEN
-        RAISE 'the connection is read-only' USING ERRCODE = 'read_only_sql_transaction';
-    END IF;
-    IF NOT (has_table_privilege('lockruntime.commits'::regclass::oid, 'INSERT')
-            AND has_table_privilege('lockruntime.commits'::regclass::oid, 'UPDATE')
-            AND has_table_privilege('lockruntime.commits'::regclass::oid, 'DELETE')) THEN
+    IF current_setting('transaction_read_only') = 'on' OR NOT (has_table_privilege('lockruntime.commits'::regclass::oid, 'INSERT')
+        AND has_table_privilege('lockruntime.commits'::regclass::oid, 'UPDATE')
+        AND has_table_privilege('lockruntime.commits'::regclass::oid, 'DELETE')) THEN
+        IF current_setting('transaction_read_only') = 'on' THEN
+            RAISE 'the connection is read-only' USING ERRCODE = 'read_only_sql_transaction';
+        END IF;
         RAISE 'permission denied for table commits' USING ERRCODE = 'insufficient_privilege';
     END IF;
+    outcome := set_config('lockruntime.session', concat_ws(chr(31), pg_backend_pid(), getdatabaseencoding(), current_database(),
+        date_part('epoch', pg_postmaster_start_time())::bigint, current_setting('role'), current_schema()), true);
     FOR i IN 1..cardinality(ids) LOOP
         place := i;
         gated := pg_try_advisory_xact_lock(lockruntime.gate(ids[i]));
@@ -55,21 +57,50 @@ BEGIN
                       OR row_security_active('lockruntime.commits'::regclass::oid)) THEN
             -- The snapshot is older than the gate, and a policy may hide the row. A write then fails. A read would not.
             INSERT INTO lockruntime.commits AS c (id, key, token, expires) VALUES (ids[i], '', 0, '-infinity')
-            ON CONFLICT (id) DO UPDATE SET token = c.token RETURNING token, result_until, result INTO last_token, last_until, last_result;
+            ON CONFLICT (id) DO UPDATE SET token = c.token RETURNING token, result_until, result INTO last_token, last_until, stored;
         ELSE
             -- no write, so a function that first calls its bank doesn't hold back vacuum
-            SELECT token, result_until, result INTO last_token, last_until, last_result FROM lockruntime.commits WHERE id = ids[i];
+            SELECT token, result_until, result INTO last_token, last_until, stored FROM lockruntime.commits WHERE id = ids[i];
         END IF;
+        CONTINUE WHEN gated AND NOT FOUND;
         IF last_until > clock_timestamp() - waited THEN
             outcome := 'done';
-            stored := last_result;
             kept_ms := greatest(extract(epoch FROM last_until - clock_timestamp()) * 1000, 0);
             RETURN;
         END IF;
+        stored := NULL;
         IF last_token > tokens[i] THEN outcome := 'fenced'; RETURN; END IF;
         IF NOT gated THEN outcome := 'blocked'; RETURN; END IF;
     END LOOP;
     outcome := CASE WHEN set_config('lockruntime.attempt', this::text, true) IS NOT NULL THEN 'run' END;
+END $$;
+
+-- As in migration 1, but the commit is durable. At the end it changes to the role in the setting lockruntime.role, if there is one.
+CREATE OR REPLACE FUNCTION lockruntime.finish(ids bytea[], keys text[], tokens bigint[], this uuid, value bytea, keep interval)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    ends timestamptz := CASE WHEN value IS NOT NULL THEN clock_timestamp() + keep END;
+    -- whole hours, so that most updates leave the index alone
+    goes timestamptz := date_trunc('hour', greatest(ends, clock_timestamp() + interval '24 hours')) + interval '1 hour';
+BEGIN
+    IF current_setting('lockruntime.attempt', true) IS DISTINCT FROM this::text THEN
+        RAISE 'the function has ended the transaction of its lock' USING ERRCODE = 'invalid_transaction_termination';
+    END IF;
+    FOR i IN 1..cardinality(ids) LOOP
+        INSERT INTO lockruntime.commits AS c (id, key, token, attempt, result, result_until, expires)
+        VALUES (ids[i], keys[i], tokens[i], this, value, ends, goes)
+        ON CONFLICT (id) DO UPDATE
+        SET key = excluded.key, token = excluded.token, attempt = this, expires = greatest(c.expires, goes),
+            result = coalesce(value, c.result), result_until = coalesce(ends, c.result_until)
+        WHERE c.token <= excluded.token;
+        IF NOT FOUND THEN RAISE 'a later holder has committed' USING ERRCODE = 'serialization_failure'; END IF;
+    END LOOP;
+    -- a stronger setting, such as remote_apply, stays
+    IF current_setting('synchronous_commit') IN ('off', 'local') THEN PERFORM set_config('synchronous_commit', 'on', true); END IF;
+    -- deferred triggers run as the role that the function has set
+    IF current_setting('lockruntime.role', true) NOT IN ('', current_setting('role')) THEN
+        PERFORM set_config('role', current_setting('lockruntime.role'), true);
+    END IF;
 END $$;
 
 -- ---- the storage

@@ -55,16 +55,17 @@ mod tests {
     use super::*;
 
     /// Databases have these, and don't apply them again. To change the schema, add a migration, and its hash here.
-    const PINNED: [&str; 2] = [
+    const PINNED: [&str; 3] = [
         "683d6aff2f69fb267980315d631df9c7cd9d97285085afeae068b21064c176a2",
         "de714667b4dfd025a54a10a080202259bb5a9f5bd24d51b3d454fc74476b56ed",
+        "ee78c713562506c242898f4486826a74d16b7daf7ca56883867ddfa2b782d970",
     ];
 
     #[test]
     fn a_migration_never_changes() {
         // git may check files out with other line ends
         let hash = |step: &Migration| const_hex::encode(Sha256::digest(step.sql.replace('\r', "")));
-        assert_eq!(MIGRATIONS[..2].iter().map(hash).collect::<Vec<_>>(), PINNED);
+        assert_eq!(MIGRATIONS.iter().map(hash).collect::<Vec<_>>(), PINNED);
     }
 
     #[test]

@@ -105,19 +105,19 @@ impl<D: Driver> Attempt<'_, D> {
                     borrowed.give_back_if(is_idle);
                     return Err(refusal);
                 }
-                let fate = self.watch(&statements, &session, &mut tx);
+                let fate = self.watch(&statements, session.as_ref(), &mut tx);
                 let output = turns::inside(function(D::tx(tx.open()))).await;
                 let last_word = match ending(&output) {
                     Ending::RollBack => LastWord::NotSent(None, self.roll_back(tx).await),
                     Ending::Commit(result) => {
-                        let record = statements.record(self.lock, &session, result);
+                        let record = statements.record(self.lock, session.as_ref(), result);
                         self.commit(&record, tx).await?
                     }
                 };
                 // before settling, because the pool may have no other connection
                 borrowed.give_back_if(last_word.leaves_idle());
                 if let LastWord::Committed = last_word {
-                    upkeep::after_commit::<D>(pool, &session.server);
+                    upkeep::after_commit::<D>(pool, session.as_ref());
                 }
                 return self.conclude(&statements, last_word, fate, output).await;
             }
@@ -149,13 +149,13 @@ impl<D: Driver> Attempt<'_, D> {
         &self,
         statements: &Statements,
         tx: &mut Begun<'_, D>,
-    ) -> Result<(Entry, Session), DriverError> {
+    ) -> Result<(Entry, Option<Session>), DriverError> {
         let waited = self.once.map(|_| clock::now().since(self.first().since));
         let tag = tx.left.tag;
         let (entry, session) =
             in_time(self.reply_limit(), statements.enter(tx.open(), tag, waited)).await?;
-        tx.left.server.clone_from(&session.server);
-        upkeep::check_names(self.spec(), &session);
+        tx.left.server = upkeep::server::<D>(&self.database.pool, session.as_ref());
+        upkeep::check(self.spec(), session.as_ref(), &tx.left.server);
         Ok((entry, session))
     }
 
@@ -170,14 +170,14 @@ impl<D: Driver> Attempt<'_, D> {
     fn watch(
         &self,
         statements: &Statements,
-        session: &Session,
+        session: Option<&Session>,
         tx: &mut Begun<'_, D>,
     ) -> FateWatch {
         let blocker = self
             .once
             .map(|call| call.kept(call.text(None), clock::now()));
         let fate = (tx.left).runs(
-            session.backend,
+            session.map(|session| session.backend),
             blocker.map(|result| statements.record(self.lock, session, Some(result))),
         );
         self.shield.begin(fate.clone());

@@ -51,7 +51,7 @@ enum Stage {
 }
 
 struct Running {
-    backend: Backend,
+    backend: Option<Backend>,
     fate: watch::Sender<Fate>,
     /// With `once`, the result for step 3.
     blocker: Option<Record>,
@@ -87,7 +87,7 @@ impl Left {
     }
 
     /// The function begins. If it ends its transaction, `blocker` is stored.
-    pub(super) fn runs(&mut self, backend: Backend, blocker: Option<Record>) -> FateWatch {
+    pub(super) fn runs(&mut self, backend: Option<Backend>, blocker: Option<Record>) -> FateWatch {
         let fate = watch::Sender::new(Fate::Unknown);
         let watch = FateWatch::of(&fate);
         self.stage = Stage::Running(Running {
@@ -220,7 +220,7 @@ async fn look<D: Driver>(pool: &D::Pool, left: &Left) -> Option<Sight> {
     };
     let asks = async {
         let mut connection = D::connect(pool).await?;
-        let backend = running.map(|running| running.backend);
+        let backend = running.and_then(|running| running.backend);
         let sight = left.tag.look(&mut *connection, cancels, backend).await?;
         // the function's own connection may still wait for a statement that it has begun afterwards
         if let (Sight::Ended { .. }, Some(running)) = (sight, running) {

@@ -105,18 +105,3 @@ impl<D: Driver> Drop for Begun<'_, D> {
         self.open.take().into_iter().for_each(D::abandon);
     }
 }
-
-/// Runs a query in a transaction of its own, which begins and ends within one request (invariant 7). `before` precedes it there.
-pub(super) async fn alone<D: Driver>(
-    pool: &D::Pool,
-    before: &str,
-    query: &str,
-) -> Result<Option<String>, DriverError> {
-    let mut borrowed = Borrowed::<D>::from(pool).await?;
-    let (connection, left) = borrowed.parts();
-    left.commits();
-    let before = format!("{}; {before}", left.tag.begin_alone());
-    let reply = connection.fetch(&before, query).await?;
-    borrowed.give_back_if(true);
-    Ok(reply)
-}

@@ -82,13 +82,14 @@ pub trait Connection: Send {
     /// Outside a transaction, both together must be one transaction. Send them as one simple query if that returns rows.
     fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>>;
 
-    /// Runs the statements `before`, and then `statement`, whose parameters `$1` and `$2` are of the type `bytea`. Both may be sent at
-    /// once. If both fail, this returns the first error.
+    /// Runs the statements `before`, and then `statement`, with `keys` as `$1`, a `text[]`, and `result` as `$2`, a `bytea`. Both may
+    /// be sent at once. If both fail, this returns the first error.
     fn execute<'a>(
         &'a mut self,
         before: &'a str,
         statement: &'a str,
-        parameters: [&'a [u8]; 2],
+        keys: &'a [String],
+        result: Option<&'a [u8]>,
     ) -> Reply<'a, ()>;
 
     /// Whether the client library wants to roll the whole transaction back by itself, and sends that with the next request. sqlx does so

@@ -1,7 +1,7 @@
 //! Errors of a driver as errors of this library, with what to do about them.
 
 use super::driver::{Cause, Driver, DriverError};
-use super::statements;
+use super::requests;
 use crate::acquisition::{Acquisition, CallSpec};
 use crate::call::nesting::BRIEFLY;
 use crate::clock;
@@ -65,7 +65,7 @@ pub(super) fn is_refusal(error: &DriverError) -> bool {
 /// Like [`new`], but asks the server for the role that lacks a right. The caller must hold no connection of the pool.
 pub(super) async fn of<D: Driver>(pool: &D::Pool, step: Step, error: DriverError) -> BackendError {
     let role = match error.code() {
-        "42501" => clock::within(BRIEFLY, statements::role::<D>(pool)).await,
+        "42501" => clock::within(BRIEFLY, requests::role::<D>(pool)).await,
         _ => None,
     };
     let role = role.and_then(Result::ok).flatten();

@@ -6,7 +6,8 @@ use super::Database;
 use super::connection::{in_time, reply_limit};
 use super::driver::Driver;
 use super::failure::{self, Step};
-use super::statements::{self, RowId};
+use super::requests;
+use super::statements::RowId;
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::error::LockError;
@@ -85,7 +86,7 @@ impl<'a, D: Driver> GateWait<'a, D> {
         else {
             return;
         };
-        let asks = statements::blocked_for::<D>(
+        let asks = requests::blocked_for::<D>(
             &self.database.pool,
             RowId::of(&key.acquisition.spec.record),
         );
@@ -117,7 +118,7 @@ impl<'a, D: Driver> GateWait<'a, D> {
             self.lock.extend(SHORTEST_LEASE).await?;
         }
         super::shield::check(self.lock)?;
-        let evicts = statements::evict::<D>(pool, RowId::of(&acquisition.spec.record), only_idle);
+        let evicts = requests::evict::<D>(pool, RowId::of(&acquisition.spec.record), only_idle);
         let evicted = match in_time(reply_limit(self.lock), evicts).await {
             Ok(evicted) => evicted,
             Err(error) => {

@@ -38,7 +38,7 @@
 //! 8. **Only the server says "rolled back".** The function runs inside a savepoint. If that is gone, the function has ended its
 //!    transaction, and writes may have committed without a result. With `once`, the key then gets a result that can't be replayed.
 //! 9. **A connection keeps its place in the pool while the server works for it.** So the pool's limit holds, however calls end.
-//! 10. **A confirmed commit is durable**, whatever `synchronous_commit` says.
+//! 10. **A confirmed commit is durable**, whatever `synchronous_commit` says. This needs migration 3.
 //!
 //! # Dropping
 //!
@@ -56,6 +56,7 @@ mod failure;
 mod gate;
 mod guard;
 mod migrate;
+mod requests;
 mod results;
 mod settle;
 mod shield;

@@ -6,7 +6,8 @@ use super::Database;
 use super::connection::in_time;
 use super::driver::Driver;
 use super::failure::{self, Step};
-use super::statements::{self, RowId};
+use super::requests;
+use super::statements::RowId;
 use crate::error::BackendError;
 
 /// How long an operator waits. An open transaction can have locked the row.
@@ -19,7 +20,7 @@ impl<D: Driver> Database<D> {
         record: &str,
         forget: bool,
     ) -> Result<Option<Duration>, BackendError> {
-        let result = statements::result::<D>(&self.pool, RowId::of(record), forget);
+        let result = requests::result::<D>(&self.pool, RowId::of(record), forget);
         match in_time(TIMEOUT, result).await {
             Ok(result) => Ok(result.map(|result| result.keep)),
             Err(error) => Err(failure::of::<D>(&self.pool, Step::Result, error).await),

@@ -4,7 +4,8 @@ use super::Database;
 use super::connection::reply_limit;
 use super::driver::Driver;
 use super::gate::GateWait;
-use super::statements::{self, RowId, Statements, Verdict};
+use super::requests::{self, Verdict};
+use super::statements::{RowId, Statements};
 use crate::clock;
 use crate::guard::HeldLock;
 use crate::stored::StoredResult;
@@ -27,7 +28,7 @@ pub(super) async fn settle<D: Driver>(
     let mut gate = GateWait::new(lock, database);
     let asks = async {
         loop {
-            match statements.settle::<D>(pool).await {
+            match requests::settle::<D>(pool, statements).await {
                 Ok(Verdict::Committed) => return Some(Settled::Committed),
                 Ok(Verdict::RolledBack) => return Some(Settled::RolledBack),
                 // later commits have overwritten the answer
@@ -41,7 +42,7 @@ pub(super) async fn settle<D: Driver>(
     match clock::within(limit, asks).await {
         Some(Some(settled)) => settled,
         Some(None) if once => {
-            let stored = statements::result::<D>(
+            let stored = requests::result::<D>(
                 pool,
                 RowId::of(&lock.first().acquisition.spec.record),
                 false,

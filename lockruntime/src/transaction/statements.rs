@@ -1,15 +1,15 @@
-//! All SQL of a transaction.
+//! The SQL of a transaction, and of the look at it from another connection.
 //!
 //! Keys and results are only sent as parameters, so they are neither parsed as SQL nor logged with it. All other statements consist of
-//! hashes and numbers. They are sent as simple queries, which take one round trip, and pass every pooler. None of them needs migration 3.
+//! hashes and numbers. They are sent as simple queries, which take one round trip, and pass every pooler.
+//! The server parses and plans them each time, so the two that every payment sends leave all they can to the functions of the schema.
 
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use super::connection::alone;
-use super::driver::{Connection, Driver, DriverError};
-use crate::clock::millis_up;
+use super::driver::{Connection, DriverError};
+use crate::clock::{self, Moment, millis_up};
 use crate::error::BackendErrorKind;
 use crate::guard::HeldLock;
 use crate::identity;
@@ -21,10 +21,6 @@ const SAVEPOINTS: &str = "SAVEPOINT lockruntime; SAVEPOINT lockruntime_function"
 /// Undoes the function's writes. It fails if the function has ended its transaction.
 pub(super) const UNDO: &str = "ROLLBACK TO lockruntime";
 pub(super) const PING: &str = "SELECT";
-/// Makes the commit durable. A stronger setting, such as `remote_apply`, stays.
-const DURABLE: &str = "CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') THEN set_config('synchronous_commit', 'on', true) END";
-/// For upkeep, which shouldn't wait for the disk or a replica.
-const HASTY: &str = "SET LOCAL synchronous_commit = off";
 
 /// Whether the server says that there is no transaction, or that it has no such savepoint.
 pub(super) fn lacks_savepoint(error: &DriverError) -> bool {
@@ -41,7 +37,7 @@ impl RowId {
         Self(Sha256::digest(record).into())
     }
 
-    fn sql(self) -> String {
+    pub(super) fn sql(self) -> String {
         bytes(&self.0)
     }
 }
@@ -59,14 +55,6 @@ impl Tag {
         format!("SELECT pg_advisory_xact_lock_shared({})", self.0)
     }
 
-    /// Begins a transaction of one request. Nobody cancels it, so it limits its own waits.
-    pub(super) fn begin_alone(self) -> String {
-        let take = self.take();
-        format!(
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '10s'; {take}"
-        )
-    }
-
     /// Looks for this transaction from another connection. With `cancels`, its statement is cancelled, unless that waits for a replica.
     pub(super) async fn look(
         self,
@@ -74,7 +62,9 @@ impl Tag {
         cancels: bool,
         backend: Option<Backend>,
     ) -> Result<Sight, DriverError> {
-        let Backend { pid, seen_at } = backend.unwrap_or_default();
+        let (pid, age) = backend.map_or((0, Duration::ZERO), |it| {
+            (it.pid, clock::now().since(it.seen))
+        });
         let query = format!(
             "SELECT coalesce( \
                 (SELECT CASE WHEN a.state LIKE 'idle%' THEN 'idle' \
@@ -82,8 +72,9 @@ impl Tag {
                                   AND a.wait_event_type IS DISTINCT FROM 'Client' THEN 'busy' ELSE 'idle' END \
                  FROM pg_locks l, pg_stat_get_activity(l.pid) a WHERE {} LIMIT 1), \
                 (SELECT CASE WHEN wait_event_type = 'Lock' THEN 'ended, waits' ELSE 'ended' END \
-                 FROM pg_stat_get_activity({pid}) WHERE backend_start <= to_timestamp({seen_at}))) AS reply",
-            is_held(&self.0.to_string())
+                 FROM pg_stat_get_activity({pid}) WHERE backend_start <= now() - interval {})) AS reply",
+            is_held(&self.0.to_string()),
+            interval(age)
         );
         // The login may see and cancel its own statements. A role that it works as may not.
         Ok(
@@ -103,12 +94,11 @@ impl Tag {
     }
 }
 
-/// The server process of a transaction. After a restart, its id may be that of a process that is younger than `seen_at`.
-#[derive(Clone, Copy, Default)]
+/// The server process of a transaction. After a restart, its id may be that of a process that has begun after `seen`.
+#[derive(Clone, Copy)]
 pub(super) struct Backend {
     pid: i32,
-    /// In seconds since 1970.
-    seen_at: f64,
+    seen: Moment,
 }
 
 /// What another connection sees of a transaction.
@@ -125,7 +115,7 @@ pub(super) enum Sight {
 }
 
 /// The condition for the row `l` of `pg_locks` that holds this advisory lock.
-fn is_held(number: &str) -> String {
+pub(super) fn is_held(number: &str) -> String {
     format!(
         "l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND (l.classid::bigint << 32 | l.objid::bigint) = {number} \
          AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())"
@@ -140,7 +130,7 @@ pub(super) enum Entry {
     Blocked(usize),
 }
 
-/// What `enter` has seen of its session.
+/// What `enter` has seen of its session. Before migration 3, it tells nothing.
 pub(super) struct Session {
     /// The setting `role`, which the function may change.
     role: String,
@@ -153,12 +143,18 @@ pub(super) struct Session {
     pub(super) backend: Backend,
 }
 
-/// The reply to `settle`.
-pub(super) enum Verdict {
-    Committed,
-    RolledBack,
-    Unknown,
-    Blocked,
+impl Session {
+    fn read(text: &str) -> Option<Self> {
+        let mut fields = text.split('\u{1f}');
+        let (pid, seen) = (fields.next()?.parse().ok()?, clock::now());
+        Some(Self {
+            backend: Backend { pid, seen },
+            is_unicode: matches!(fields.next()?, "UTF8" | "SQL_ASCII"),
+            server: [fields.next()?, fields.next()?].join(" "),
+            role: fields.next()?.to_owned(),
+            schema: fields.next().map(str::to_owned),
+        })
+    }
 }
 
 /// The statements of one transaction.
@@ -171,12 +167,22 @@ pub(super) struct Statements {
 impl Statements {
     pub(super) fn new(lock: &HeldLock) -> Self {
         let records = lock.keys().map(|key| &key.acquisition.spec.record);
-        let ids: Vec<_> = records.map(|record| RowId::of(record).sql()).collect();
+        // in an E-string, a backslash doesn't depend on `standard_conforming_strings`
+        let ids = records.map(|record| format!(r"\\\\x{}", const_hex::encode(RowId::of(record).0)));
         let tokens = lock.keys().map(|key| key.token.as_i64().to_string());
+        let (high, low) = (identity::random(), identity::random());
         Self {
-            ids: format!("ARRAY[{}]", ids.join(", ")),
+            ids: format!("E'{{{}}}'", Vec::from_iter(ids).join(",")),
             tokens: format!("'{{{}}}'", Vec::from_iter(tokens).join(",")),
-            attempt: format!("{:016x}{:016x}", identity::random(), identity::random()),
+            // as the server prints a UUID
+            attempt: format!(
+                "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
+                high >> 32,
+                high >> 16 & 0xffff,
+                high & 0xffff,
+                low >> 48,
+                low << 16 >> 16
+            ),
         }
     }
 
@@ -186,7 +192,7 @@ impl Statements {
         connection: &mut dyn Connection,
         tag: Tag,
         waited: Option<Duration>,
-    ) -> Result<(Entry, Session), DriverError> {
+    ) -> Result<(Entry, Option<Session>), DriverError> {
         let Self {
             ids,
             tokens,
@@ -194,51 +200,31 @@ impl Statements {
         } = self;
         let waited = waited.map_or("NULL".to_owned(), interval);
         let query = format!(
-            "SELECT json_build_array(outcome, place - 1, encode(stored, 'hex'), kept_ms, current_setting('role'), getdatabaseencoding(), \
-                    current_schema(), current_database(), \
-                    date_part('epoch', pg_postmaster_start_time()), pg_backend_pid(), date_part('epoch', now()))::text AS reply \
-             FROM lockruntime.enter({ids}, {tokens}, '{attempt}', {waited})"
+            "SELECT concat(outcome, ' ', place, ' ', kept_ms, ' ', encode(stored, 'hex'), ' ', current_setting('lockruntime.session', true)) \
+             AS reply FROM lockruntime.enter({ids}, {tokens}, '{attempt}', {waited})"
         );
         let before = format!("{}; {SAVEPOINTS}", tag.take());
         let reply = connection.fetch(&before, &query).await?.unwrap_or_default();
-        type Row<'a> = (
-            &'a str,
-            usize,
-            Option<&'a str>,
-            Option<u64>,
-            String,
-            &'a str,
-            Option<String>,
-            String,
-            f64,
-            i32,
-            f64,
-        );
-        let row: Row<'_> = serde_json::from_str(&reply).ok().ok_or_else(unexpected)?;
-        let (outcome, place, stored, kept, role, encoding, schema, database, started, pid, seen_at) =
-            row;
-        let entry = match (outcome, stored.zip(kept)) {
-            ("run", _) => Entry::Run,
-            ("done", Some((stored, kept))) => Entry::Done(decoded(stored, kept)?),
-            ("fenced", _) => Entry::Fenced(place),
-            ("blocked", _) => Entry::Blocked(place),
+        let [outcome, place, kept, stored, session] = Vec::from_iter(reply.splitn(5, ' '))[..]
+        else {
+            return Err(unexpected());
+        };
+        let place = place.parse::<usize>().unwrap_or_default().saturating_sub(1);
+        let entry = match outcome {
+            "run" => Entry::Run,
+            "done" => Entry::Done(decoded(stored, kept)?),
+            "fenced" => Entry::Fenced(place),
+            "blocked" => Entry::Blocked(place),
             _ => return Err(unexpected()),
         };
-        let session = Session {
-            role,
-            is_unicode: matches!(encoding, "UTF8" | "SQL_ASCII"),
-            schema,
-            backend: Backend { pid, seen_at },
-            server: format!("{database} {started}"),
-        };
-        Ok((entry, session))
+        Ok((entry, Session::read(session)))
     }
 
     /// The rows for this commit.
     pub(super) fn record(
         &self,
         lock: &HeldLock,
-        session: &Session,
+        session: Option<&Session>,
         result: Option<StoredResult>,
     ) -> Record {
         let Self {
@@ -246,50 +232,37 @@ impl Statements {
             tokens,
             attempt,
         } = self;
-        // The column is only for people, and a key has no control characters.
-        let names =
-            lock.keys().map(
-                |key| match (&key.acquisition.spec.record, session.is_unicode) {
-                    (record, true) => record.to_string(),
-                    (record, false) => record.escape_default().to_string(),
-                },
-            );
-        let role = match &*session.role {
-            "none" => "'none'".to_owned(),
-            role => format!("convert_from({}, 'UTF8')", bytes(role.as_bytes())),
+        let is_unicode = session.is_none_or(|session| session.is_unicode);
+        // the column is only for people
+        let names = lock.keys().map(|key| match is_unicode {
+            true => key.acquisition.spec.record.to_string(),
+            false => key.acquisition.spec.record.escape_default().to_string(),
+        });
+        // The function may have changed to a role without rights here. `finish` changes back to that one.
+        let note = "SELECT set_config('lockruntime.role', current_setting('role'), true)";
+        let role = match session.map(|session| &*session.role) {
+            None => String::new(),
+            Some("none") => format!("{note}; SET LOCAL ROLE NONE"),
+            Some(role) => format!(
+                "{note}; SELECT set_config('role', convert_from({}, 'UTF8'), true)",
+                bytes(role.as_bytes())
+            ),
         };
         let keep = (result.as_ref()).map_or("NULL".to_owned(), |result| interval(result.keep));
         Record {
-            // The function may have reset all settings, or changed to a role without rights here.
-            prepare: format!(
-                "SELECT set_config('lockruntime.attempt', '{attempt}'::uuid::text, true), \
-                        set_config('lockruntime.role', current_setting('role'), true), \
-                        set_config('role', {role}, true), {DURABLE}"
-            ),
-            // Deferred triggers run as the function's role.
+            // the function may have reset all settings
+            prepare: format!("SET LOCAL lockruntime.attempt = '{attempt}'; {role}"),
             finish: format!(
-                "SELECT lockruntime.finish({ids}, string_to_array(convert_from($1, 'UTF8'), chr(10)), {tokens}, '{attempt}', \
-                        nullif($2, ''), {keep}) IS NULL, set_config('role', current_setting('lockruntime.role'), true)"
+                "SELECT lockruntime.finish({ids}, $1, {tokens}, '{attempt}', $2, {keep})"
             ),
-            names: Vec::from_iter(names).join("\n"),
+            names: names.collect(),
             result,
         }
     }
 
-    pub(super) async fn settle<D: Driver>(&self, pool: &D::Pool) -> Result<Verdict, DriverError> {
-        let Self {
-            ids,
-            tokens,
-            attempt,
-        } = self;
-        let query = format!("SELECT lockruntime.settle({ids}, {tokens}, '{attempt}') AS reply");
-        match alone::<D>(pool, "", &query).await?.as_deref() {
-            Some("committed") => Ok(Verdict::Committed),
-            Some("rolled back") => Ok(Verdict::RolledBack),
-            Some("unknown") => Ok(Verdict::Unknown),
-            Some("blocked") => Ok(Verdict::Blocked),
-            _ => Err(unexpected()),
-        }
+    /// The arguments of `settle`.
+    pub(super) fn arguments(&self) -> String {
+        format!("{}, {}, '{}'", self.ids, self.tokens, self.attempt)
     }
 }
 
@@ -297,7 +270,7 @@ impl Statements {
 pub(super) struct Record {
     prepare: String,
     finish: String,
-    names: String,
+    names: Vec<String>,
     result: Option<StoredResult>,
 }
 
@@ -319,97 +292,18 @@ impl Record {
 
     async fn write(&self, connection: &mut dyn Connection, first: &str) -> Result<(), DriverError> {
         let before = format!("{first}; {}", self.prepare);
-        let result = self.result.as_ref().map_or(&[][..], |result| &result.text);
-        (connection.execute(&before, &self.finish, [self.names.as_bytes(), result])).await
+        let result = self.result.as_ref().map(|result| &*result.text);
+        (connection.execute(&before, &self.finish, &self.names, result)).await
     }
 }
 
-/// For how long the transaction that has this gate has been blocking others. The first call that asks notes the time in a row of its own.
-pub(super) async fn blocked_for<D: Driver>(
-    pool: &D::Pool,
-    id: RowId,
-) -> Result<Duration, DriverError> {
-    let id = id.sql();
-    let query = format!(
-        "INSERT INTO lockruntime.commits (id, key, token, expires) \
-         SELECT sha256({id} || convert_to(l.pid || ' ' || l.virtualtransaction, 'UTF8')), 'an open transaction has blocked a key', 0, \
-                now() + interval '1 hour' \
-         FROM pg_locks l WHERE {} AND l.pid IS NOT NULL LIMIT 1 ON CONFLICT (id) DO UPDATE SET token = 0 \
-         RETURNING (extract(epoch FROM now() + interval '1 hour' - expires) * 1000)::bigint::text AS reply",
-        is_held(&format!("lockruntime.gate({id})"))
-    );
-    let millis = number(alone::<D>(pool, HASTY, &query).await?);
-    Ok(Duration::from_millis(millis.unwrap_or_default()))
-}
-
-/// Ends the connection that has the gate, and returns the id of its server process.
-pub(super) async fn evict<D: Driver>(
-    pool: &D::Pool,
-    id: RowId,
-    only_idle: bool,
-) -> Result<Option<i32>, DriverError> {
-    let query = format!(
-        "SELECT lockruntime.evict({}, {only_idle})::text AS reply",
-        id.sql()
-    );
-    Ok(number(alone::<D>(pool, "", &query).await?))
-}
-
-pub(super) async fn sweep<D: Driver>(
-    pool: &D::Pool,
-    most: i32,
-) -> Result<Option<i32>, DriverError> {
-    let query = format!("SELECT lockruntime.sweep_commits({most})::text AS reply");
-    Ok(number(alone::<D>(pool, HASTY, &query).await?))
-}
-
-/// The number of the database's latest migration.
-pub(super) async fn latest_migration<D: Driver>(
-    pool: &D::Pool,
-) -> Result<Option<u16>, DriverError> {
-    let query = "SELECT max(number)::text AS reply FROM lockruntime.migrations";
-    Ok(number(alone::<D>(pool, "", query).await?))
-}
-
-/// The role whose rights count.
-pub(super) async fn role<D: Driver>(pool: &D::Pool) -> Result<Option<String>, DriverError> {
-    alone::<D>(pool, "", "SELECT current_user::text AS reply").await
-}
-
-/// The stored result. With `forget` it is deleted. The row stays, because it still fences old holders.
-pub(super) async fn result<D: Driver>(
-    pool: &D::Pool,
-    id: RowId,
-    forget: bool,
-) -> Result<Option<StoredResult>, DriverError> {
-    let found = format!(
-        "SELECT id, CASE WHEN result_until > now() \
-                THEN encode(result, 'hex') || ' ' || (extract(epoch FROM result_until - now()) * 1000)::bigint END AS reply \
-         FROM lockruntime.commits WHERE id = {} AND result_until IS NOT NULL",
-        id.sql()
-    );
-    let query = match forget {
-        true => format!(
-            "UPDATE lockruntime.commits c SET result = NULL, result_until = NULL FROM ({found} FOR UPDATE) found WHERE c.id = found.id \
-             RETURNING reply"
-        ),
-        false => format!("SELECT reply FROM ({found}) found"),
-    };
-    let Some(reply) = alone::<D>(pool, &format!("SELECT {DURABLE}"), &query).await? else {
-        return Ok(None);
-    };
-    let (text, kept) = reply.split_once(' ').ok_or_else(unexpected)?;
-    decoded(text, kept.parse().unwrap_or_default()).map(Some)
-}
-
 /// A result in hexadecimal digits, which is kept for this many milliseconds.
-fn decoded(text: &str, millis: u64) -> Result<StoredResult, DriverError> {
+pub(super) fn decoded(text: &str, millis: &str) -> Result<StoredResult, DriverError> {
     let text = const_hex::decode(text).ok().ok_or_else(unexpected)?;
-    Ok(StoredResult::new(&text, Duration::from_millis(millis)))
-}
-
-fn number<T: std::str::FromStr>(reply: Option<String>) -> Option<T> {
-    reply?.parse().ok()
+    Ok(StoredResult::new(
+        &text,
+        Duration::from_millis(millis.parse().unwrap_or_default()),
+    ))
 }
 
 /// Without a backslash, whose meaning depends on `standard_conforming_strings`.

@@ -6,11 +6,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::driver::Driver;
-use super::statements::{self, Session};
+use super::requests;
+use super::statements::Session;
 use crate::acquisition::CallSpec;
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
-use crate::schema::MIGRATIONS;
 use crate::schema::sqlstate::APPLY;
 use crate::telemetry;
 
@@ -26,8 +26,25 @@ static DUE: Mutex<BTreeMap<String, Moment>> = Mutex::new(BTreeMap::new());
 /// The schemas and the databases that this process has warned of.
 static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Warns once if environments seem to be told apart by their schemas alone.
-pub(super) fn check_names(spec: &CallSpec, session: &Session) {
+/// A name for the pool's database.
+pub(super) fn server<D: Driver>(pool: &D::Pool, session: Option<&Session>) -> String {
+    session.map_or_else(
+        || D::address(pool).unwrap_or_default(),
+        |session| session.server.clone(),
+    )
+}
+
+/// Warns once if migration 3 is missing, or if environments seem to be told apart by their schemas alone.
+pub(super) fn check(spec: &CallSpec, session: Option<&Session>, server: &str) {
+    let Some(session) = session else {
+        if lock(&WARNED).insert(server.to_owned()) {
+            telemetry::advise(&format!(
+                "the database of `transaction` lacks migration 3, which makes commits durable whatever `synchronous_commit` says; run \
+                 `{APPLY}`, or call `transaction::migrate`. If an older migration was applied after it, apply `lockctl schema 3` again"
+            ));
+        }
+        return;
+    };
     if let Some(schema) = session.schema.as_ref().filter(|schema| *schema != "public")
         && spec.record.starts_with(UNNAMED)
         && lock(&WARNED).insert(schema.clone())
@@ -39,24 +56,15 @@ pub(super) fn check_names(spec: &CallSpec, session: &Session) {
     }
 }
 
-/// Starts a sweep if one is due. `server` names the pool's database.
-pub(super) fn after_commit<D: Driver>(pool: &D::Pool, server: &str) {
-    if !take_if_due(server, clock::now()) {
+/// Starts a sweep if one is due.
+pub(super) fn after_commit<D: Driver>(pool: &D::Pool, session: Option<&Session>) {
+    if !take_if_due(&server::<D>(pool, session), clock::now()) {
         return;
     }
-    let (pool, server) = (pool.clone(), server.to_owned());
+    let pool = pool.clone();
     let sweep = async move {
         // after an error, the next sweep tries again
-        while let Ok(Some(BATCH)) = statements::sweep::<D>(&pool, BATCH).await {}
-        if let Ok(Some(latest)) = statements::latest_migration::<D>(&pool).await
-            && usize::from(latest) < MIGRATIONS.len()
-            && lock(&WARNED).insert(server)
-        {
-            telemetry::advise(&format!(
-                "the database of `transaction` lacks migration {}, and its repairs; run `{APPLY}`, or call `transaction::migrate`",
-                MIGRATIONS.len()
-            ));
-        }
+        while let Ok(Some(BATCH)) = requests::sweep::<D>(&pool, BATCH).await {}
     };
     #[expect(
         clippy::disallowed_methods,

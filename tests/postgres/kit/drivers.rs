@@ -34,7 +34,7 @@ macro_rules! drivers {
         pub enum Pool { $($name(<$driver as Driver>::Pool),)* }
 
         /// A connection of a [`Pool`].
-        #[expect(missing_docs, missing_debug_implementations, clippy::large_enum_variant, reason = "only the library sees it")]
+        #[expect(missing_docs, missing_debug_implementations, reason = "only the library sees it")]
         pub enum Pooled { $($name(<$driver as Driver>::Pooled),)* }
 
         /// A transaction on a connection of a [`Pool`].
@@ -110,8 +110,8 @@ macro_rules! connections {
             fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>> {
                 self.inner().fetch(before, query)
             }
-            fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, parameters: [&'a [u8]; 2]) -> Reply<'a, ()> {
-                self.inner().execute(before, statement, parameters)
+            fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, keys: &'a [String], result: Option<&'a [u8]>) -> Reply<'a, ()> {
+                self.inner().execute(before, statement, keys, result)
             }
             fn has_unsent_rollback(&self) -> bool {
                 match self {

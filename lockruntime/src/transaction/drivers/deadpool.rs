@@ -82,9 +82,9 @@ macro_rules! connection {
                 Box::pin(fetch($client, before, query))
             }
 
-            fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, parameters: [&'a [u8]; 2]) -> Reply<'a, ()> {
+            fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, keys: &'a [String], result: Option<&'a [u8]>) -> Reply<'a, ()> {
                 let $held = &self.0;
-                Box::pin(execute($client, before, statement, parameters))
+                Box::pin(execute($client, before, statement, keys, result))
             }
         }
     )*};
@@ -111,9 +111,10 @@ async fn execute(
     client: &Client,
     before: &str,
     statement: &str,
-    [first, second]: [&[u8]; 2],
+    keys: &[String],
+    result: Option<&[u8]>,
 ) -> Result<(), DriverError> {
-    let parameters = [(&first as _, Type::BYTEA), (&second as _, Type::BYTEA)];
+    let parameters = [(&keys as _, Type::TEXT_ARRAY), (&result as _, Type::BYTEA)];
     let statement = client.query_typed(statement, &parameters);
     let (before, statement) = join(client.batch_execute(before), statement).await;
     before.and(statement.map(drop)).map_err(failed)

@@ -84,10 +84,10 @@ macro_rules! driver {
                 })
             }
 
-            fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, [first, second]: [&'a [u8]; 2]) -> Reply<'a, ()> {
+            fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, keys: &'a [String], result: Option<&'a [u8]>) -> Reply<'a, ()> {
                 Box::pin(async move {
                     self.run(before).await?;
-                    let query = $sqlx::query(sql(statement)).bind(first).bind(second);
+                    let query = $sqlx::query(sql(statement)).bind(keys).bind(result);
                     self.0.execute(query.persistent(false)).await.map(drop).map_err(failed)
                 })
             }
