@@ -129,7 +129,7 @@ pub(crate) fn run(arguments: &Arguments) {
         stage.write_order(folder);
     };
     let planned_end = Instant::now();
-    while run.locked && !run.is_long() && planned_end.elapsed() < OVERTIME {
+    while !run.is_long() && planned_end.elapsed() < OVERTIME {
         write_down(&run, &[]);
         if has_enough(folder) {
             break;
@@ -155,12 +155,20 @@ pub(crate) fn run(arguments: &Arguments) {
     write_down(&run, &outcome);
 }
 
-/// Whether a run that still goes on is conclusive, with some cases to spare: a stall that is under way may yet excuse the latest.
+/// Whether a run that still goes on is conclusive, with some cases to spare: a stall that is under way may yet excuse the latest. The
+/// control run is conclusive when it has lost an update.
 fn has_enough(folder: &Path) -> bool {
     let is_enough =
         |verdict: &Verdict| verdict.unexcused >= verdict.least + verdict.least.div_ceil(2);
     // a line may be half written
-    Evidence::read(folder).is_ok_and(|evidence| judge(&evidence).iter().all(is_enough))
+    Evidence::read(folder).is_ok_and(|evidence| match evidence.run.locked {
+        true => judge(&evidence).iter().all(is_enough),
+        false => has_lost_updates(&judge(&evidence)),
+    })
+}
+
+pub(crate) fn has_lost_updates(verdicts: &[Verdict]) -> bool {
+    (verdicts.iter()).any(|verdict| verdict.promise.starts_with("R2") && !verdict.wrong.is_empty())
 }
 
 /// Keys that are on the server for longer than allowed.

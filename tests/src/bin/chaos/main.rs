@@ -77,9 +77,7 @@ fn verdict_on(folder: &Path) -> ExitCode {
     let wrong: usize = verdicts.iter().map(|verdict| verdict.wrong.len()).sum();
     if !evidence.run.locked {
         let found = overlaps(&evidence).len();
-        let lost = verdicts
-            .iter()
-            .any(|verdict| verdict.promise.starts_with("R2") && !verdict.wrong.is_empty());
+        let lost = driver::has_lost_updates(&verdicts);
         say(&format!(
             "control run: {found} overlaps, updates {}",
             if lost { "lost" } else { "all kept" }

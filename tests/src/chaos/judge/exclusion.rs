@@ -3,7 +3,7 @@
 use super::excuses::{Excuse, Stalls};
 use super::{Verdict, bodies, forgotten, millis, paused_before_it_began};
 use crate::chaos::LONG_POLL;
-use crate::chaos::evidence::{Body, Call, Evidence};
+use crate::chaos::evidence::{Body, Call, Evidence, Stall};
 
 /// How late a poll may be, because the lock and the journal read the clock separately.
 const RAZOR: u64 = 1_000;
@@ -103,12 +103,16 @@ fn stood_to_its_end(evidence: &Evidence, (call, body): (&Call, &Body), from: u64
     body.stood_until == body.last_sign || stood >= body.last_sign - from
 }
 
-/// Whether a process, or the whole machine, was paused for the whole time between two moments.
+/// Whether a process, or the whole machine, was paused for the whole time between two moments. A server that a fault has stopped says nothing
+/// about the machine, and that is when leases run out.
 fn stood_throughout(evidence: &Evidence, worker: usize, from: u64, to: u64) -> bool {
-    let mut stalls = evidence.stalls.iter();
-    stalls.any(|stall| {
-        stall.worker.is_none_or(|of| of == worker) && stall.from <= from && to <= stall.to
-    })
+    let is_of_machine = |stall: &Stall| {
+        let mut faults = evidence.faults.iter();
+        !faults.any(|fault| fault.worker.is_none() && fault.touches(stall.from, stall.to))
+    };
+    (evidence.stalls.iter())
+        .filter(|stall| stall.from <= from && to <= stall.to)
+        .any(|stall| (stall.worker).map_or_else(|| is_of_machine(stall), |of| of == worker))
 }
 
 /// R7: no poll of a function begins after its deadline.

@@ -45,21 +45,27 @@ pub(super) fn no_call_fails_without_a_cause(evidence: &Evidence) -> Verdict {
     verdict
 }
 
-/// The faults that may have disturbed the requests of a call that ended at `to`.
-fn faults<'a>(evidence: &'a Evidence, call: &'a Call, to: u64) -> impl Iterator<Item = &'a Fault> {
-    let from = call.want.saturating_sub(SECOND);
+/// The faults that may have disturbed the requests of a call between two moments.
+fn faults<'a>(
+    evidence: &'a Evidence,
+    call: &'a Call,
+    from: u64,
+    to: u64,
+) -> impl Iterator<Item = &'a Fault> {
+    let from = from.saturating_sub(SECOND);
     (evidence.faults.iter()).filter(move |fault| {
         fault.touches(from, to) && fault.concerns(call.worker) && fault.kind.delays_requests()
     })
 }
 
-/// Any of these faults may last longer than a lease.
+/// Any of these faults may last longer than a lease. One that was over before the call's last lease began hasn't cost that lease.
 fn for_a_loss(evidence: &Evidence, stalls: &Stalls, call: &Call, to: u64) -> Option<Excuse> {
-    let fault = faults(evidence, call, to).next();
+    let (begin, last_poll) =
+        (call.body.as_ref()).map_or((to, to), |body| (body.begin, body.last_poll));
+    let (full, presence) = (call.options.lease * MILLI, evidence.run.presence());
+    let from = call.want.max(last_poll.saturating_sub(full));
+    let fault = faults(evidence, call, from, to).next();
     fault.map(|fault| Excuse::Fault(fault.kind)).or_else(|| {
-        let (begin, last_poll) =
-            (call.body.as_ref()).map_or((to, to), |body| (body.begin, body.last_poll));
-        let (full, presence) = (call.options.lease * MILLI, evidence.run.presence());
         // the first lease after a handoff is no longer than the waiter's presence
         let lease = match call.options.queues && last_poll - begin < presence {
             true => full.min(presence),
@@ -74,7 +80,7 @@ fn for_a_failure(evidence: &Evidence, stalls: &Stalls, call: &Call, to: u64) -> 
     // a call gives up after the storage has failed for its `wait` or its lease; its last request may have been sent during the fault
     let (lease, tries_for) = (call.options.lease * MILLI, call.options.tries_for * MILLI);
     let waited = to.saturating_sub(call.want) >= tries_for;
-    let fault = faults(evidence, call, to).find(|fault| {
+    let fault = faults(evidence, call, call.want, to).find(|fault| {
         let outlasts = waited && fault.touches(to.saturating_sub(lease / 3), to);
         (fault.kind).costs_calls(call.options.queues && !outlasts)
     });

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use super::excuses::{Excuse, Stalls};
 use super::{SECOND, Verdict};
 use crate::chaos::evidence::Evidence;
 use crate::chaos::payments::Step;
@@ -50,20 +51,7 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
             ));
         }
     }
-    for fault in evidence
-        .faults
-        .iter()
-        .filter(|fault| fault.to < run.stopped)
-    {
-        let next = begins.get(begins.partition_point(|begin| *begin < fault.to));
-        if next.is_none_or(|next| *next > due(evidence, fault.to)) {
-            verdict.wrong.push(format!(
-                "no body began within 6 s after {} at {}",
-                fault.kind.name(),
-                fault.to
-            ));
-        }
-    }
+    check_recoveries(evidence, &begins, &mut verdict);
     let refused = evidence
         .store
         .iter()
@@ -106,6 +94,27 @@ pub(super) fn something_happened(evidence: &Evidence) -> Verdict {
         }
     }
     verdict.rest_is_unexcused()
+}
+
+/// A function begins soon after each fault. `begins` is sorted.
+fn check_recoveries(evidence: &Evidence, begins: &[u64], verdict: &mut Verdict) {
+    let stopped = evidence.run.stopped;
+    // while one worker stands still, the others can go on
+    let stalls = Stalls::new((evidence.stalls.iter()).filter(|stall| stall.worker.is_none()));
+    for fault in evidence.faults.iter().filter(|fault| fault.to < stopped) {
+        let next = begins.get(begins.partition_point(|begin| *begin < fault.to));
+        let due = due(evidence, fault.to);
+        if next.is_some_and(|next| *next <= due) {
+            continue;
+        }
+        let end = next.copied().unwrap_or(stopped);
+        let stood = stalls.sum(fault.to, end);
+        let is_slow = stood > 0 && end <= due + stood;
+        verdict.blame(is_slow.then_some(Excuse::Stall), || {
+            let (kind, at) = (fault.kind.name(), fault.to);
+            format!("no body began within 6 s after {kind} at {at}")
+        });
+    }
 }
 
 /// One lease of a dead process, and the time to reconnect.

@@ -4,6 +4,7 @@ use super::excuses::{Excuse, Stalls};
 use super::{SECOND, Verdict};
 use crate::chaos::evidence::Evidence;
 use crate::chaos::payments::{Entry, Step};
+use crate::chaos::plan::Kind;
 
 /// One run of a boleto's function.
 struct Run {
@@ -111,7 +112,8 @@ pub(super) fn a_repeated_run_is_told(evidence: &Evidence) -> Verdict {
                     .min()
                     .unwrap_or(run.called);
                 let (from, to) = (first.saturating_sub(10 * SECOND), run.begin);
-                let fault = evidence.faults.iter().find(|fault| fault.touches(from, to));
+                let fault = (evidence.faults.iter())
+                    .find(|fault| fault.kind != Kind::PasswordRotated && fault.touches(from, to));
                 // the shortest timeout of a request
                 let timed_out = stalls.exhaust(evidence.run.presence() / 5, from, to);
                 let excuse = fault.map(|fault| Excuse::Fault(fault.kind));
@@ -159,7 +161,6 @@ pub(super) fn refuse_pays_at_most_once(evidence: &Evidence) -> Verdict {
 mod tests {
     use super::*;
     use crate::chaos::evidence::Fault;
-    use crate::chaos::plan::Kind;
 
     fn begin(token: u64, told: bool, refuses: bool) -> Step {
         let called = token * SECOND;
@@ -224,7 +225,9 @@ mod tests {
             ["R10"]
         );
         let without_a_cause = [first, declined, begin(3, true, false)];
-        assert_eq!(broken(&without_a_cause, None), ["R11"]);
+        for fault in [None, Some(Kind::PasswordRotated)] {
+            assert_eq!(broken(&without_a_cause, fault), ["R11"]);
+        }
         assert_eq!(broken(&without_a_cause, Some(Kind::ServerPaused)), [""; 0]);
     }
 }

@@ -481,6 +481,53 @@ fn stalls_excuse_a_failed_call_only_if_they_fill_half_of_the_time_that_ran_out()
     }
 }
 
+/// The lease is 600 ms, and a fault's effects may last for a second.
+#[test]
+fn a_fault_excuses_no_loss_of_a_lock_that_was_renewed_after_it() {
+    for (before, expected) in [(1_500, &[][..]), (1_700, &["R5"])] {
+        let mut evidence = history(&[(1, 3_000, 5)]);
+        let left = evidence.calls[0].left.as_mut().unwrap();
+        left.1 = "Lost".to_owned();
+        let end = left.0 - before * MILLI;
+        (evidence.faults).push(fault(Kind::ServerPaused, None, end - MILLI, end));
+        assert_eq!(found(&evidence), expected, "{before}");
+    }
+}
+
+#[test]
+fn a_server_that_a_fault_has_stopped_excuses_no_poll_after_the_deadline() {
+    let mut evidence = history(&[(1, 3_000, 5)]);
+    let at = body(&mut evidence, 0).last_poll;
+    body(&mut evidence, 0).late.push((at, 20_000));
+    evidence.stalls = stalls_before(at, &[(1_000, 1_000)]);
+    assert_eq!(found(&evidence), [""; 0], "the machine stood still");
+    (evidence.faults).push(fault(Kind::ServerPaused, None, at - SECOND, at));
+    assert_eq!(found(&evidence), ["R7"]);
+}
+
+/// The first function begins 8 s after the fault.
+#[test]
+fn a_recovery_may_be_as_much_later_as_a_server_stood_still() {
+    for (worker, length, excused) in [
+        (None, 2_000, true),
+        (None, 1_999, false),
+        (Some(1), 2_000, false),
+    ] {
+        let mut evidence = history(&[(1, 5, 5)]);
+        let begin = body(&mut evidence, 0).begin;
+        evidence.run.only = vec![Kind::Cut];
+        (evidence.faults).push(fault(Kind::Cut, Some(1), 0, begin - 8 * SECOND));
+        evidence.stalls = stalls_before(begin, &[(5_000, length)]);
+        evidence.stalls[0].worker = worker;
+        let verdict = verdict(&evidence, "R9");
+        assert_eq!(
+            (verdict.excuses(), verdict.wrong.is_empty()),
+            (excused.into(), excused),
+            "{worker:?}, {length}"
+        );
+    }
+}
+
 /// A waiter keeps its place for 480 ms.
 #[test]
 fn stalls_excuse_a_broken_order_only_if_they_fill_half_of_a_presence() {
