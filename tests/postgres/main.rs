@@ -18,6 +18,7 @@ mod guide;
 mod lockctl;
 mod once;
 mod pages;
+mod pauses;
 mod schema;
 mod settings;
 mod steps;

@@ -9,6 +9,7 @@ mod logins;
 mod operating;
 mod outages;
 mod settings;
+mod state;
 mod tables;
 
 use std::sync::LazyLock;
