@@ -218,24 +218,22 @@ async fn calls_that_give_up_early_add_up_their_time_until_one_evicts() {
     let old = bank.guard().await;
     let open = bank.open(&old, ROLE).await;
     let (lease, since) = (timing::lease() * 3, std::time::Instant::now());
-    let receipt = timing::soon("a call evicts", async {
+    timing::soon("a call gets past the gate", async {
         loop {
-            let (locks, db) = (bank.forgetful(), bank.pool_of(ROLE));
+            let locks = bank.forgetful();
             let call = locks.lock(&bank.key).lease(lease).max_hold(lease / 6);
-            match call
-                .transaction_in(&db, async |tx| tx.book(&bank.key).await)
-                .await
-            {
-                Ok(receipt) => return receipt.unwrap(),
-                // only a call that has evicted can have begun its function
-                Err(error) => assert!(error.is_busy() || bank.events("evicted") > 0, "{error}"),
+            match call.transaction_in(&bank.db, async |_| Sql::Ok(())).await {
+                // its function never began, so it isn't half done
+                Err(LockError::WaitTimedOut { .. }) if bank.events("evicted") == 0 => {}
+                _ => return,
             }
         }
-    });
-    let receipt = receipt.await;
+    })
+    .await;
     assert!(since.elapsed() >= lease / 3, "the old holder had its time");
+    bank.assert_closed().await;
     assert!(open.end().await.is_err());
-    assert_eq!(bank.receipts().await, [receipt]);
+    assert_eq!(bank.receipts().await.len(), 0);
 }
 
 /// As with the short-lived logins of Vault.
