@@ -19,6 +19,7 @@ jobs:
       # the benchmarks start servers of their own
       - run: sudo systemctl stop redis-server || true
       - run: cargo bench -p lockruntime --features quorum --bench lock -- --gate
+      - run: cargo run --release -p tests_postgres --bin payment_cost -- --gate
       - uses: actions/upload-artifact@v4
         if: always()
         with:

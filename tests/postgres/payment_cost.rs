@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The work is one `INSERT`, with sqlx 0.9. The rivals take turns in short windows, in random order, so a busy machine slows all of them.
-//! `TMPDIR` chooses the disk.
+//! `TMPDIR` chooses the disk. With `--gate`, a ratio below its gate makes the run fail.
 
 #![expect(clippy::print_stdout, reason = "the program prints its tables")]
 
@@ -41,6 +41,8 @@ struct Load {
     pool: u32,
     /// How long the function takes besides its `INSERT`.
     pause: Duration,
+    /// The worst ratios that pass, with locks in Redis and in PostgreSQL: a fifth below the published ones.
+    gates: [f64; 2],
 }
 
 /// The pool has more connections than there are tasks, because a connection takes a moment to return.
@@ -52,6 +54,7 @@ const STEADY: Load = Load {
     turns: 40,
     pool: 24,
     pause: Duration::ZERO,
+    gates: [0.26, 0.20],
 };
 const LOADS: [Load; 3] = [
     STEADY,
@@ -68,6 +71,7 @@ const LOADS: [Load; 3] = [
         turns: 2,
         pool: 10,
         pause: Duration::from_millis(50),
+        gates: [1.87, 1.19],
     },
 ];
 
@@ -150,7 +154,8 @@ fn rivals(redis: u16, postgres: u16, size: u32) -> Outcome<[Rival; 3]> {
     }))
 }
 
-async fn print_speed(redis: &RedisServer, load: Load) -> Outcome<()> {
+/// Returns whether both ratios pass their gates.
+async fn print_speed(redis: &RedisServer, load: Load) -> Outcome<bool> {
     let postgres = server(load.fsync).await;
     let rivals = rivals(redis.port(), postgres.server.port(), load.pool)?;
     let mut runs = [[Duration::ZERO; 3]; RUNS + 1];
@@ -182,7 +187,11 @@ async fn print_speed(redis: &RedisServer, load: Load) -> Outcome<()> {
         "| {} | {by_hand:.0} | {in_redis} | {in_postgres} |",
         load.name
     );
-    Ok(())
+    let mut medians = ratios
+        .iter()
+        .map(|[_, _, median, _, _]| *median)
+        .zip(load.gates);
+    Ok(medians.all(|(median, gate)| median >= gate))
 }
 
 /// The fewest requests of a new payment and of a repeated one, among some tries. The others have met a sweep, or opened a connection.
@@ -240,8 +249,13 @@ async fn main() -> Outcome<()> {
         "| | by hand, payments a second | locks in Redis (range of {RUNS} runs) | locks in PostgreSQL |"
     );
     println!("| --- | --- | --- | --- |");
+    let mut passes = true;
     for load in LOADS {
-        print_speed(&redis, load).await?;
+        passes &= print_speed(&redis, load).await?;
     }
-    print_round_trips(&redis).await
+    print_round_trips(&redis).await?;
+    match passes || std::env::args().all(|argument| argument != "--gate") {
+        true => Ok(()),
+        false => Err("a ratio is below its gate".into()),
+    }
 }
