@@ -61,6 +61,7 @@ const LOADS: [Load; 3] = [
     Load {
         name: "16 tasks, with flushes",
         fsync: "fsync=on",
+        gates: [0.29, 0.22],
         ..STEADY
     },
     Load {
