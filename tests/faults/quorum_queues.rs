@@ -57,17 +57,31 @@ impl Queues {
             }
         };
         let guard = timing::soon("all have the lock", on_all_masters).await;
-        let (queue, mut waiters) = (wire::queue(KEY), JoinSet::new());
-        for waiting in 1..=count {
-            let locks = managers[waiting % 2].clone();
-            waiters.spawn(async move {
-                // the limit admits all of them, whatever happens to the queues later
-                let lock = locks.lock(KEY).max_waiters(count.try_into().unwrap());
-                lock.run(async {}).await.unwrap();
-            });
-            let has_it = |raw: &Raw| raw.run::<usize>(&["ZCARD", &queue]) == waiting;
-            timing::until("it waits", timing::timeout(), || raws.iter().all(has_it)).await;
-        }
+        let queue = wire::queue(KEY);
+        let all_have =
+            |waiting| (raws.iter()).all(|raw| raw.run::<usize>(&["ZCARD", &queue]) == waiting);
+        // the same goes for a ticket, which then waits in the queues of a majority only
+        let on_all_masters = async {
+            'anew: loop {
+                timing::until("the queues are empty", timing::timeout(), || all_have(0)).await;
+                let mut waiters = JoinSet::new();
+                for waiting in 1..=count {
+                    let locks = managers[waiting % 2].clone();
+                    waiters.spawn(async move {
+                        // the limit admits all of them, whatever happens to the queues later
+                        let lock = locks.lock(KEY).max_waiters(count.try_into().unwrap());
+                        lock.run(async {}).await.unwrap();
+                    });
+                    let waits = timing::until("it waits", timing::timeout(), || all_have(waiting));
+                    if tokio::time::timeout(timing::lease(), waits).await.is_err() {
+                        waiters.shutdown().await;
+                        continue 'anew;
+                    }
+                }
+                return waiters;
+            }
+        };
+        let waiters = timing::soon("all masters have all tickets", on_all_masters).await;
         let names: Vec<(String, i64)> = raws[0].run(&["ZRANGE", &queue, "0", "-1", "WITHSCORES"]);
         let tickets = names.into_iter().map(|(name, number)| {
             let entry = raws[0].run(&["HGET", &entries(), &name]);
