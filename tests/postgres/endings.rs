@@ -203,7 +203,11 @@ async fn a_transaction_that_waits_a_lease_for_its_own_holder_warns() {
     let guard = bank.successor(timing::lease()).await;
     let first = bank.open(&guard, ROLE).await;
     let (second, first) = tokio::join!(bank.pay(&guard), async {
-        let has_warned = || !logs::warnings_about(&[&bank.key, "neither ever ends"]).is_empty();
+        let has_warned = || {
+            logs::warnings_about(&[&bank.key])
+                .concat()
+                .contains("neither ever ends")
+        };
         timing::until("it warns", timing::timeout(), has_warned).await;
         first.end().await
     });

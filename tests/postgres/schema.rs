@@ -5,7 +5,7 @@ use lockruntime::schema::MIGRATIONS;
 use lockruntime::transaction::migrate;
 use lockruntime::{BackendErrorKind, LockError};
 use tests::{logs, timing};
-use tests_postgres::{Pool, ROLE};
+use tests_postgres::{Kind, Pool, Postgres, ROLE, execute};
 
 use crate::bank::{Bank, SERVERS, Sql};
 
@@ -166,19 +166,23 @@ async fn a_schema_that_is_applied_again_waits_for_no_payment() {
 
 #[tokio::test]
 async fn without_the_last_migration_transactions_work_and_warn_once() {
-    SERVERS.postgres.create("behind", "read committed").await;
-    let bank = Bank::at("behind", false);
-    bank.sql(MIGRATIONS[0].sql).await;
-    let db = bank.pool_of("postgres");
-    let warnings = || logs::warnings_about(&["database of `transaction`", "migration 3"]).len();
+    // the warning comes once for each address, so the server is this test's own
+    let (postgres, bank) = (Postgres::start(&["fsync=off"]).await, Bank::new());
+    let [owner, service] = ["postgres", ROLE].map(|role| postgres.url(role, "postgres"));
+    execute(&owner, MIGRATIONS[0].sql).await;
+    let db = Kind::Sqlx09.pool(&owner, 1);
+    let words = format!("127.0.0.1:{} lacks migration 3", postgres.server.port());
+    let warnings = || logs::warnings_about(&[&words]).len();
     assert_works(&bank, &db).await;
     assert_eq!(warnings(), 1);
     assert_works(&bank, &db).await;
-    bank.sql(
+    execute(
+        &owner,
         "GRANT USAGE ON SCHEMA lockruntime TO app; GRANT SELECT ON lockruntime.migrations TO app",
     )
     .await;
-    for unable in [bank.pool_of(ROLE), bank.read_only()] {
+    let read_only = format!("{owner}?options=-c%20default_transaction_read_only%3Don");
+    for unable in [service, read_only].map(|url| bank.kind.pool(&url, 1)) {
         assert_eq!(
             migrate(&unable).await.unwrap(),
             0,

@@ -163,11 +163,11 @@ async fn a_confirmed_payment_survives_a_crash_although_the_server_commits_asynch
 #[tokio::test]
 async fn a_schema_of_its_own_with_the_default_names_is_warned_of_once() {
     let bank = Bank::new();
-    bank.sql("CREATE SCHEMA staging; GRANT USAGE ON SCHEMA staging TO PUBLIC")
+    bank.sql("CREATE SCHEMA rehearsal; GRANT USAGE ON SCHEMA rehearsal TO PUBLIC")
         .await;
-    let db = bank.pool_of(&bank.role(&["search_path = staging"]).await);
-    let warnings = || logs::warnings_about(&["\"staging\"", "`app` and `env`"]).len();
-    pay(&bank.manager("memory://?env=staging"), &db, &bank.key)
+    let db = bank.pool_of(&bank.role(&["search_path = rehearsal"]).await);
+    let warnings = || logs::warnings_about(&["transactions use the schema \"rehearsal\""]).len();
+    pay(&bank.manager("memory://?env=rehearsal"), &db, &bank.key)
         .await
         .unwrap();
     assert_eq!(warnings(), 0);

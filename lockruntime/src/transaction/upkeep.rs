@@ -38,8 +38,9 @@ pub(super) fn server<D: Driver>(pool: &D::Pool, session: Option<&Session>) -> St
 pub(super) fn check(spec: &CallSpec, session: Option<&Session>, server: &str) {
     let Some(session) = session else {
         if lock(&WARNED).insert(server.to_owned()) {
+            let at = if server.is_empty() { "" } else { " at " };
             telemetry::advise(&format!(
-                "the database of `transaction` lacks migration 3, which makes commits durable whatever `synchronous_commit` says; run \
+                "the database of `transaction`{at}{server} lacks migration 3, which makes commits durable whatever `synchronous_commit` says; run \
                  `{APPLY}`, or call `transaction::migrate`. If an older migration was applied after it, apply `lockctl schema 3` again"
             ));
         }
