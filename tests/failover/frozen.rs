@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tests::topology::{Cluster, Sentinel, Topology, is_master};
+use tests::topology::{Cluster, Sentinel, Topology};
 use tests::{logs, timing, wire};
 use tokio::task::JoinSet;
 
@@ -61,10 +61,12 @@ async fn an_old_master_grants_nothing_that_was_requested_before() {
     while let Some(attempt) = timing::soon("all calls end", acquiring.join_next()).await {
         guards.extend(attempt.unwrap());
     }
-    let others = topology.servers().iter().enumerate();
-    let mut others = others.filter(|(place, _)| *place != old);
-    let new = others.find_map(|(_, server)| Some(server.raw()).filter(is_master));
-    let new = new.unwrap();
+    // ask the sentinels, because they close all connections of a replica when they give it its new master
+    timing::until("most sentinels name another", timing::timeout(), || {
+        topology.master() != old
+    })
+    .await;
+    let new = topology.servers()[topology.master()].raw();
     for guard in guards {
         let record = wire::record(guard.key().as_str());
         assert!(new.has(&record), "{record} was granted by the old master");
