@@ -111,3 +111,11 @@ async fn a_manager_that_only_its_schema_tells_apart_warns_once() {
         assert_eq!(warnings(schema), expected, "{schema}");
     }
 }
+
+/// Guides for hardening a server revoke it.
+#[tokio::test]
+async fn a_role_that_may_not_ask_for_the_version_takes_locks() {
+    let (url, mut sql) = database("versionless");
+    sql.run("REVOKE EXECUTE ON FUNCTION version FROM PUBLIC");
+    assert_works(&manager(&url)).await;
+}

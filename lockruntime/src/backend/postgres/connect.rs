@@ -21,8 +21,7 @@ use crate::tls::TlsSettings;
 
 const GREETING: &str = "
     SELECT current_user::text AS role, current_setting('server_version_num')::bigint AS version,
-           current_setting('transaction_read_only')::boolean AS read_only, current_setting('transaction_isolation') AS isolation,
-           version() AS product";
+           current_setting('transaction_read_only')::boolean AS read_only, current_setting('transaction_isolation') AS isolation";
 /// It looks as the role that has logged in, because a role that was set doesn't see that one's statements. The function shows them even
 /// if the view `pg_stat_activity` is revoked.
 const STILL_WORKING: &str = "
@@ -270,6 +269,14 @@ impl Connector {
         }
     }
 
+    /// What the server calls itself. Empty if the role may not ask.
+    async fn product(&self, connection: &mut Connection) -> Result<String, BackendError> {
+        match (connection.row("SELECT version()", &[], self.timeout)).await {
+            Err(error) if !error.kind().is_transient() => Ok(String::new()),
+            row => row?.get("version"),
+        }
+    }
+
     /// A connection to a primary, and its isolation level if that is wrong.
     async fn greet(
         &self,
@@ -277,9 +284,9 @@ impl Connector {
         login: &Config,
     ) -> Result<(Connection, Option<String>), Refusal> {
         let mut connection = server.log_in(login).await?;
-        let row = connection.row(GREETING, &[], self.timeout).await?;
         let refuse = |kind, message: &str| Err(at(&server.address(), kind, message).into());
-        let product: &str = row.get("product")?;
+        let product = self.product(&mut connection).await?;
+        let row = connection.row(GREETING, &[], self.timeout).await?;
         if let Some((_, name)) = LOOKALIKES.iter().find(|(part, _)| product.contains(part)) {
             let message = format!(
                 "the server is {name}, where locks aren't safe; keep them in PostgreSQL itself, or in another storage"
