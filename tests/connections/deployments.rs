@@ -7,6 +7,8 @@ use tests::calls::hand_off;
 use tests::fault::{Close, Proxy, Request};
 use tests::server::{ClientCertificate, Raw, Settings, manager_builder};
 use tests::{RedisServer, logs, tidy, timing};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 
 /// A manager with the default timings.
 fn as_users_have_it(url: &str) -> LockManager {
@@ -247,6 +249,41 @@ async fn a_call_waits_while_the_server_has_no_free_client() {
         let guard = timing::soon("there is room", waiting).await.unwrap();
         guard.unwrap().release().await.unwrap();
         drop(raw);
+    }
+}
+
+/// The manager logs in again to learn the reason of a refusal. By then the server may have room.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_that_is_refused_once_for_lack_of_room_is_no_wrong_password() {
+    let server = RedisServer::with(Settings::default().password("secret"));
+    // over RESP2, the first connection is for requests, and the second for messages
+    for refused in 0..2 {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = server.url_at(&listener.local_addr().unwrap().to_string());
+        let address = server.address();
+        let door = tokio::spawn(async move {
+            for number in 0.. {
+                let (mut client, _) = listener.accept().await.unwrap();
+                let mut server = TcpStream::connect(&address).await.unwrap();
+                tokio::spawn(async move {
+                    if number != refused {
+                        return copy_bidirectional(&mut client, &mut server).await.map(drop);
+                    }
+                    // one reply for each command of the login, or the client only sees the end of its connection
+                    let refusal = "-ERR max number of clients reached\r\n";
+                    let mut login = [0; 1_024];
+                    let length = client.read(&mut login).await?;
+                    let commands = login[..length].iter().filter(|byte| **byte == b'*');
+                    client
+                        .write_all(refusal.repeat(commands.count()).as_bytes())
+                        .await
+                });
+            }
+        });
+        let locks = unhurried(&format!("{url}&protocol=2"));
+        let guard = locks.lock("boleto:room-again").acquire().await.unwrap();
+        guard.release().await.unwrap();
+        door.abort();
     }
 }
 

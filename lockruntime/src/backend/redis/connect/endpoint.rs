@@ -185,13 +185,14 @@ impl Endpoint {
 
     /// Opens a connection that only receives messages.
     pub(super) async fn listen(&self) -> Result<(PubSub, Session), Failure> {
-        let open = |settings: RedisConnectionInfo| {
-            catch_panic(async move {
+        let open = |settings: RedisConnectionInfo| async move {
+            let opens = catch_panic(async {
                 Ok(match self.socket().await? {
                     Some(socket) => PubSub::new(&settings, Limited::new(socket)).await?,
-                    None => self.client(settings)?.get_async_pubsub().await?,
+                    None => self.client(settings.clone())?.get_async_pubsub().await?,
                 })
-            })
+            });
+            self.explained(&settings, opens.await).await
         };
         self.login.open(open).await
     }
@@ -201,9 +202,18 @@ impl Endpoint {
         settings: RedisConnectionInfo,
         config: AsyncConnectionConfig,
     ) -> Result<MultiplexedConnection, Failure> {
-        match self.open(settings.clone(), config).await {
+        let opened = self.open(settings.clone(), config).await;
+        self.explained(&settings, opened).await
+    }
+
+    async fn explained<T>(
+        &self,
+        settings: &RedisConnectionInfo,
+        opened: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        match opened {
             Err(Failure::Redis(error)) if error.kind() == ErrorKind::AuthenticationFailed => {
-                Err(self.login_failure(&settings).await.unwrap_or(error.into()))
+                Err(self.login_failure(settings).await.unwrap_or(error.into()))
             }
             connected => connected,
         }
@@ -224,7 +234,8 @@ impl Endpoint {
             return Some(error.into());
         }
         let reply = redis::parse_redis_value(&line).and_then(redis::Value::extract_error);
-        reply.err().map(Failure::Redis)
+        let passed = "it refused a login and took the next; `maxclients` may have been reached";
+        Some(reply.map_or_else(Failure::Redis, |_| std::io::Error::other(passed).into()))
     }
 
     async fn open(
