@@ -33,27 +33,45 @@ fn record_stalls(mut look: Look, mut file: &File, stopped: &AtomicBool) {
     }
 }
 
-/// Records every failover, planned or not.
-fn watch_failovers(sentinels: &[String], record: &Record, stopped: &AtomicBool) {
+/// Records every failover, planned or not. It lasts until the old master is a replica: a client that misses the announcement still writes
+/// there.
+fn watch_failovers(
+    servers: &[String],
+    sentinels: &[String],
+    record: &Record,
+    stopped: &AtomicBool,
+) {
     let epoch = |address: &String| {
         let reply = Raw::try_connect(address)?.attempt(&["SENTINEL", "MASTERS"]);
         let masters: Vec<HashMap<String, String>> = reply.ok()?;
         masters.first()?.get("config-epoch")?.parse().ok()
     };
-    let mut known: Option<u64> = None;
+    let may_be_master = |address: &&String| {
+        let info =
+            Raw::try_connect(address).and_then(|raw| raw.attempt(&["INFO", "replication"]).ok());
+        info.is_none_or(|info: String| info.contains("role:master"))
+    };
+    let end = |from| {
+        record.write(&Fault {
+            from,
+            to: now(),
+            kind: Kind::Failover,
+            worker: None,
+        });
+    };
+    let (mut known, mut began): (Option<u64>, Option<u64>) = (None, None);
     while !stopped.load(Ordering::Relaxed) {
         let newest = sentinels.iter().filter_map(epoch).max();
         if known.is_some() && newest > known {
-            record.write(&Fault {
-                from: now() - nanos(ELECTION),
-                to: now(),
-                kind: Kind::Failover,
-                worker: None,
-            });
+            began.get_or_insert(now() - nanos(ELECTION));
         }
         known = known.max(newest);
+        if let Some(from) = began.take_if(|_| servers.iter().filter(may_be_master).count() == 1) {
+            end(from);
+        }
         timing::block(Duration::from_millis(50));
     }
+    began.into_iter().for_each(end);
 }
 
 /// Observes the servers until stopped. It reconnects after each restart.
@@ -118,9 +136,11 @@ impl Observer {
             .map(RedisServer::address)
             .collect();
         if !sentinels.is_empty() {
+            let servers = stage.servers().map(RedisServer::address);
+            let servers: Vec<_> = servers.filter(|it| !sentinels.contains(it)).collect();
             let stopped = Arc::clone(&stop);
             threads.push(std::thread::spawn(move || {
-                watch_failovers(&sentinels, &record, &stopped);
+                watch_failovers(&servers, &sentinels, &record, &stopped);
             }));
         }
         Self { stop, threads }

@@ -8,6 +8,9 @@ use crate::chaos::evidence::{Call, Evidence};
 use crate::chaos::journal::Share;
 use crate::chaos::plan::Kind;
 
+/// Within this time, a manager that has measured a long round trip measures twice more.
+const MEASURED_AGAIN: u64 = 3 * SECOND;
+
 /// R4: calls get the lock in the order of their arrival, unless a fault or stalls explain why a call lost its place.
 ///
 /// Calls that never got the lock are ignored, because their tickets are unknown.
@@ -71,12 +74,8 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
 pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::new("R4b the dead are passed over").needs(20);
     let expiry = evidence.run.presence() + evidence.run.moment;
-    let stalls = Stalls::new(
-        evidence
-            .stalls
-            .iter()
-            .filter(|stall| stall.worker.is_none()),
-    );
+    let slow_replies = || (evidence.stalls.iter()).filter(|stall| stall.worker.is_none());
+    let stalls = Stalls::new(slow_replies());
     let deaths: HashMap<u32, u64> = evidence
         .deaths
         .iter()
@@ -102,8 +101,13 @@ pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
             let mut faults = evidence.faults.iter();
             let fault =
                 faults.find(|fault| longer.contains(&fault.kind) && fault.touches(from, *at));
+            // a presence ends with five round trips if those are longer than a heartbeat
+            let measured = slow_replies()
+                .filter(|it| it.touches(death.saturating_sub(MEASURED_AGAIN), *death));
+            let round_trip = measured.map(|it| it.to - it.from).max().unwrap_or(0);
+            let raised = (5 * round_trip).saturating_sub(evidence.run.heartbeat);
             // a server that is slow executes the last heartbeat late too
-            let is_slow = stalls.sum(from, at - expiry) >= at - expiry - death;
+            let is_slow = raised + stalls.sum(from, at - expiry) >= at - expiry - death;
             let excuse = fault.map(|fault| Excuse::Fault(fault.kind));
             verdict.blame(excuse.or(is_slow.then_some(Excuse::Stall)), || {
                 let dead = millis(at - death);
