@@ -42,7 +42,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 #![cfg_attr(
-    not(all(feature = "cli", feature = "testing")),
+    not(all(feature = "cli", feature = "testing", feature = "transaction")),
     allow(
         dead_code,
         unused_imports,
