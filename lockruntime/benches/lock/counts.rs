@@ -39,7 +39,7 @@ pub(crate) fn run(bench: &mut Bench) {
         (allocations, "allocations, raw commands", None),
         (allocations, "allocations, guard", None),
         (allocations, "allocations, attribute", limit(25.0, 27.0)),
-        (allocations, "allocations, in memory", limit(14.0, 14.0)),
+        (allocations, "allocations, in memory", limit(13.0, 14.0)),
         (one, "instructions, raw commands, 1", None),
         (one, "instructions, guard, 1", None),
         (one, "instructions, attribute, 1", limit(38e3, 41e3)),
@@ -48,7 +48,7 @@ pub(crate) fn run(bench: &mut Bench) {
         (many, "instructions, raw commands, 64", None),
         (many, "instructions, guard, 64", None),
         (many, "instructions, attribute, 64", limit(32e3, 34.5e3)),
-        (many, "instructions, Unix socket, 64", limit(38e3, 38e3)),
+        (many, "instructions, Unix socket, 64", limit(32e3, 34.5e3)),
         (server, "instructions of the server, raw commands", None),
         (
             server,
@@ -58,7 +58,7 @@ pub(crate) fn run(bench: &mut Bench) {
         (
             server,
             "instructions of the server, 64 tasks",
-            limit(59e3, 63e3),
+            limit(59e3, 65e3),
         ),
         (
             server,

@@ -93,8 +93,13 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
             get("tasks")
         );
         // with only a thousand locks, the connection's buffers are a noticeable part of the memory
+        let (aim, gate) = if locks < 100_000 {
+            (1.1, 1.2)
+        } else {
+            (1.0, 1.07)
+        };
         let limit = (locks > 1_000)
-            .then(|| goal(Goal::at_most(1.1, 1.2)))
+            .then(|| goal(Goal::at_most(aim, gate)))
             .flatten();
         let memory = get("memory") / 1_024.0;
         bench
