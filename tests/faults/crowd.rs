@@ -38,7 +38,8 @@ async fn a_crowd_outlives_a_moment_without_a_processor() {
     for key in &keys {
         guards.push(locks.lock(key).acquire().await.unwrap());
     }
-    let setup = Setup::new(&server, &register).with_defaults();
+    // with the default presence, the process would have to renew its locks within 300 ms after it continues
+    let setup = (Setup::new(&server, &register).with_defaults()).presence(timing::timeout());
     let mut crowd = Holder::start(HOLDER, &setup);
     crowd.send(&Instruction::Pay {
         tasks: TASKS.into(),

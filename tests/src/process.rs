@@ -215,6 +215,8 @@ pub enum Report {
         /// The number of the receipt in each response, by boleto.
         receipts: Vec<Vec<u64>>,
     },
+    /// One of many payments or requests is over. Only silence has a time limit, so a slow machine fails no test.
+    Progress,
     /// All payments are made.
     Paid {
         /// The errors among them.
@@ -382,6 +384,7 @@ impl Holder {
         }
         loop {
             match self.reports.recv_timeout(timing::timeout()) {
+                Ok(Report::Progress) => {}
                 Ok(report) => match pick(&report) {
                     Some(picked) => return picked,
                     None => self.unread.push(report),

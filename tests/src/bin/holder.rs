@@ -198,6 +198,7 @@ impl Shared {
                             .err()
                             .map(describe),
                     );
+                    report(&Report::Progress);
                 }
                 errors
             });
@@ -224,6 +225,7 @@ async fn charge_all(
         } else {
             charge(boleto, keyed, witness).await
         };
+        report(&Report::Progress);
         receipt.expect("nobody disturbs the locks").number
     };
     let all = |boleto| join_all((0..requests).map(move |_| one(boleto)));
