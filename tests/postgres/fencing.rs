@@ -233,7 +233,8 @@ async fn calls_that_give_up_early_add_up_their_time_until_one_evicts() {
     assert!(since.elapsed() >= lease / 3, "the old holder had its time");
     bank.assert_closed().await;
     assert!(open.end().await.is_err());
-    assert_eq!(bank.receipts().await.len(), 0);
+    let receipt = bank.pay(&bank.successor(lease).await).await.unwrap();
+    assert_eq!(bank.receipts().await, [receipt]);
 }
 
 /// As with the short-lived logins of Vault.
