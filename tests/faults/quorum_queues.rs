@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use lockruntime::{LockGuard, LockManager};
+use lockruntime::{LockError, LockGuard, LockManager};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tests::fault::Proxy;
 use tests::masters::Masters;
 use tests::server::{Raw, Settings};
 use tests::{RedisServer, timing, wire};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 const KEY: &str = "boleto:queues";
 const MASTERS: usize = 5;
@@ -187,6 +187,37 @@ async fn a_waiter_is_not_refused_by_a_master_with_a_full_queue() {
     let is_back = || queues.raws[0].run::<u64>(&["ZCARD", &wire::queue(KEY)]) == 2;
     timing::until("it waits on all masters", timing::timeout(), is_back).await;
     queues.serve("all waiters get the lock").await;
+}
+
+/// A call that only waits if there is one waiter at most. The first `full` masters have two.
+async fn second_waiter(queues: &Queues, full: usize) -> JoinHandle<Result<(), LockError>> {
+    let locks = queues.masters.fragile_manager();
+    queues.masters.connect(&locks).await;
+    (0..full).for_each(|master| queues.add_cut_off_waiter(master));
+    tokio::spawn(async move { locks.lock(KEY).max_waiters(2).run(async {}).await })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_call_is_not_refused_by_a_minority_with_full_queues() {
+    let queues = Queues::with_waiters(1).await;
+    queues.slow_down_from(2);
+    let call = second_waiter(&queues, 2).await;
+    let waits = |raw: &Raw| raw.run::<u64>(&["ZCARD", &wire::queue(KEY)]) == 2;
+    let is_decided = || call.is_finished() || queues.raws.iter().all(waits);
+    timing::until("it waits", timing::timeout(), is_decided).await;
+    queues.serve("the first waiter gets the lock").await;
+    timing::soon("it runs", call).await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_call_is_refused_by_a_majority_with_full_queues() {
+    let queues = Queues::with_waiters(1).await;
+    let call = second_waiter(&queues, 3).await;
+    let error = timing::soon("it ends", call).await.unwrap().unwrap_err();
+    assert!(matches!(error, LockError::Busy { .. }), "{error}");
+    let has_left = |raw: &Raw| raw.run::<u64>(&["ZCARD", &wire::queue(KEY)]) == 1;
+    let has_left = || queues.raws[3..].iter().all(has_left);
+    timing::until("it leaves the other queues", timing::timeout(), has_left).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

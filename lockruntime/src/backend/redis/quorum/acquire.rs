@@ -54,7 +54,8 @@ struct Votes {
     /// The number of nodes on which the lock is free, but another ticket is before this one.
     queued: usize,
     ranks: Vec<u64>,
-    full: Option<u64>,
+    /// The lengths of the queues that had no room for the ticket.
+    full: Vec<u64>,
     /// The nodes without data, and how long each doesn't count.
     empty: Vec<(usize, Duration)>,
     /// Whether a node has shown that it has data.
@@ -84,7 +85,7 @@ impl Votes {
             owners: BTreeMap::new(),
             queued: 0,
             ranks: Vec::new(),
-            full: None,
+            full: Vec::new(),
             empty: Vec::new(),
             has_data: false,
         }
@@ -117,7 +118,7 @@ impl Votes {
                 self.tally.no(left);
             }
             Ok(NodeReply::Full { left, waiting }) => {
-                self.full = self.full.max(Some(waiting));
+                self.full.push(waiting);
                 self.tally.no(left);
             }
             Ok(NodeReply::Empty { left }) => {
@@ -126,6 +127,22 @@ impl Votes {
             }
             Err(error) => self.tally.failed(node, error),
         }
+    }
+
+    /// The length of the queue, if it is full. A majority with room outvotes the other nodes, which may have tickets that have left.
+    fn full_queue(&self, nodes: usize) -> Option<u64> {
+        let longest = self.full.iter().max().copied();
+        longest.filter(|_| self.with_room() < majority(nodes))
+    }
+
+    fn with_room(&self) -> usize {
+        self.tally.votes() - self.full.len()
+    }
+
+    /// Whether the missing replies can still give the ticket the lock, or a place in the queue.
+    fn is_open(&self, nodes: usize) -> bool {
+        let may_have_room = self.with_room() + self.tally.outstanding() >= majority(nodes);
+        self.tally.verdict() == Verdict::Open || self.full_queue(nodes).is_some() && may_have_room
     }
 
     /// Whether the quorum is new: no node that replied has data, and none has been without data for long. A node that has been without data
@@ -152,7 +169,7 @@ impl Votes {
         } else if self.last > 0 {
             AttemptOutcome::Old
         } else if self.queued + self.owners.values().max().unwrap_or(&0) >= needed
-            || self.full.is_some()
+            || self.full_queue(nodes).is_some()
         {
             AttemptOutcome::Taken
         } else {
@@ -213,7 +230,7 @@ impl Quorum {
                     clock::sleep(pause).await;
                 }
                 AttemptOutcome::Taken | AttemptOutcome::Split | AttemptOutcome::Old => {
-                    return Ok(refused(request, &votes, arrival));
+                    return Ok(refused(request, &votes, self.nodes.len(), arrival));
                 }
             }
         }
@@ -336,7 +353,7 @@ impl Quorum {
             async move { node.acquire(&short, token, arrival, FORGETS).await }
         });
         let mut votes = Votes::new(self.nodes.len());
-        while votes.tally.verdict() == Verdict::Open
+        while votes.is_open(self.nodes.len())
             && let Some((node, reply)) = round.next(until).await
         {
             if matches!(reply, Ok(NodeReply::Held)) {
@@ -379,7 +396,7 @@ impl Quorum {
             });
         } else {
             self.greatest.fetch_max(votes.last, Ordering::Relaxed);
-            if votes.full.is_some() {
+            if votes.full_queue(self.nodes.len()).is_some() {
                 // the ticket may be in the queues of other nodes
                 leftover.leave_queue(request.ticket_name());
                 votes.to_clean = (0..self.nodes.len()).collect();
@@ -416,12 +433,13 @@ fn signed_difference(a: u64, b: u64) -> i64 {
     i64::try_from(i128::from(a) - i128::from(b)).unwrap_or_default()
 }
 
-fn refused(request: &AcquireRequest, votes: &Votes, number: u64) -> Acquired {
+fn refused(request: &AcquireRequest, votes: &Votes, nodes: usize, number: u64) -> Acquired {
     let left = votes.tally.free_in().unwrap_or_default();
-    if request.mode != Mode::Queue || votes.full.is_some() {
+    let waiting = votes.full_queue(nodes);
+    if request.mode != Mode::Queue || waiting.is_some() {
         return Acquired::Busy {
             left: Some(left).filter(|left| !left.is_zero()),
-            waiting: votes.full,
+            waiting,
         };
     }
     let mut ranks = votes.ranks.clone();
@@ -500,6 +518,24 @@ mod tests {
             "old"
         );
         assert_eq!(outcome(&[Held, Held]), "failed");
+    }
+
+    #[test]
+    fn a_queue_is_full_unless_a_majority_has_room() {
+        let (room, left) = (taken(Some(1)), MS);
+        let full = NodeReply::Full { left, waiting: 4 };
+        for (replies, is_open, length) in [
+            (&[room, room, room][..], false, None),
+            (&[full, room, room], true, Some(4)),
+            (&[full, full, room, room], true, Some(4)),
+            (&[full, full, room, room, room], false, None),
+            (&[full, full, room, room, full], false, Some(4)),
+            (&[full, full, full], false, Some(4)),
+        ] {
+            let votes = votes(replies);
+            let found = (votes.is_open(5), votes.full_queue(5));
+            assert_eq!(found, (is_open, length), "{replies:?}");
+        }
     }
 
     #[test]

@@ -73,8 +73,13 @@ impl Tally {
     }
 
     /// The number of nodes that haven't replied yet.
-    fn outstanding(&self) -> usize {
-        self.nodes - self.yes.len() - self.no.len() - self.failed.len()
+    pub(super) fn outstanding(&self) -> usize {
+        self.nodes - self.votes() - self.failed.len()
+    }
+
+    /// The number of nodes that accepted or refused.
+    pub(super) fn votes(&self) -> usize {
+        self.yes.len() + self.no.len()
     }
 
     /// The number of nodes that refused.
@@ -94,7 +99,7 @@ impl Tally {
 
     /// Whether a majority replied. If not, missing nodes are the reason for a failure.
     pub(super) fn is_quorate(&self) -> bool {
-        self.yes.len() + self.no.len() >= majority(self.nodes)
+        self.votes() >= majority(self.nodes)
     }
 
     /// The time after which a majority may accept, if nothing else happens.
@@ -132,7 +137,7 @@ impl Tally {
             kind,
             format!(
                 "{} of {} nodes replied, {} are needed ({})",
-                self.yes.len() + self.no.len(),
+                self.votes(),
                 self.nodes,
                 majority(self.nodes),
                 why.join("; ")
