@@ -136,14 +136,9 @@ impl Waiting {
         }
         let caught = {
             let mut traps = traps.lock().unwrap_or_else(PoisonError::into_inner);
-            let found = traps.iter_mut().position(|trap| (trap.matches)(&request));
-            found.and_then(|index| {
-                let trap = traps.get(index)?;
-                let caught = (trap.takes, trap.then, trap.sprung.clone());
-                if !trap.stays {
-                    drop(traps.swap_remove(index));
-                }
-                Some(caught)
+            traps.iter_mut().find_map(|trap| {
+                let catches = trap.is_set() && (trap.matches)(&request);
+                catches.then(|| (trap.takes, trap.then, trap.sprung.clone()))
             })
         };
         match caught {

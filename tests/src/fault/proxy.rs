@@ -166,7 +166,7 @@ impl Proxy {
     }
 
     /// Drops the reply to the next request for which `matches` is true. The server executes the request. With `then`, the connection ends
-    /// at that moment.
+    /// at that moment. If the connection ends before that reply, the trap waits for another request.
     pub fn swallow_reply(
         &self,
         matches: impl FnMut(&Request) -> bool + Send + 'static,
@@ -489,6 +489,26 @@ mod tests {
         assert!(client.end().is_err());
         assert!(trap.is_sprung());
         assert_eq!(server.raw().run::<i64>(&["GET", "a"]), 4);
+    }
+
+    #[test]
+    fn a_trap_waits_for_another_request_if_no_reply_comes() {
+        let (server, proxy) = pair();
+        let raw = server.raw();
+        let trap = proxy.swallow_reply(|request| request.is("BLPOP"), Some(Close::Reset));
+        let mut client = Plain::connect(&proxy);
+        client.send("BLPOP a 0\r\n");
+        timing::block_until("the server has it", timing::timeout(), || {
+            (raw.run::<String>(&["INFO", "clients"])).contains("blocked_clients:1")
+        });
+        raw.run::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+        assert_eq!(client.end().unwrap(), 0);
+        assert!(!trap.is_sprung());
+        raw.run::<u64>(&["RPUSH", "a", "1"]);
+        let mut client = Plain::connect(&proxy);
+        client.send("BLPOP a 0\r\n");
+        assert!(client.end().is_err());
+        assert!(trap.is_sprung());
     }
 
     #[test]

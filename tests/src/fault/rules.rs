@@ -85,7 +85,15 @@ pub(crate) struct Armed {
     pub(crate) then: Option<Close>,
     /// Whether the trap stays active after its first request.
     pub(crate) stays: bool,
+    /// A connection that waits for the reply to the trap's request has a clone.
     pub(crate) sprung: watch::Sender<bool>,
+}
+
+impl Armed {
+    /// Whether it can catch a request. If a connection ends before the reply, the trap is set again.
+    pub(crate) fn is_set(&self) -> bool {
+        self.stays || !*self.sprung.borrow() && self.sprung.sender_count() == 1
+    }
 }
 
 /// A trap for one request, see [`Proxy::swallow_reply`](super::Proxy::swallow_reply).
