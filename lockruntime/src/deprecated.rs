@@ -47,9 +47,9 @@ pub(crate) mod backend {
         Withdraw = WithdrawRequest, "use `WithdrawRequest`";
     }
 
+    // Their re-export hides these two. Rustdoc leaves out the auto traits of a hidden struct, so cargo-semver-checks couldn't guard them.
     /// A [`ServerInfo`] with the field names of the first release.
     #[deprecated(note = "use `ServerInfo`")]
-    #[doc(hidden)]
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct Survey {
@@ -61,7 +61,6 @@ pub(crate) mod backend {
 
     /// A [`Check`] with the field names of the first release.
     #[deprecated(note = "use `Check`")]
-    #[doc(hidden)]
     #[derive(Clone, Debug, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct Point {

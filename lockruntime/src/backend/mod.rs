@@ -148,6 +148,7 @@ pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
 #[cfg(feature = "quorum")]
 pub use self::redis::quorum;
+#[doc(hidden)]
 pub use crate::deprecated::backend::*;
 pub use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Health;
