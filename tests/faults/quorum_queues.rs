@@ -5,9 +5,10 @@ use std::time::Duration;
 use lockruntime::{LockError, LockGuard, LockManager};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use tests::calls::patient;
 use tests::fault::Proxy;
 use tests::masters::Masters;
-use tests::server::{Raw, Settings};
+use tests::server::{Raw, Settings, manager_builder};
 use tests::{RedisServer, timing, wire};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -31,57 +32,37 @@ fn entries() -> String {
     wire::queue(KEY) + ":w"
 }
 
+/// A master refuses a request that comes late, and forgets a process whose heartbeats do. With this manager, both take very long.
+fn manager(url: &str) -> LockManager {
+    let builder = patient(manager_builder(url)).heartbeat(timing::heartbeat());
+    builder.build().unwrap()
+}
+
 impl Queues {
     async fn with_waiters(count: usize) -> Self {
         let masters = Masters::start(MASTERS);
         let raws: Vec<_> = masters.servers.iter().map(RedisServer::raw).collect();
-        let holder = masters.manager();
-        let managers = [masters.fragile_manager(), masters.fragile_manager()];
+        let holder = manager(&masters.url());
+        let managers = [(); 2].map(|()| manager(&masters.proxied_url()));
         // connect first, so that each request reaches all masters
         for locks in managers.iter().chain([&holder]) {
             masters.connect(locks).await;
         }
-        let lease = timing::long_lease();
+        let guard = holder.lock(KEY).acquire().await.unwrap();
         let is_held = || raws.iter().all(|raw| raw.has(&wire::record(KEY)));
-        // a majority is enough for the lock, and a slow master refuses a request that is late
-        let on_all_masters = async {
-            loop {
-                let guard = holder.lock(KEY).lease(lease).acquire().await.unwrap();
-                if !is_held() {
-                    timing::pass(timing::moment()).await;
-                }
-                if is_held() {
-                    return guard;
-                }
-                guard.release().await.unwrap();
-            }
-        };
-        let guard = timing::soon("all have the lock", on_all_masters).await;
-        let queue = wire::queue(KEY);
-        let all_have =
-            |waiting| (raws.iter()).all(|raw| raw.run::<usize>(&["ZCARD", &queue]) == waiting);
-        // the same goes for a ticket, which then waits in the queues of a majority only
-        let on_all_masters = async {
-            'anew: loop {
-                timing::until("the queues are empty", timing::timeout(), || all_have(0)).await;
-                let mut waiters = JoinSet::new();
-                for waiting in 1..=count {
-                    let locks = managers[waiting % 2].clone();
-                    waiters.spawn(async move {
-                        // the limit admits all of them, whatever happens to the queues later
-                        let lock = locks.lock(KEY).max_waiters(count.try_into().unwrap());
-                        lock.run(async {}).await.unwrap();
-                    });
-                    let waits = timing::until("it waits", timing::timeout(), || all_have(waiting));
-                    if tokio::time::timeout(timing::lease(), waits).await.is_err() {
-                        waiters.shutdown().await;
-                        continue 'anew;
-                    }
-                }
-                return waiters;
-            }
-        };
-        let waiters = timing::soon("all masters have all tickets", on_all_masters).await;
+        timing::until("all have the lock", timing::timeout(), is_held).await;
+        let (queue, mut waiters) = (wire::queue(KEY), JoinSet::new());
+        for waiting in 1..=count {
+            let locks = managers[waiting % 2].clone();
+            waiters.spawn(async move {
+                // the limit admits all of them, whatever happens to the queues later
+                let lock = locks.lock(KEY).max_waiters(count.try_into().unwrap());
+                lock.run(async {}).await.unwrap();
+            });
+            let has_it = |raw: &Raw| raw.run::<usize>(&["ZCARD", &queue]) == waiting;
+            let waits = || raws.iter().all(has_it);
+            timing::until("it waits on all masters", timing::timeout(), waits).await;
+        }
         let names: Vec<(String, i64)> = raws[0].run(&["ZRANGE", &queue, "0", "-1", "WITHSCORES"]);
         let tickets = names.into_iter().map(|(name, number)| {
             let entry = raws[0].run(&["HGET", &entries(), &name]);
@@ -191,7 +172,7 @@ async fn a_waiter_is_not_refused_by_a_master_with_a_full_queue() {
 
 /// A call that only waits if there is one waiter at most. The first `full` masters have two.
 async fn second_waiter(queues: &Queues, full: usize) -> JoinHandle<Result<(), LockError>> {
-    let locks = queues.masters.fragile_manager();
+    let locks = manager(&queues.masters.proxied_url());
     queues.masters.connect(&locks).await;
     (0..full).for_each(|master| queues.add_cut_off_waiter(master));
     tokio::spawn(async move { locks.lock(KEY).max_waiters(2).run(async {}).await })
@@ -218,6 +199,22 @@ async fn a_new_call_is_refused_by_a_majority_with_full_queues() {
     let has_left = |raw: &Raw| raw.run::<u64>(&["ZCARD", &wire::queue(KEY)]) == 1;
     let has_left = || queues.raws[3..].iter().all(has_left);
     timing::until("it leaves the other queues", timing::timeout(), has_left).await;
+}
+
+/// No master has all tickets that wait, and one has a ticket that keeps nobody out.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_shows_the_tickets_that_a_majority_has() {
+    let queues = Queues::with_waiters(3).await;
+    for (master, ticket) in [(0, 1), (1, 1), (2, 2), (3, 2), (4, 0)] {
+        queues.remove(master, ticket);
+    }
+    queues.add_cut_off_waiter(4);
+    let names: Vec<_> = queues.tickets.iter().map(|(name, ..)| name).collect();
+    timing::until_async("it shows all three in their order", async || {
+        let seen = queues.holder.snapshot(KEY).await;
+        seen.is_ok_and(|seen| (seen.waiting.iter().map(|ticket| &ticket.name)).eq(names.clone()))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,6 +9,7 @@ use super::{Quorum, SNAPSHOT};
 use crate::backend::redis::Node;
 use crate::backend::{
     Backend, BackendError, CheckState, Held, Listed, Listing, LockState, ServerInfo, Snapshot,
+    WaitingTicket,
 };
 use crate::clock;
 
@@ -69,16 +70,28 @@ impl Quorum {
             owner(snapshot).is_some() && same.count() >= majority(self.nodes.len())
         });
         let held = held.and_then(|snapshot| snapshot.held.clone());
-        // a ticket only keeps others out when a majority has it
-        let mut queues: Vec<_> = seen.into_iter().map(|snapshot| snapshot.waiting).collect();
-        queues.sort_by_key(Vec::len);
-        let waiting = queues.into_iter().nth_back(majority(self.nodes.len()) - 1);
+        let tickets = seen.into_iter().flat_map(|snapshot| snapshot.waiting);
         Ok(Snapshot {
             held,
-            waiting: waiting.unwrap_or_default(),
+            waiting: common_queue(tickets, majority(self.nodes.len())),
             ..Snapshot::default()
         })
     }
+}
+
+/// The tickets that enough nodes have, in the order of arrival. Only those keep others out, and no single node needs to have them all.
+fn common_queue(all: impl Iterator<Item = WaitingTicket>, needed: usize) -> Vec<WaitingTicket> {
+    let mut copies: BTreeMap<String, Vec<WaitingTicket>> = BTreeMap::new();
+    for ticket in all {
+        copies.entry(ticket.name.clone()).or_default().push(ticket);
+    }
+    let common = copies.into_values().filter_map(|mut copies| {
+        copies.sort_by_key(|ticket| ticket.number);
+        copies.into_iter().nth(needed - 1)
+    });
+    let mut queue: Vec<_> = common.collect();
+    queue.sort_by_key(|ticket| ticket.number);
+    queue
 }
 
 /// Combines the nodes' entries for one lock.
