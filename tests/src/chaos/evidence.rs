@@ -131,8 +131,8 @@ pub struct Body {
     pub stood_until: u64,
     /// Whether it ran to its end. Otherwise it was dropped or killed.
     pub ended: bool,
-    /// Polls that began after the deadline: when, and how many microseconds after.
-    pub late: Vec<(u64, u64)>,
+    /// Polls that began after the deadline: when, and the `late` and `lead` of [`What::Poll`].
+    pub late: Vec<(u64, u64, u64)>,
 }
 
 /// One access to the store with fencing.
@@ -287,11 +287,11 @@ impl Call {
                     late: Vec::new(),
                 });
             }
-            (What::Poll { late }, Some(body)) => {
+            (What::Poll { late, lead }, Some(body)) => {
                 body.last_poll = body.last_poll.max(at);
                 body.last_sign = body.last_sign.max(at);
                 if late > 0 {
-                    body.late.push((at, late));
+                    body.late.push((at, late, lead));
                 }
             }
             (What::Long { .. }, Some(body)) => body.last_sign = body.last_sign.max(at),
@@ -490,7 +490,7 @@ mod tests {
     fn a_journal_becomes_calls() {
         let owner = "ab".repeat(16);
         let text = format!(
-            "10 c1 want chaos:1 queue 600 600 plain\n20 c1 begin 7 {owner}\n30 c1 poll 0\n35 c1 long 30\n40 c1 poll 5\n45 c1 end\n\
+            "10 c1 want chaos:1 queue 600 600 plain\n20 c1 begin 7 {owner}\n30 c1 poll 0 1\n35 c1 long 30\n40 c1 poll 5 2\n45 c1 end\n\
              50 c1 left ok\n60 - stall 52\n70 c2 want chaos:2 reject 700 0 early\n75 c2 left Busy\n80 c3 want chaos:2 queue 700 700 pl"
         );
         let mut evidence = Evidence::default();
@@ -509,7 +509,7 @@ mod tests {
         };
         let body = first.body.as_ref().unwrap();
         assert_eq!((body.begin, body.last_poll, body.last_sign), (20, 40, 45));
-        assert_eq!(body.late, [(40, 5)]);
+        assert_eq!(body.late, [(40, 5, 2)]);
         assert!(body.ended && first.went_well() && second.body.is_none());
         let unknown = evidence.read_journal("1.1", 1, "10 c1 end\n").unwrap_err();
         assert!(unknown.contains("10 c1 end"), "{unknown}");

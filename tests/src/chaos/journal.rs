@@ -87,6 +87,8 @@ pub enum What {
     Poll {
         /// How long after its deadline the poll began, in microseconds. 0 while the lock is held.
         late: u64,
+        /// How many microseconds earlier the poll of its task began. The lock has read the clock in between.
+        lead: u64,
     },
     /// A poll that began at `from` took long, and ends here.
     Long {
@@ -137,7 +139,7 @@ impl Entry {
                 options.share.word()
             ),
             What::Begin { token, owner } => format!("begin {token} {owner}"),
-            What::Poll { late } => format!("poll {late}"),
+            What::Poll { late, lead } => format!("poll {late} {lead}"),
             What::Long { from } => format!("long {from}"),
             What::Stood => "stood".to_owned(),
             What::End => "end".to_owned(),
@@ -170,6 +172,7 @@ impl Entry {
             },
             "poll" => What::Poll {
                 late: words.next()?.parse().ok()?,
+                lead: words.next()?.parse().ok()?,
             },
             "long" => What::Long {
                 from: words.next()?.parse().ok()?,
@@ -237,7 +240,7 @@ mod tests {
         for what in [
             What::Want(options),
             What::Begin { token: 7, owner },
-            What::Poll { late: 3 },
+            What::Poll { late: 3, lead: 2 },
             What::Long { from: 5 },
             What::Stood,
             What::End,

@@ -1,5 +1,6 @@
 //! A worker: a process whose tasks call annotated functions again and again, and record what happens.
 
+use std::cell::Cell;
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
@@ -294,13 +295,13 @@ impl Shared {
                 _ => or_not_at_all(key, lease, call).await,
             }
         };
-        let mut running = tokio::spawn(async move {
+        let mut running = tokio::spawn(timed(async move {
             if in_crowd {
                 among(&others, own).await
             } else {
                 own.await
             }
-        });
+        }));
         let in_time = if behaviour == Behaviour::Cancel {
             tokio::time::timeout(timeout, &mut running).await.ok()
         } else {
@@ -356,7 +357,7 @@ impl Call {
             name,
             deadline: held_lock
                 .as_ref()
-                .map_or(u64::MAX, |held_lock| now() + nanos(held_lock.remaining())),
+                .map_or(u64::MAX, |held_lock| nanos(held_lock.remaining()) + now()),
             held_lock,
             begin: Some((token, owner)),
             ended: false,
@@ -439,13 +440,28 @@ impl Drop for Straggler {
     }
 }
 
+thread_local! {
+    /// When the poll of this thread's task began.
+    static TASK_POLL: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Runs a task, and sets [`TASK_POLL`].
+async fn timed<T>(task: impl Future<Output = T>) -> T {
+    let mut task = pin!(task);
+    future::poll_fn(|context| {
+        TASK_POLL.set(now());
+        task.as_mut().poll(context)
+    })
+    .await
+}
+
 /// A function whose polls are recorded.
 struct Watched<F> {
     body: Pin<Box<F>>,
     shared: Arc<Shared>,
     name: String,
     held_lock: Option<HeldLock>,
-    /// The latest known deadline.
+    /// The latest known deadline. The clock is read after the rest of the lease, so a pause in between can't make it too early.
     deadline: u64,
     /// The event that the first poll has to record.
     begin: Option<(u64, String)>,
@@ -468,8 +484,9 @@ impl<F: Future> Future for Watched<F> {
             0
         };
         if left > 0 {
-            self.deadline = from + left;
+            self.deadline = now() + left;
         }
+        let lead = (from - TASK_POLL.get()).div_ceil(1_000);
         if let Some((token, owner)) = self.begin.take() {
             self.shared
                 .journal
@@ -477,7 +494,7 @@ impl<F: Future> Future for Watched<F> {
         }
         self.shared
             .journal
-            .note_at(from, &self.name, What::Poll { late });
+            .note_at(from, &self.name, What::Poll { late, lead });
         let polled = self.body.as_mut().poll(context);
         let to = now();
         // one thread can stand still for too short a time, or too alone, for `watch_for_stalls`

@@ -3,10 +3,7 @@
 use super::excuses::{Excuse, Stalls};
 use super::{Verdict, bodies, forgotten, millis, paused_before_it_began};
 use crate::chaos::LONG_POLL;
-use crate::chaos::evidence::{Body, Call, Evidence, Stall};
-
-/// How late a poll may be, because the lock and the journal read the clock separately.
-const RAZOR: u64 = 1_000;
+use crate::chaos::evidence::{Body, Call, Evidence};
 
 /// Two functions that ran with one key at the same time.
 #[derive(Clone, Copy, Debug)]
@@ -103,31 +100,15 @@ fn stood_to_its_end(evidence: &Evidence, (call, body): (&Call, &Body), from: u64
     body.stood_until == body.last_sign || stood >= body.last_sign - from
 }
 
-/// Whether a process, or the whole machine, was paused for the whole time between two moments. A server that a fault has stopped says nothing
-/// about the machine, and that is when leases run out.
-fn stood_throughout(evidence: &Evidence, worker: usize, from: u64, to: u64) -> bool {
-    let is_of_machine = |stall: &Stall| {
-        let mut faults = evidence.faults.iter();
-        !faults.any(|fault| fault.worker.is_none() && fault.touches(stall.from, stall.to))
-    };
-    (evidence.stalls.iter())
-        .filter(|stall| stall.from <= from && to <= stall.to)
-        .any(|stall| (stall.worker).map_or_else(|| is_of_machine(stall), |of| of == worker))
-}
-
 /// R7: no poll of a function begins after its deadline.
 pub(super) fn no_poll_after_the_deadline(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::new("R7 no poll after the deadline").needs(50);
     for call in &evidence.calls {
         let Some(body) = &call.body else { continue };
         verdict.checked += 1;
-        for (at, late) in &body.late {
-            // on a busy machine, the process may be paused between the lock's reading of the clock and the journal's
-            let due = at.saturating_sub(*late * 1_000);
-            let excuse = (*late <= RAZOR).then_some(Excuse::TwoReadings);
-            let stood =
-                || stood_throughout(evidence, call.worker, due, *at).then_some(Excuse::PausedPoll);
-            verdict.blame(excuse.or_else(stood), || {
+        for (at, late, lead) in &body.late {
+            // the task's poll began in time, and its thread stood still between the lock's reading of the clock and the journal's
+            verdict.blame((late <= lead).then_some(Excuse::PausedPoll), || {
                 let (key, id) = (&call.options.key, &call.id);
                 format!("{key}: a poll of {id} began at {at}, {late} us after the deadline")
             });

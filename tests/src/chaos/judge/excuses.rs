@@ -19,8 +19,6 @@ pub enum Excuse {
     Starved,
     /// The process stood still in a function's poll, or right before it.
     PausedPoll,
-    /// The lock and the journal read the clock a moment apart.
-    TwoReadings,
     /// The function was stopped, and its write was still under way.
     Stopped,
     /// The server may have lost the lock or the result.
@@ -35,7 +33,6 @@ impl fmt::Display for Excuse {
             Self::Stall => "stalls",
             Self::Starved => "starved threads",
             Self::PausedPoll => "a paused poll",
-            Self::TwoReadings => "two readings of the clock",
             Self::Stopped => "a stopped function",
             Self::LostData => "lost data",
             Self::Fault(kind) => return f.write_str(&kind.name()),

@@ -160,7 +160,7 @@ fn paused_before_it_began(evidence: &Evidence, (call, body): (&Call, &Body)) -> 
     /// For at most this long after a pause, a process does what it was about to do before.
     const AWAKE: u64 = MILLI;
     body.last_poll == body.begin
-        && body.late.iter().any(|(at, _)| *at == body.begin)
+        && body.late.iter().any(|(at, ..)| *at == body.begin)
         && stood_still(evidence, call.worker, body.begin - AWAKE, body.begin)
 }
 

@@ -60,17 +60,6 @@ fn a_fault_excuses_no_loss_of_a_lock_that_was_renewed_after_it() {
     }
 }
 
-#[test]
-fn a_server_that_a_fault_has_stopped_excuses_no_poll_after_the_deadline() {
-    let mut evidence = history(&[(1, 3_000, 5)]);
-    let at = body(&mut evidence, 0).last_poll;
-    body(&mut evidence, 0).late.push((at, 20_000));
-    evidence.stalls = stalls_before(at, &[(1_000, 1_000)]);
-    assert_eq!(found(&evidence), [""; 0], "the machine stood still");
-    (evidence.faults).push(fault(Kind::ServerPaused, None, at - SECOND, at));
-    assert_eq!(found(&evidence), ["R7"]);
-}
-
 /// The first function begins 8 s after the fault.
 #[test]
 fn a_recovery_may_be_as_much_later_as_a_server_stood_still() {

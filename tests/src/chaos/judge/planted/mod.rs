@@ -198,7 +198,7 @@ proptest! {
         let begin = body(&mut evidence, first).last_poll;
         let late = body(&mut evidence, second);
         (late.token, late.begin, late.last_poll, late.last_sign) = (token - 1, begin, begin, begin + 1);
-        late.late = vec![(begin, 1)];
+        late.late = vec![(begin, 1, 1)];
         prop_assert!(found(&evidence).contains(&"R3"), "it wasn't paused");
         evidence.stalls.push(Stall { worker: Some(worker), from: begin - SECOND, to: begin - 1 });
         prop_assert!(!found(&evidence).contains(&"R3"));
@@ -319,19 +319,16 @@ proptest! {
     }
 
     #[test]
-    fn a_poll_after_the_deadline_is_found(turns in turns(), pick in any::<usize>(), late in 1_001_u64..1_000_000) {
+    fn a_poll_after_the_deadline_is_found(turns in turns(), pick in any::<usize>(), late in 1_u64..1_000_000) {
         let mut evidence = history(&turns);
         let (first, _) = neighbours(&evidence, pick);
         let at = body(&mut evidence, first).last_poll;
-        body(&mut evidence, first).late.push((at, late));
-        prop_assert_eq!(found(&evidence), ["R7"]);
-        // only a pause that began before the deadline explains it
+        // only a task whose poll began before the deadline explains it
         let worker = Some(evidence.calls[first].worker);
-        let due = at - late * 1_000;
-        evidence.stalls.push(Stall { worker, from: due + 1, to: at });
-        evidence.starved.push(Stall { worker: None, from: due, to: at });
+        evidence.stalls.push(Stall { worker, from: at - late * 1_000, to: at });
+        body(&mut evidence, first).late = vec![(at, late, late - 1)];
         prop_assert_eq!(found(&evidence), ["R7"]);
-        evidence.stalls.push(Stall { worker, from: due, to: at });
+        body(&mut evidence, first).late = vec![(at, late, late)];
         prop_assert!(found(&evidence).is_empty());
     }
 
