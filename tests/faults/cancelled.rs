@@ -108,12 +108,14 @@ async fn a_waiter_that_times_out_leaves_no_ticket() {
     let mut lost = proxy.swallow_requests(|request| Verb::of(request) == Some(Verb::Withdraw));
     give_up(&far).await;
     timing::soon("a withdrawal is lost", lost.sprung()).await;
-    let is_alone = timing::until_async("only the next call waits", async || {
-        let waiting = near.snapshot(KEY).await.unwrap().waiting;
-        matches!(&waiting[..], [ticket] if ticket.alive_for.is_some())
+    // a late request can put a ticket behind it, where nobody removes a dead one
+    let is_first = timing::until_async("only the next call waits", async || {
+        let waiting = near.snapshot(KEY).await.unwrap_or_default().waiting;
+        let last_alive = (waiting.iter()).rposition(|ticket| ticket.alive_for.is_some());
+        last_alive == Some(0)
     });
     let release = async {
-        is_alone.await;
+        is_first.await;
         proxy.heal();
         guard.release().await.unwrap();
     };

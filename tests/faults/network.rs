@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lockruntime::{BackendErrorKind, LockError, LockManager, distributed_lock};
+use lockruntime::{BackendError, BackendErrorKind, LockError, LockManager, distributed_lock};
+use tests::calls::connect;
 use tests::fault::Proxy;
 use tests::history::What;
 use tests::process::{Body, Setup};
@@ -121,7 +122,7 @@ async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
     let monitor = server.monitor();
     // both are connected
     for manager in &managers {
-        manager.snapshot("boleto:few-trips").await.unwrap();
+        connect(manager).await;
     }
     proxy.delay(Duration::from_millis(20));
     let length = timing::millis(1_000);
@@ -146,7 +147,12 @@ async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
         }
         let failed = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         for error in failed {
-            let in_time = matches!(error, LockError::Backend { source, .. } if source.kind() == BackendErrorKind::Timeout);
+            // after two timeouts the connection is replaced, and its other requests fail with that reason
+            let no_reply = |error: &BackendError| {
+                error.kind() == BackendErrorKind::Timeout
+                    || error.to_string().ends_with("was replaced")
+            };
+            let in_time = matches!(error, LockError::Backend { source, .. } if no_reply(source));
             assert!(in_time || error.is_lost(), "{lease_ms} ms: {error}");
         }
         assert!(

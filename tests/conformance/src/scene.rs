@@ -117,6 +117,8 @@ fn builder(backend: Arc<dyn Backend>, environment: &str) -> LockManagerBuilder {
         .presence_timeout(LONG)
         .claim_timeout(LONG)
         .release_timeout(LONG)
+        // without a `wait`, a call gives up if a busy machine is slow to connect, or doesn't reply for a lease
+        .wait(LONG * 10)
 }
 
 impl Scene {
@@ -160,7 +162,6 @@ impl Scene {
         let (backend, connection) = self.storage.fragile();
         let manager = self.manager_with(backend, |builder| {
             let short = timing::lease();
-            // without a `wait`, a call gives up if a busy machine doesn't reply for a lease
             let builder = builder.wait(LONG).lease(short);
             builder.presence_timeout(short).release_timeout(short)
         });

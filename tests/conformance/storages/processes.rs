@@ -50,7 +50,7 @@ impl Scene {
         let url = url.replace(&format!("env={ENVIRONMENT}"), &format!("env={environment}"));
         let builder = manager_builder(&url).lease(LONG).claim_timeout(LONG);
         Self {
-            manager: builder.release_timeout(LONG).build().unwrap(),
+            manager: builder.release_timeout(LONG).wait(LONG).build().unwrap(),
             register: Register::start(),
             environment,
             url,

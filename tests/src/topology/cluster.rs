@@ -70,21 +70,10 @@ impl Cluster {
                 command.extend(slots.iter().map(String::as_str));
                 raw.run::<()>(&command);
             }
-            // connect each server to each other, so that there is no wait for gossip
-            for other in self.servers.iter().take(index) {
-                raw.run::<()>(&[
-                    "CLUSTER",
-                    "MEET",
-                    "127.0.0.1",
-                    &other.port_among().to_string(),
-                ]);
-            }
         }
-        let all = raws.len();
-        for raw in &raws {
+        for (server, raw) in self.servers.iter().zip(&raws) {
             timing::block_until("the servers have met", timing::timeout(), || {
-                let nodes: String = raw.run(&["CLUSTER", "NODES"]);
-                nodes.matches(" connected").count() == all && !nodes.contains("handshake")
+                self.has_met_all(server, raw)
             });
         }
         for (replica, master) in raws.iter().skip(MASTERS).zip(&raws) {
@@ -92,6 +81,19 @@ impl Cluster {
             replica.run::<()>(&["CLUSTER", "REPLICATE", &id]);
         }
         self.settle();
+    }
+
+    /// Introduces a server to those that it doesn't know, so that there is no wait for gossip. It forgets a server whose handshake takes
+    /// longer than a second.
+    fn has_met_all(&self, server: &RedisServer, raw: &Raw) -> bool {
+        let nodes: String = raw.run(&["CLUSTER", "NODES"]);
+        let ports = self.servers.iter().map(RedisServer::port_among);
+        for port in ports.filter(|port| *port != server.port_among()) {
+            if !nodes.contains(&format!(":{port}@")) {
+                raw.run::<()>(&["CLUSTER", "MEET", "127.0.0.1", &port.to_string()]);
+            }
+        }
+        nodes.matches(" connected").count() == self.servers.len() && !nodes.contains("handshake")
     }
 
     /// Waits until all servers that reply have the same data and agree on the masters.
