@@ -49,14 +49,20 @@ async fn on_a_sharded_service_a_process_that_waits_for_several_keys_keeps_its_pl
             "WITHSCORES",
         ])
     };
-    let (joins, refused) = (raw.calls("hset"), refusals());
-    for key in keys.iter().cycle().take(10) {
-        let before = presence(key);
-        timing::until("a heartbeat arrives", timing::timeout(), || {
-            presence(key) != before
-        })
-        .await;
-    }
+    let heartbeats = async |count| {
+        for key in keys.iter().cycle().take(count) {
+            let before = presence(key);
+            timing::until("a heartbeat arrives", timing::timeout(), || {
+                presence(key) != before
+            })
+            .await;
+        }
+    };
+    let joins = raw.calls("hset");
+    // more batches may be under way until the process has read the first refusal
+    heartbeats(keys.len()).await;
+    let refused = refusals();
+    heartbeats(10).await;
     assert_eq!(raw.calls("hset"), joins, "a call joined its queue again");
     assert_eq!(refusals(), refused, "it went on sending batches");
     drop(held);

@@ -153,7 +153,8 @@ async fn a_function_that_ends_during_a_renewal_returns_its_value_or_a_loss() {
     }
     // the replies to renewals are lost together with their connection
     let cuts = async {
-        loop {
+        // they have to end: on a slow machine, calls get no lock between two cuts
+        for _ in 0..rounds * 4 {
             let mut lost = proxy.swallow_reply(
                 |request| Verb::of(request) == Some(Verb::Renew),
                 Some(Close::Reset),
@@ -161,9 +162,10 @@ async fn a_function_that_ends_during_a_renewal_returns_its_value_or_a_loss() {
             lost.sprung().await;
             timing::pass(timing::millis(50)).await;
         }
+        std::future::pending().await
     };
     tokio::select! {
-        () = cuts => unreachable!("it goes on"),
+        () = cuts => unreachable!("it never ends"),
         _ = timing::soon("all end", tasks.join_all()) => {}
     }
     let (values, losses) = (values.load(Ordering::SeqCst), losses.load(Ordering::SeqCst));

@@ -5,6 +5,7 @@
 //! The register outside, which nothing disturbs, has the order in which bodies entered and left, and the balances that they
 //! read, wait on for 1 to 5 ms and write back. The server's own list of commands has the order in which the calls arrived.
 
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use tests::process::{Api, Holder, Instruction, Setup};
@@ -85,6 +86,9 @@ async fn without_the_attribute_payments_overlap_and_get_lost() {
     assert!(lost > 100, "{lost} lost updates");
 }
 
+/// 2,000 calls within two seconds take all of a small machine, so only one test makes them at a time.
+static BURST: Mutex<()> = Mutex::new(());
+
 /// Four processes answer 20 requests for each of 100 boletos. Returns the numbers of the receipts in all answers, by boleto.
 fn charge(
     server: &RedisServer,
@@ -93,10 +97,16 @@ fn charge(
     keyed: bool,
     killed: usize,
 ) -> Vec<Vec<u64>> {
-    // the load can starve a process for longer than the short timings allow, so use them only if processes are killed
+    let _alone = BURST.lock().unwrap_or_else(PoisonError::into_inner);
+    // A request times out after a fifth of the presence or the lease. If the server is further behind, all calls repeat their requests, and
+    // a release can wait behind them until its lease is over. So both are as long as the wait for a dead process allows.
+    let (setup, time) = (
+        Setup::new(server, register).with_defaults(),
+        timing::crash_lease(),
+    );
     let setup = match killed {
-        0 => Setup::new(server, register).with_defaults(),
-        _ => Setup::new(server, register).lease(timing::crash_lease()),
+        0 => setup.presence(timing::timeout()),
+        _ => setup.lease(time).presence(time),
     };
     let start = || {
         let mut holder = Holder::start(env!("CARGO_BIN_EXE_holder"), &setup);
