@@ -117,10 +117,13 @@ async fn sentinels_servers_and_clients_speak_tls() {
     let error = distrusting.build().unwrap().lock(KEY).try_acquire().await;
     assert!(error.is_err());
 
-    let cluster = Cluster::with(&settings.line("tls-cluster yes"));
+    // with the usual second, the servers of a busy machine replace their 30 connections faster than TLS opens them
+    let cluster =
+        Cluster::with_node_timeout(&settings.line("tls-cluster yes"), timing::millis(5_000));
     let url = format!("{}{ca}", cluster.url_in(ENVIRONMENT));
     assert!(url.starts_with("rediss+cluster://"));
-    lives_on(&manager_builder(&url).build().unwrap()).await;
+    let locks = manager_builder(&url).wait(timing::long_wait());
+    lives_on(&locks.build().unwrap()).await;
 }
 
 /// Acquires, renews and releases locks on all servers.

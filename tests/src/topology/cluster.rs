@@ -1,5 +1,7 @@
 //! Three masters, three replicas.
 
+use std::time::Duration;
+
 use super::{DATA, DOWN_AFTER, Topology, address_among, network, probe, scheme, takes};
 use crate::fault::Proxy;
 use crate::server::{Raw, Settings};
@@ -25,12 +27,18 @@ impl Cluster {
     /// With these settings for each server.
     #[must_use]
     pub fn with(settings: &Settings) -> Self {
+        Self::with_node_timeout(settings, DOWN_AFTER)
+    }
+
+    /// The same with another `cluster-node-timeout`. A server replaces a connection that is silent for half of it.
+    #[must_use]
+    pub fn with_node_timeout(settings: &Settings, timeout: Duration) -> Self {
         let settings = DATA
             .iter()
             .fold(settings.clone().cluster(), |settings, line| {
                 settings.line(line)
             })
-            .line(&format!("cluster-node-timeout {}", DOWN_AFTER.as_millis()))
+            .line(&format!("cluster-node-timeout {}", timeout.as_millis()))
             .line("cluster-require-full-coverage no")
             .line("cluster-allow-replica-migration no")
             .line("cluster-announce-ip 127.0.0.1");
@@ -84,12 +92,13 @@ impl Cluster {
     }
 
     /// Introduces a server to those that it doesn't know, so that there is no wait for gossip. It forgets a server whose handshake takes
-    /// longer than a second.
+    /// longer than the node timeout.
     fn has_met_all(&self, server: &RedisServer, raw: &Raw) -> bool {
         let nodes: String = raw.run(&["CLUSTER", "NODES"]);
         let ports = self.servers.iter().map(RedisServer::port_among);
         for port in ports.filter(|port| *port != server.port_among()) {
-            if !nodes.contains(&format!(":{port}@")) {
+            // by the port of its bus, because a client without TLS sees other ports
+            if !nodes.contains(&format!("@{}", port + 10_000)) {
                 raw.run::<()>(&["CLUSTER", "MEET", "127.0.0.1", &port.to_string()]);
             }
         }
