@@ -1,6 +1,7 @@
 //! Locks that are renewed in one batch don't affect each other.
 
 use lockruntime::LossReason;
+use tests::calls::{connect, patient};
 use tests::{RedisServer, tidy, timing, wire};
 use tokio::task::JoinSet;
 
@@ -10,7 +11,12 @@ const LOCKS: usize = 250;
 #[tokio::test]
 async fn one_that_is_lost_takes_no_other_with_it() {
     let server = RedisServer::start();
-    let (locks, raw) = (server.manager(), server.raw());
+    // Requests time out after a fifth of the presence or the lease. If a burst takes longer, its calls repeat them, and renewals wait
+    // behind those.
+    let lease = timing::crash_lease();
+    let locks = patient(server.manager_builder()).lease(lease);
+    let (locks, raw) = (locks.build().unwrap(), server.raw());
+    connect(&locks).await;
     let key = |number| format!("boleto:many:{number}");
     let mut taking = JoinSet::new();
     for number in 0..LOCKS {
@@ -18,7 +24,7 @@ async fn one_that_is_lost_takes_no_other_with_it() {
         taking.spawn(async move { locks.lock(&key).acquire().await.unwrap() });
     }
     let guards = taking.join_all().await;
-    timing::pass(timing::lease()).await;
+    timing::pass(lease).await;
     assert!(guards.iter().all(|guard| guard.is_held()));
 
     let [deleted, taken, replaced] = [3, 5, 8].map(|number| wire::record(&key(number)));
@@ -37,7 +43,7 @@ async fn one_that_is_lost_takes_no_other_with_it() {
     for guard in guards.iter().filter(lost) {
         assert_eq!(guard.lost().await, LossReason::Taken);
     }
-    timing::pass(timing::lease()).await;
+    timing::pass(lease).await;
     assert_eq!(guards.iter().filter(lost).count(), 3);
 
     // two renewals of each lock, sent in batches
