@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lockruntime::{BackendError, BackendErrorKind, LockError, LockManager, distributed_lock};
+use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::calls::connect;
 use tests::fault::Proxy;
 use tests::history::What;
@@ -147,12 +147,9 @@ async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
         }
         let failed = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         for error in failed {
-            // after two timeouts the connection is replaced, and its other requests fail with that reason
-            let no_reply = |error: &BackendError| {
-                error.kind() == BackendErrorKind::Timeout
-                    || error.to_string().ends_with("was replaced")
-            };
-            let in_time = matches!(error, LockError::Backend { source, .. } if no_reply(source));
+            // a request gets no reply in time, reaches the server too late, or fails because its silent connection is replaced
+            let in_time =
+                matches!(error, LockError::Backend { source, .. } if source.kind().is_transient());
             assert!(in_time || error.is_lost(), "{lease_ms} ms: {error}");
         }
         assert!(
