@@ -157,8 +157,10 @@ mod tests {
     #[test]
     fn the_latest_results_fit_into_the_memory() {
         let recent = Recent::default();
+        // once, because on a busy machine twenty of them take longer than the window
+        let text: Arc<[u8]> = vec![b'1'; RESULTS / 16].into();
         for _ in 0..20 {
-            let (text, keep) = (vec![b'1'; RESULTS / 16].into(), Duration::from_secs(60));
+            let (text, keep) = (Arc::clone(&text), Duration::from_secs(60));
             recent.add(release(Some(StoredResult { text, keep })));
         }
         assert_eq!(recent.take(clock::now()).len(), 16);
