@@ -218,19 +218,22 @@ async fn calls_that_give_up_early_add_up_their_time_until_one_evicts() {
     let old = bank.guard().await;
     let open = bank.open(&old, ROLE).await;
     let (lease, since) = (timing::lease() * 3, std::time::Instant::now());
-    timing::soon("a call gets past the gate", async {
+    let last = timing::soon("a call gets past the gate", async {
         loop {
             let locks = bank.forgetful();
             let call = locks.lock(&bank.key).lease(lease).max_hold(lease / 6);
             match call.transaction_in(&bank.db, async |_| Sql::Ok(())).await {
                 // its function never began, so it isn't half done
                 Err(LockError::WaitTimedOut { .. }) if bank.events("evicted") == 0 => {}
-                _ => return,
+                last => return last,
             }
         }
     })
     .await;
-    assert!(since.elapsed() >= lease / 3, "the old holder had its time");
+    assert!(
+        since.elapsed() >= lease / 3,
+        "the old holder had its time: {last:?}"
+    );
     bank.assert_closed().await;
     assert!(open.end().await.is_err());
     let receipt = bank.pay(&bank.successor(lease).await).await.unwrap();
