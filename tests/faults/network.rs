@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lockruntime::{LockError, LockManager, distributed_lock};
+use lockruntime::{BackendErrorKind, LockError, LockManager, distributed_lock};
 use tests::calls::connect;
 use tests::fault::Proxy;
 use tests::history::What;
@@ -147,9 +147,7 @@ async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
         }
         let failed = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         for error in failed {
-            // a request gets no reply in time, reaches the server too late, or fails because its silent connection is replaced
-            let in_time =
-                matches!(error, LockError::Backend { source, .. } if source.kind().is_transient());
+            let in_time = matches!(error, LockError::Backend { source, .. } if source.kind() == BackendErrorKind::Timeout);
             assert!(in_time || error.is_lost(), "{lease_ms} ms: {error}");
         }
         assert!(

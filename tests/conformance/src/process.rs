@@ -174,12 +174,10 @@ impl Process {
 
 /// Sends a request, and does so again while there is no connection, as a manager does. Connecting takes long on a busy machine.
 async fn once_connected<T>(send: impl AsyncFn() -> Result<T, BackendError>) -> T {
-    // a quorum reports the second one if it is only connected to a minority
-    let unconnected = [BackendErrorKind::Unreachable, BackendErrorKind::NoQuorum];
     let sending = async {
         loop {
             match send().await {
-                Err(error) if unconnected.contains(&error.kind()) => {
+                Err(error) if error.kind() == BackendErrorKind::Unreachable => {
                     timing::pass(timing::TICK).await;
                 }
                 reply => return reply.unwrap(),
