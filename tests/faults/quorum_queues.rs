@@ -128,7 +128,7 @@ impl Queues {
         self.raws[master].run::<()>(&["SET", &wire::record(KEY), &record, "EX", "600"]);
     }
 
-    /// Releases the lock, and waits until all waiters had it.
+    /// Releases the lock, waits until all waiters had it, and stops the masters.
     async fn serve(self, what: &str) {
         // the result doesn't matter, because the test may have replaced the holder's record on some masters
         drop(self.guard.release().await);
@@ -180,14 +180,14 @@ async fn second_waiter(queues: &Queues, full: usize) -> JoinHandle<Result<(), Lo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_call_is_not_refused_by_a_minority_with_full_queues() {
-    let queues = Queues::with_waiters(1).await;
+    let mut queues = Queues::with_waiters(1).await;
     queues.slow_down_from(2);
     let call = second_waiter(&queues, 2).await;
     let waits = |raw: &Raw| raw.run::<u64>(&["ZCARD", &wire::queue(KEY)]) == 2;
     let is_decided = || call.is_finished() || queues.raws.iter().all(waits);
     timing::until("it waits", timing::timeout(), is_decided).await;
-    queues.serve("the first waiter gets the lock").await;
-    timing::soon("it runs", call).await.unwrap().unwrap();
+    (queues.waiters).spawn(async { call.await.unwrap().unwrap() });
+    queues.serve("both waiters get the lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
