@@ -1,5 +1,7 @@
 //! Holders that overlap: an earlier one still believes in its lock.
 
+use std::time::Duration;
+
 use lockruntime::transaction::{AsDatabase, Connection};
 use lockruntime::{LockError, LockGuard};
 use tests::{logs, meters, timing};
@@ -238,6 +240,24 @@ async fn calls_that_give_up_early_add_up_their_time_until_one_evicts() {
     assert!(open.end().await.is_err());
     let receipt = bank.pay(&bank.successor(lease).await).await.unwrap();
     assert_eq!(bank.receipts().await, [receipt]);
+}
+
+/// The call and its transaction both watch the lock. Some of these limits end between the two looks.
+#[tokio::test]
+async fn a_limit_that_ends_before_the_function_begins_is_a_wait_at_any_moment() {
+    let bank = Bank::new();
+    let old = bank.guard().await;
+    let open = bank.open(&old, ROLE).await;
+    let (locks, db) = (bank.forgetful(), bank.db.database().evict(false));
+    for micros in 1..=400 {
+        let call = locks
+            .lock(&bank.key)
+            .max_hold(Duration::from_micros(micros));
+        let ended = call.transaction_in(&db, async |_| Sql::Ok(())).await;
+        let waited = matches!(ended, Err(LockError::WaitTimedOut { .. }));
+        assert!(waited, "{micros} µs: {ended:?}");
+    }
+    open.end().await.unwrap();
 }
 
 /// As with the short-lived logins of Vault.

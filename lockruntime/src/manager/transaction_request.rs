@@ -191,7 +191,8 @@ impl<D: Driver> Locked<D> {
             plan.run(&lock, &database, &shield, function).await
         }));
         let lent = Box::pin(transaction.lend());
-        match run::run_under(
+        // the call or its transaction may be the first to see that the lock has ended
+        let outcome = match run::run_under(
             self.manager.watchdog().clone(),
             self.specs,
             lent,
@@ -199,8 +200,9 @@ impl<D: Driver> Locked<D> {
         )
         .await
         {
-            Ok(output) => output.map_err(nesting::failed),
-            Err(error) => transaction.after(error).await.map_err(nesting::failed),
-        }
+            Ok(output) => output,
+            Err(error) => transaction.after(error).await,
+        };
+        outcome.map_err(|error| nesting::failed(shield.of_call(error)))
     }
 }

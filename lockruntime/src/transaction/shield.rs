@@ -44,6 +44,22 @@ impl Shield {
         }
     }
 
+    /// The error of a locked call. If `max_hold` went into waiting for a gate or a connection, nothing is half done.
+    pub(crate) fn of_call(&self, error: LockError) -> LockError {
+        match error {
+            LockError::HoldCapReached { key, mode, cap } if self.begun.get().is_none() => {
+                LockError::WaitTimedOut {
+                    key,
+                    mode,
+                    waited: cap,
+                    rank: None,
+                    inner: false,
+                }
+            }
+            error => error,
+        }
+    }
+
     pub(crate) fn keep<F>(&self, transaction: Pin<Box<F>>) -> Kept<'_, F> {
         Kept {
             shield: self,
@@ -93,21 +109,9 @@ impl<T, F: Future<Output = Result<T, LockError>>> Kept<'_, F> {
     /// The outcome, after the locked call has ended with this error.
     pub(crate) async fn after(&self, error: LockError) -> Result<T, LockError> {
         let committing = lock(&self.transaction).take();
-        match (committing, error) {
-            (Some(transaction), _) => transaction.await,
-            // the time went into waiting for a gate or a connection, so nothing is half done
-            (None, LockError::HoldCapReached { key, mode, cap })
-                if self.shield.begun.get().is_none() =>
-            {
-                Err(LockError::WaitTimedOut {
-                    key,
-                    mode,
-                    waited: cap,
-                    rank: None,
-                    inner: false,
-                })
-            }
-            (None, error) => Err(error),
+        match committing {
+            Some(transaction) => transaction.await,
+            None => Err(error),
         }
     }
 }
