@@ -19,12 +19,13 @@ pub(crate) enum Input {
     Started {
         last: Option<u64>,
     },
-    /// The reply to the acquire request of the step at `step`, which was sent at `sent`. `known`: the storage has replied to this manager
-    /// before.
+    /// The reply to the acquire request of the step at `step`, which was sent at `sent`. `backlog`: for how long it waited in between
+    /// while the storage served this manager's earlier requests. `known`: the storage has replied to this manager before.
     AcquireReply {
         reply: AcquireReply,
         step: Moment,
         sent: Moment,
+        backlog: Duration,
         known: bool,
     },
     /// The caller's own connection gave no reply. The watchdog sends the request again.

@@ -285,8 +285,15 @@ impl<'a> Step<'a> {
                 reply,
                 step,
                 sent,
+                backlog,
                 known,
-            } => self.acquire_reply(reply, step, sent, known),
+            } => {
+                // waiting for its turn at a storage that works isn't a part of the call's failures
+                if let Some(failures) = &mut self.state.failures {
+                    failures.since = failures.since + backlog;
+                }
+                self.acquire_reply(reply, step, sent, known);
+            }
             Input::NoReply { sent } => self.no_reply(sent),
             Input::Handoff {
                 handoff,
@@ -717,10 +724,12 @@ impl<'a> Step<'a> {
             Backoff::new(SHORTEST_PAUSE, interval).after(tries.min(8).into())
         };
         let pause = pause.mul_f64(1.0 - self.acquisition.ticket.share() / 4.0);
-        // a waiting ticket keeps its place, and a heartbeat shows whether it needs another request
-        if let Phase::Acquiring { next } = &mut self.state.phase {
-            *next = self.now + pause.max(SHORTEST_PAUSE);
-        }
+        // A waiting ticket keeps its place, and a heartbeat shows whether it needs another request. That may be much later, so its failure
+        // doesn't count.
+        let Phase::Acquiring { next } = &mut self.state.phase else {
+            return;
+        };
+        *next = self.now + pause.max(SHORTEST_PAUSE);
         self.state.failures = Some(Box::new(Failures {
             since,
             error,

@@ -165,6 +165,7 @@ impl Bench {
             reply: AcquireReply::new(outcome, last),
             step: at(sent),
             sent: at(sent),
+            backlog: Duration::ZERO,
             known: true,
         };
         self.step(input, now)
@@ -488,6 +489,56 @@ fn an_unbounded_wait_outlives_an_outage_of_less_than_a_lease() {
     assert!(matches!(bench.refusal(30_002), LockError::Backend { .. }));
 }
 
+/// The second request waits for longer than the lease before it is sent.
+#[test]
+fn the_time_behind_requests_that_are_served_is_no_outage() {
+    for (backlog, ends) in [(40_000, false), (11_000, false), (9_000, true), (0, true)] {
+        let mut bench = Bench::queue();
+        bench.no_reply(BackendErrorKind::Timeout, 0, 0, 400);
+        assert_eq!(bench.tick(500), Some(Request::Acquire));
+        let error = BackendError::new(BackendErrorKind::Timeout, "none");
+        let input = Input::AcquireReply {
+            reply: AcquireReply::new(Err(error), 0),
+            step: at(500),
+            sent: at(40_500),
+            backlog: ms(backlog),
+            known: true,
+        };
+        bench.step(input, 40_900);
+        assert_eq!(bench.done, ends, "{backlog}");
+    }
+}
+
+/// On a quorum, a message only tells a ticket to try. That request fails, and the ticket keeps its place.
+fn failed_in_the_queue(wait: Option<u64>) -> Bench {
+    let mut bench = Bench::new(spec(Mode::Queue, wait));
+    bench.reply(queued(5), 0, 1);
+    let input = Input::Handoff {
+        handoff: Handoff::new(bench.acquisition.ticket, 5, FencingToken::new(0)),
+        from: at(0),
+        lease: ms(2_000),
+    };
+    assert_eq!(bench.step(input, 100), Some(Request::Acquire));
+    bench.no_reply(BackendErrorKind::NoQuorum, 0, 100, 500);
+    bench
+}
+
+#[test]
+fn two_failures_with_a_long_wait_between_them_are_no_outage() {
+    let mut bench = failed_in_the_queue(None);
+    assert_eq!(bench.step(Input::NotQueued, 40_000), Some(Request::Acquire));
+    bench.no_reply(BackendErrorKind::NoQuorum, 0, 40_000, 40_400);
+    assert_eq!(bench.tick(40_410), Some(Request::Acquire));
+}
+
+#[test]
+fn a_failure_long_before_the_end_of_the_wait_is_not_the_error_of_the_call() {
+    let mut bench = failed_in_the_queue(Some(40_000));
+    bench.tick(40_000);
+    let error = bench.refusal(40_001);
+    assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error}");
+}
+
 #[test]
 fn a_storage_that_never_replied_is_not_waited_for() {
     for (wait, ends) in [(None, true), (Some(500), false)] {
@@ -497,6 +548,7 @@ fn a_storage_that_never_replied_is_not_waited_for() {
             reply: AcquireReply::new(Err(error), 0),
             step: at(0),
             sent: at(0),
+            backlog: Duration::ZERO,
             known: false,
         };
         bench.step(input, 10);

@@ -13,6 +13,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::future::{self, Either};
 
@@ -196,6 +197,7 @@ fn acquire_reply(reply: AcquireReply, sent: Moment) -> Input {
         reply,
         step: sent,
         sent,
+        backlog: Duration::ZERO,
         // a caller's connection is only opened after the storage has replied
         known: true,
     }

@@ -93,6 +93,8 @@ pub(super) struct Window {
     in_time: AtomicUsize,
     /// When the latest reply in time came, by the boot-time clock in nanoseconds.
     last_in_time: AtomicU64,
+    /// The same for the latest reply that wasn't an error.
+    last_served: AtomicU64,
 }
 
 /// A permit for one request. Drop it when the reply is there, or no longer awaited.
@@ -110,7 +112,17 @@ impl Window {
             largest: AtomicUsize::new(LARGEST),
             in_time: AtomicUsize::new(0),
             last_in_time: AtomicU64::new(0),
+            last_served: AtomicU64::new(0),
         }
+    }
+
+    /// Records a reply that isn't an error.
+    pub(super) fn served(&self) {
+        (self.last_served).store(clock::now().as_nanos(), Ordering::Relaxed);
+    }
+
+    pub(super) fn last_served(&self) -> Moment {
+        Moment::from_nanos(self.last_served.load(Ordering::Relaxed))
     }
 
     /// A permit for a request that is sent now, or `None` if all are taken. After `limit` the reply is late.

@@ -293,6 +293,7 @@ impl World {
                 reply: AcquireReply::new(Err(error), server(until)),
                 step: sent,
                 sent,
+                backlog: Duration::ZERO,
                 known: true,
             },
             Request::Renew { .. } => Input::RenewReply {
@@ -345,6 +346,7 @@ impl World {
                     reply: self.store.acquire(&acquire, now),
                     step: sent,
                     sent,
+                    backlog: Duration::ZERO,
                     known: true,
                 })
             }

@@ -44,7 +44,9 @@ impl Thread {
                 } else {
                     &shared.acquiring
                 };
-                let permit = windows.of(part).enter(valid, lease).await;
+                let window = windows.of(part);
+                let permit = window.enter(valid, lease).await;
+                let backlog = window.last_served().since(sent);
                 let begun = if permit.is_ok() { clock::now() } else { sent };
                 let outcome = match permit {
                     Ok(_permit) if acquisition.waits() => {
@@ -62,11 +64,13 @@ impl Thread {
                 let known = shared.known.load(Ordering::Relaxed);
                 if reply.outcome.is_ok() {
                     shared.known.store(true, Ordering::Relaxed);
+                    window.served();
                 }
                 let input = Input::AcquireReply {
                     reply,
                     step: sent,
                     sent: begun,
+                    backlog,
                     known,
                 };
                 Some(Message::Reply(acquisition, input, sent))
