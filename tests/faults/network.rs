@@ -114,11 +114,8 @@ async fn hold_for(lease_ms: u64, length: Duration, inside: &AtomicU64) -> Result
 async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
-    let managers: [LockManager; 2] = [0, 1].map(|_| {
-        manager_builder(&server.url_at(&proxy.address()))
-            .build()
-            .unwrap()
-    });
+    // with a `wait`, because a call without one gives up if the machine stalls for as long as its lease
+    let managers = [0, 1].map(|_| server.manager_at(&proxy.address()));
     let monitor = server.monitor();
     // both are connected
     for manager in &managers {

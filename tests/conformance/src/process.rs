@@ -1,5 +1,6 @@
 //! Sends requests to a backend without a manager, so that a case chooses their order.
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub(crate) struct Process {
     channel: String,
     handoffs: Arc<Mutex<Vec<Handoff>>>,
     work: JoinHandle<()>,
+    has_reply: Cell<bool>,
 }
 
 impl Scene {
@@ -50,6 +52,7 @@ impl Scene {
             id,
             channel,
             handoffs,
+            has_reply: Cell::new(false),
         }
     }
 
@@ -93,7 +96,7 @@ impl Process {
 
     /// Also returns whether the key has the mark of an interrupted attempt.
     pub(crate) async fn acquire_with_mark(&self, ticket: &AcquireRequest) -> (Acquired, bool) {
-        once_connected(async || {
+        self.once_connected(async || {
             let reply = self.backend.acquire(ticket.clone()).await;
             Ok((reply.outcome?, reply.interrupted))
         })
@@ -130,12 +133,13 @@ impl Process {
     ) -> Released {
         let mut request = ReleaseRequest::of(ticket);
         change(&mut request);
-        once_connected(async || self.backend.release(request.clone()).await).await
+        self.once_connected(async || self.backend.release(request.clone()).await)
+            .await
     }
 
     pub(crate) async fn withdraw(&self, ticket: &AcquireRequest) -> Released {
         let send = async || self.backend.withdraw(WithdrawRequest::of(ticket)).await;
-        once_connected(send).await.released
+        self.once_connected(send).await.released
     }
 
     /// Withdraws as a manager does after an acquire request without a reply: until that request can't be executed any more.
@@ -153,7 +157,8 @@ impl Process {
 
     pub(crate) async fn renew_all(&self, batch: Vec<RenewRequest>) -> Vec<Renewed> {
         let send = |replies| self.backend.renew(batch.clone(), replies);
-        once_connected(async || replies(batch.len(), send).await).await
+        self.once_connected(async || replies(batch.len(), send).await)
+            .await
     }
 
     pub(crate) async fn heartbeat(&self, ticket: &AcquireRequest) -> HeartbeatReply {
@@ -162,7 +167,8 @@ impl Process {
 
     pub(crate) async fn heartbeat_all(&self, batch: Vec<HeartbeatRequest>) -> Vec<HeartbeatReply> {
         let send = |replies| self.backend.heartbeat(batch.clone(), replies);
-        once_connected(async || replies(batch.len(), send).await).await
+        self.once_connected(async || replies(batch.len(), send).await)
+            .await
     }
 
     /// The handoff message for this ticket, if one has arrived.
@@ -170,21 +176,27 @@ impl Process {
         let handoffs = self.handoffs.lock().unwrap();
         (handoffs.iter().copied()).find(|handoff| handoff.ticket == ticket.ticket)
     }
-}
 
-/// Sends a request, and does so again while there is no connection, as a manager does. Connecting takes long on a busy machine.
-async fn once_connected<T>(send: impl AsyncFn() -> Result<T, BackendError>) -> T {
-    let sending = async {
-        loop {
-            match send().await {
-                Err(error) if error.kind() == BackendErrorKind::Unreachable => {
-                    timing::pass(timing::TICK).await;
+    /// Sends a request, and does so again while there is no connection, as a manager does. Connecting takes long on a busy machine. A
+    /// quorum with only some of its first connections says `NoQuorum`.
+    async fn once_connected<T>(&self, send: impl AsyncFn() -> Result<T, BackendError>) -> T {
+        let connects = |error: &BackendError| match error.kind() {
+            BackendErrorKind::Unreachable => true,
+            BackendErrorKind::NoQuorum => !self.has_reply.get(),
+            _ => false,
+        };
+        let sending = async {
+            loop {
+                match send().await {
+                    Err(error) if connects(&error) => timing::pass(timing::TICK).await,
+                    reply => return reply.unwrap(),
                 }
-                reply => return reply.unwrap(),
             }
-        }
-    };
-    timing::soon("the storage can be reached", sending).await
+        };
+        let reply = timing::soon("the storage can be reached", sending).await;
+        self.has_reply.set(true);
+        reply
+    }
 }
 
 /// The last reply to each request of a batch.
