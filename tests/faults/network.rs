@@ -4,12 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lockruntime::{BackendErrorKind, LockError, LockManager, distributed_lock};
-use tests::calls::connect;
+use tests::calls::{connect, outlast_a_slower_network};
 use tests::fault::Proxy;
 use tests::history::What;
 use tests::process::{Body, Setup};
 use tests::register::Register;
-use tests::server::manager_builder;
 use tests::wire::{Verb, executed};
 use tests::{RedisServer, check, logs, tidy, timing, wire};
 
@@ -154,4 +153,11 @@ async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
     }
     tidy::gone(&server).await;
     assert_eq!(logs::panics(), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn timeouts_follow_a_network_that_becomes_slower() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    outlast_a_slower_network(&server.manager_at(&proxy.address()), &proxy).await;
 }

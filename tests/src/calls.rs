@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lockruntime::{LockError, LockManager, LockManagerBuilder, distributed_lock};
 
+use crate::fault::Proxy;
 use crate::timing;
 
 /// Counts how often the function ran.
@@ -76,4 +77,31 @@ pub async fn hand_off(managers: [&LockManager; 2], key: &str, times: usize) {
     };
     let done = timing::soon("all handoffs are done", handoffs).await;
     done.expect("no call fails");
+}
+
+/// The round trip grows to 80 ms, and a request for a short lease times out after 60 ms. The renewals of another lock still get their
+/// replies. The manager needs a long `wait`.
+pub async fn outlast_a_slower_network(locks: &LockManager, proxy: &Proxy) {
+    let other = locks.lock("boleto:other").lease(timing::long_lease());
+    let other = other.acquire().await.expect("the lock is free");
+    proxy.delay(Duration::from_millis(40));
+    let renewing = async {
+        loop {
+            other
+                .extend(timing::long_lease())
+                .await
+                .expect("it is held");
+        }
+    };
+    let call = locks
+        .lock("boleto:slower")
+        .lease(Duration::from_millis(300));
+    let outcome = tokio::select! {
+        outcome = timing::soon("the call ends", call.acquire()) => outcome,
+        () = renewing => unreachable!(),
+    };
+    // a busy machine can use up so short a lease, but the lock has reached the call
+    if let Err(error) = outcome {
+        assert!(error.to_string().contains("to reach this call"), "{error}");
+    }
 }

@@ -44,6 +44,13 @@ async fn a_call_waits_through_logins_that_are_refused_with_an_unknown_code() {
     });
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn timeouts_follow_a_network_that_becomes_slower() {
+    let proxy = Proxy::before(&SERVER.address());
+    let locks = manager(&url(&proxy.address(), DATABASE));
+    tests::calls::outlast_a_slower_network(&locks, &proxy).await;
+}
+
 async fn pay(locks: &LockManager, receipt: u32, meanwhile: impl FnOnce()) -> u32 {
     let call = locks.lock("boleto:42").once(LONG * 10).run(async {
         meanwhile();

@@ -47,6 +47,8 @@ pub(in crate::backend::redis) struct Connection {
     pub(in crate::backend::redis) clock: ServerClock,
     /// The shortest round trip so far, in nanoseconds.
     round_trip: AtomicU64,
+    /// The timeout that a request missed last, in nanoseconds.
+    missed_limit: AtomicU64,
     /// One bit for each script whose text was sent on this connection.
     scripts: AtomicU64,
     /// Whether handoff messages arrive. If not, waiters depend on heartbeats.
@@ -84,6 +86,7 @@ impl Connection {
             liveness,
             clock: ServerClock::default(),
             round_trip: AtomicU64::new(nanos(round_trip)),
+            missed_limit: AtomicU64::new(u64::MAX),
             scripts: AtomicU64::new(0),
             subscribed,
             refused: Arc::default(),
@@ -136,9 +139,15 @@ impl Connection {
         BackendError::new(BackendErrorKind::Timeout, message)
     }
 
-    /// Completes after a timeout.
-    pub(super) async fn doubted(&self) {
+    /// Completes after a timeout, with its length.
+    pub(super) async fn doubted(&self) -> Duration {
         self.liveness.doubt.notified().await;
+        Duration::from_nanos(self.missed_limit.load(Ordering::Relaxed))
+    }
+
+    /// Makes the supervisor open a new connection.
+    pub(super) fn replace(&self) {
+        self.liveness.suspect();
     }
 
     /// Completes after the server has refused a write because of its own state.
@@ -372,6 +381,7 @@ impl Connection {
         // after a pause of this thread, the timer fires before the connection's task has read the reply from the socket
         let reply = clock::within(SILENT_PAUSE, call).await;
         if reply.is_none() {
+            self.missed_limit.store(nanos(limit), Ordering::Relaxed);
             self.liveness.timed_out();
         }
         reply
