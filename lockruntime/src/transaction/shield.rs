@@ -46,17 +46,15 @@ impl Shield {
 
     /// The error of a locked call. If `max_hold` went into waiting for a gate or a connection, nothing is half done.
     pub(crate) fn of_call(&self, error: LockError) -> LockError {
-        match error {
-            LockError::HoldCapReached { key, mode, cap } if self.begun.get().is_none() => {
-                LockError::WaitTimedOut {
-                    key,
-                    mode,
-                    waited: cap,
-                    rank: None,
-                    inner: false,
-                }
-            }
-            error => error,
+        match (error, self.begun.get()) {
+            (LockError::HoldCapReached { key, mode, cap }, None) => LockError::WaitTimedOut {
+                key,
+                mode,
+                waited: cap,
+                rank: None,
+                inner: false,
+            },
+            (error, _) => error,
         }
     }
 

@@ -180,10 +180,9 @@ impl Process {
     /// Sends a request, and does so again while there is no connection, as a manager does. Connecting takes long on a busy machine. A
     /// quorum with only some of its first connections says `NoQuorum`.
     async fn once_connected<T>(&self, send: impl AsyncFn() -> Result<T, BackendError>) -> T {
-        let connects = |error: &BackendError| match error.kind() {
-            BackendErrorKind::Unreachable => true,
-            BackendErrorKind::NoQuorum => !self.has_reply.get(),
-            _ => false,
+        let connects = |error: &BackendError| {
+            error.kind() == BackendErrorKind::Unreachable
+                || (error.kind() == BackendErrorKind::NoQuorum && !self.has_reply.get())
         };
         let sending = async {
             loop {
