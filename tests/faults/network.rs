@@ -159,5 +159,6 @@ async fn functions_never_overlap_with_a_lease_of_few_round_trips() {
 async fn timeouts_follow_a_network_that_becomes_slower() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
-    outlast_a_slower_network(&server.manager_at(&proxy.address()), &proxy).await;
+    let locks = server.manager_at(&proxy.address());
+    outlast_a_slower_network(&locks, &[proxy]).await;
 }

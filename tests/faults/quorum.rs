@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use lockruntime::LockManager;
-use tests::calls::patient;
+use tests::calls::{outlast_a_slower_network, patient};
 use tests::fault::Proxy;
 use tests::masters::Masters;
 use tests::server::manager_builder;
@@ -32,6 +32,14 @@ async fn a_new_quorum_needs_a_majority_only() {
         let guard = locks.lock(KEY).try_acquire().await.unwrap();
         guard.release().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn timeouts_follow_a_network_that_becomes_slower() {
+    let masters = Masters::start(3);
+    let locks = masters.fragile_manager();
+    masters.connect(&locks).await;
+    outlast_a_slower_network(&locks, &masters.proxies).await;
 }
 
 /// The heartbeat of [`managers`]: far longer than a handoff takes on any machine.

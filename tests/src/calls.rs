@@ -81,10 +81,12 @@ pub async fn hand_off(managers: [&LockManager; 2], key: &str, times: usize) {
 
 /// The round trip grows to 80 ms, and a request for a short lease times out after 60 ms. The renewals of another lock still get their
 /// replies. The manager needs a long `wait`.
-pub async fn outlast_a_slower_network(locks: &LockManager, proxy: &Proxy) {
+pub async fn outlast_a_slower_network(locks: &LockManager, proxies: &[Proxy]) {
     let other = locks.lock("boleto:other").lease(timing::long_lease());
     let other = other.acquire().await.expect("the lock is free");
-    proxy.delay(Duration::from_millis(40));
+    for proxy in proxies {
+        proxy.delay(Duration::from_millis(40));
+    }
     let renewing = async {
         loop {
             other

@@ -48,7 +48,7 @@ async fn a_call_waits_through_logins_that_are_refused_with_an_unknown_code() {
 async fn timeouts_follow_a_network_that_becomes_slower() {
     let proxy = Proxy::before(&SERVER.address());
     let locks = manager(&url(&proxy.address(), DATABASE));
-    tests::calls::outlast_a_slower_network(&locks, &proxy).await;
+    tests::calls::outlast_a_slower_network(&locks, &[proxy]).await;
 }
 
 async fn pay(locks: &LockManager, receipt: u32, meanwhile: impl FnOnce()) -> u32 {

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::group::{Member, Outcome};
 use super::liveness::{LEAST_SILENCE, Liveness, SILENT_PAUSE, Silence};
 use super::server_clock::ServerClock;
+use super::slowdown::{Slowdown, nanos};
 use super::strict_proxy::StrictProxy;
 use super::transport::Transport;
 use super::wait_connection::WaitConnection;
@@ -29,9 +30,6 @@ use crate::timing::SLOW_ROUND_TRIP;
 const LONG_SILENCE: Duration = Duration::from_millis(300);
 /// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection. The next request is urgent.
 const IDLE: Duration = Duration::from_secs(1);
-fn nanos(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
-}
 
 /// A server's address, and the connection to it.
 pub(super) type Addressed = (Arc<str>, Result<Arc<Connection>, BackendError>);
@@ -45,10 +43,11 @@ pub(in crate::backend::redis) struct Connection {
     wait_silence: Silence,
     liveness: Arc<Liveness>,
     pub(in crate::backend::redis) clock: ServerClock,
-    /// The shortest round trip so far, in nanoseconds.
+    /// The shortest round trip since the network last became slower, in nanoseconds.
     round_trip: AtomicU64,
-    /// The timeout that a request missed last, in nanoseconds.
-    missed_limit: AtomicU64,
+    slowdown: Slowdown,
+    /// Notified when the network has become slower.
+    slower: Notify,
     /// One bit for each script whose text was sent on this connection.
     scripts: AtomicU64,
     /// Whether handoff messages arrive. If not, waiters depend on heartbeats.
@@ -86,7 +85,8 @@ impl Connection {
             liveness,
             clock: ServerClock::default(),
             round_trip: AtomicU64::new(nanos(round_trip)),
-            missed_limit: AtomicU64::new(u64::MAX),
+            slowdown: Slowdown::default(),
+            slower: Notify::new(),
             scripts: AtomicU64::new(0),
             subscribed,
             refused: Arc::default(),
@@ -139,15 +139,9 @@ impl Connection {
         BackendError::new(BackendErrorKind::Timeout, message)
     }
 
-    /// Completes after a timeout, with its length.
-    pub(super) async fn doubted(&self) -> Duration {
+    /// Completes after a timeout.
+    pub(super) async fn doubted(&self) {
         self.liveness.doubt.notified().await;
-        Duration::from_nanos(self.missed_limit.load(Ordering::Relaxed))
-    }
-
-    /// Makes the supervisor open a new connection.
-    pub(super) fn replace(&self) {
-        self.liveness.suspect();
     }
 
     /// Completes after the server has refused a write because of its own state.
@@ -334,6 +328,20 @@ impl Connection {
         self.round_trip()
     }
 
+    /// Adds the round trip of the check after a timeout.
+    pub(super) fn add_check(&self, took: Duration) {
+        if let Some(time) = self.slowdown.checked(took) {
+            self.round_trip.fetch_max(nanos(time), Ordering::Relaxed);
+            self.slower.notify_one();
+        }
+    }
+
+    /// Completes when the network has become slower, with the new round trip.
+    pub(super) async fn became_slower(&self) -> Duration {
+        self.slower.notified().await;
+        self.round_trip()
+    }
+
     /// Whether a new connection is in use.
     pub(in crate::backend::redis) fn was_replaced(&self) -> bool {
         self.liveness.replaced.load(Ordering::Acquire)
@@ -362,7 +370,10 @@ impl Connection {
         let early = LONG_SILENCE.max(self.round_trip() * 2);
         let reply = if early < limit && (urgent || self.liveness.silence.lasts(IDLE)) {
             match clock::within(early, &mut call).await {
-                Some(reply) => return Some(reply),
+                Some(reply) => {
+                    self.slowdown.met(early);
+                    return Some(reply);
+                }
                 None if self.liveness.silence.lasts(early) => self.liveness.mark_silent(),
                 // other requests got replies, so the server is only busy
                 None => {}
@@ -376,12 +387,13 @@ impl Connection {
             clock::within(limit, &mut call).await
         };
         if reply.is_some() {
+            self.slowdown.met(limit);
             return reply;
         }
         // after a pause of this thread, the timer fires before the connection's task has read the reply from the socket
         let reply = clock::within(SILENT_PAUSE, call).await;
         if reply.is_none() {
-            self.missed_limit.store(nanos(limit), Ordering::Relaxed);
+            self.slowdown.missed(limit);
             self.liveness.timed_out();
         }
         reply

@@ -21,6 +21,7 @@ mod runtime_connections;
 #[cfg(feature = "sentinel")]
 mod sentinel;
 mod server_clock;
+mod slowdown;
 mod strict_proxy;
 mod subscriber;
 mod supervisor;

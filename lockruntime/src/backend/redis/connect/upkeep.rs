@@ -11,29 +11,19 @@ use crate::clock;
 
 /// How often a server that refuses writes is asked again.
 const PAUSE: Duration = Duration::from_secs(1);
-/// If this many checks in a row take longer than the timeouts that caused them, the network has become slower.
-const SLOW_CHECKS: u32 = 3;
 
 /// After each timeout, checks that replies still belong to their requests, forever.
 ///
 /// If a proxy has lost a request or a reply, each request gets the reply to the next one. `unknown_script` calls a script that doesn't
 /// exist, so any reply but an error is another request's.
-///
-/// The check has no timeout, so its replies keep a connection from counting as silent, even if no other request ever gets a reply in time.
-/// Such a connection is replaced, because a new one measures the round trip that timeouts follow.
 pub(super) async fn keep_in_step(connection: &Connection, unknown_script: impl Fn() -> Cmd) {
-    let mut slow = 0;
     loop {
-        let missed = connection.doubted().await;
+        connection.doubted().await;
         let sent = clock::now();
         if connection.send(&unknown_script()).await.is_ok() {
             drop(connection.unreadable_reply());
         }
-        let is_slow = clock::now().since(sent) > missed;
-        slow = if is_slow { slow + 1 } else { 0 };
-        if slow == SLOW_CHECKS {
-            connection.replace();
-        }
+        connection.add_check(clock::now().since(sent));
     }
 }
 

@@ -402,6 +402,10 @@ impl Quorum {
                 votes.to_clean = (0..self.nodes.len()).collect();
             }
             self.clean(&leftover, votes.to_clean.iter().copied());
+            // the requests time out just after the round, and their connections must learn of that
+            if clock::now() >= until {
+                (self.background).add(async move { while round.rest().await.is_some() {} });
+            }
         }
         (token, votes)
     }

@@ -276,8 +276,7 @@ impl Supervisor {
                     }
                     self.emit_findings(&mut reported, health.findings);
                 }
-                self.measure_while_slow(&connection, channel, notifier)
-                    .await;
+                self.follow_round_trip(&connection, channel, notifier).await;
             };
             let upkeep = self.upkeep(&connection, channel);
             let background = future::join3(checking, upkeep, connected.task).map(drop);

@@ -1,7 +1,10 @@
 //! Measures the round trip of a slow network, so that timeouts can follow it.
 
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use futures_util::future::{self, FutureExt};
 
 use super::Supervisor;
 use crate::backend::Notifier;
@@ -14,8 +17,24 @@ use crate::timing::SLOW_ROUND_TRIP;
 const MEASURING_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 impl Supervisor {
+    /// Reports each change of the round trip, forever.
+    pub(super) async fn follow_round_trip(
+        &self,
+        connection: &Connection,
+        channel: &str,
+        notifier: &Notifier,
+    ) {
+        loop {
+            let measuring = self.measure_while_slow(connection, channel, notifier);
+            let measuring = pin!(measuring.then(|()| future::pending()));
+            let slower = pin!(connection.became_slower());
+            let (round_trip, _) = future::select(slower, measuring).await.factor_first();
+            self.report_round_trip(round_trip, notifier);
+        }
+    }
+
     /// Measures the round trip until it is short. Otherwise a slow moment would lengthen all timeouts for as long as the connection lives.
-    pub(super) async fn measure_while_slow(
+    async fn measure_while_slow(
         &self,
         connection: &Connection,
         channel: &str,
