@@ -9,7 +9,7 @@
 //! A request can be dropped at any point, because dropping a permit returns it to the window.
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -93,8 +93,8 @@ pub(super) struct Window {
     in_time: AtomicUsize,
     /// When the latest reply in time came, by the boot-time clock in nanoseconds.
     last_in_time: AtomicU64,
-    /// The same for the latest reply that wasn't an error.
-    last_served: AtomicU64,
+    /// The number of requests that were served, minus those that failed.
+    served: AtomicI64,
 }
 
 /// A permit for one request. Drop it when the reply is there, or no longer awaited.
@@ -112,17 +112,20 @@ impl Window {
             largest: AtomicUsize::new(LARGEST),
             in_time: AtomicUsize::new(0),
             last_in_time: AtomicU64::new(0),
-            last_served: AtomicU64::new(0),
+            served: AtomicI64::new(0),
         }
     }
 
-    /// Records a reply that isn't an error.
-    pub(super) fn served(&self) {
-        (self.last_served).store(clock::now().as_nanos(), Ordering::Relaxed);
+    /// Records whether a request was served or has failed.
+    pub(super) fn count(&self, is_served: bool) {
+        (self.served).fetch_add(if is_served { 1 } else { -1 }, Ordering::Relaxed);
     }
 
-    pub(super) fn last_served(&self) -> Moment {
-        Moment::from_nanos(self.last_served.load(Ordering::Relaxed))
+    /// Returns a function that tells whether most requests were served since this call. One isn't enough, because a window of a cluster can
+    /// span a silent master and a healthy one.
+    pub(super) fn keeps_serving(&self) -> impl Fn() -> bool {
+        let before = self.served.load(Ordering::Relaxed);
+        move || self.served.load(Ordering::Relaxed) > before
     }
 
     /// A permit for a request that is sent now, or `None` if all are taken. After `limit` the reply is late.
@@ -222,6 +225,20 @@ mod tests {
         let mut sizes = (0..100).map(|_| round(&window, false));
         assert!(sizes.any(|size| size == LARGEST));
         assert_eq!(round(&window, false), LARGEST);
+    }
+
+    #[test]
+    fn it_keeps_serving_only_if_most_requests_are_served() {
+        let window = Window::new();
+        for (replies, serves) in [
+            (&[true, false, true][..], true),
+            (&[false, false, true], false),
+            (&[], false),
+        ] {
+            let keeps_serving = window.keeps_serving();
+            replies.iter().for_each(|served| window.count(*served));
+            assert_eq!(keeps_serving(), serves, "{replies:?}");
+        }
     }
 
     #[test]

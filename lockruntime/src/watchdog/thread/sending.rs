@@ -45,14 +45,21 @@ impl Thread {
                     &shared.acquiring
                 };
                 let window = windows.of(part);
+                let keeps_serving = window.keeps_serving();
                 let permit = window.enter(valid, lease).await;
-                let backlog = window.last_served().since(sent);
                 let begun = if permit.is_ok() { clock::now() } else { sent };
+                let backlog = if keeps_serving() {
+                    begun.since(sent)
+                } else {
+                    Duration::ZERO
+                };
                 let outcome = match permit {
                     Ok(_permit) if acquisition.waits() => {
                         let request =
                             shared.acquire_request(&acquisition, &shared.timing(&acquisition));
-                        Ok(backend.acquire(request).await)
+                        let reply = backend.acquire(request).await;
+                        window.count(reply.outcome.is_ok());
+                        Ok(reply)
                     }
                     Ok(_) => Err(BackendError::new(
                         BackendErrorKind::Timeout,
@@ -64,7 +71,6 @@ impl Thread {
                 let known = shared.known.load(Ordering::Relaxed);
                 if reply.outcome.is_ok() {
                     shared.known.store(true, Ordering::Relaxed);
-                    window.served();
                 }
                 let input = Input::AcquireReply {
                     reply,
