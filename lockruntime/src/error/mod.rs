@@ -51,7 +51,7 @@ pub enum LockError {
         /// A locked function that had begun made this call, see [`LockError::is_inner`].
         inner: bool,
     },
-    /// The call didn't get the lock within its `wait`.
+    /// The call didn't get the lock within its `wait`. With `transaction`, also if `max_hold` ended before the function could begin.
     #[error("lock {key:?} was not free within the wait of {} ms", .waited.as_millis())]
     #[non_exhaustive]
     WaitTimedOut {
