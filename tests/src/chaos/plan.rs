@@ -77,7 +77,7 @@ pub enum Kind {
     DataFlushed,
     /// The server's wall clock is set forward by more than all leases.
     ServerClockForward,
-    /// The server's wall clock is set back. The next fault of the server comes after it has reached the old time again.
+    /// The server's wall clock is set back, but not to before a loss of data. The next fault of the server comes after it has reached the old time again.
     ServerClockBack,
     /// The largest possible minority of the masters is paused.
     MinorityPaused,
