@@ -1,5 +1,6 @@
 //! The server's wall clock is set while locks are held and waited for.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use lockruntime::{FencingToken, LockError, LockManager, LossReason};
@@ -104,4 +105,43 @@ async fn a_clock_that_is_set_back_prolongs_a_lease_until_somebody_releases_it() 
     let other = server.manager();
     let next = other.lock(KEY).try_acquire().await.unwrap();
     assert!(next.fencing_token() > held.token);
+}
+
+/// Within a script, Redis 7.0 expires keys by the time at which the script began, and `TIME` may be earlier.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shared_locks_hold_while_the_servers_clock_is_set_back_during_their_scripts() {
+    let server = RedisServer::with(Settings::default().own_clock());
+    let (lease, steps) = (timing::long_lease(), 1_000_000);
+    server.set_clock_ahead(lease * 2 * steps);
+    let locks = server.manager();
+    let share = || locks.lock(KEY).lease(lease).permits(2).acquire();
+    let is_over = AtomicBool::new(false);
+    let set_back = || {
+        for left in (0..steps)
+            .rev()
+            .take_while(|_| !is_over.load(Ordering::Relaxed))
+        {
+            server.set_clock_ahead(lease * 2 * left);
+            timing::block(Duration::from_micros(100));
+        }
+    };
+    let take_turns = async {
+        for _ in 0..300 {
+            let holders = [share().await?, share().await?];
+            for holder in holders {
+                holder.extend(lease).await?;
+                holder.release().await?;
+            }
+        }
+        Ok::<_, LockError>(())
+    };
+    let outcome = tokio::task::block_in_place(|| {
+        std::thread::scope(|scope| {
+            scope.spawn(set_back);
+            let outcome = tokio::runtime::Handle::current().block_on(take_turns);
+            is_over.store(true, Ordering::Relaxed);
+            outcome
+        })
+    });
+    outcome.unwrap();
 }
