@@ -273,7 +273,6 @@ impl Args {
                 is_new && self.continues_if_lost,
                 "a transaction that loses its lock is rolled back",
             ),
-            ("when", true, "a call without a lock has no fencing token"),
         ] {
             let message = format!(
                 "`{name}` and `transaction` exclude each other: {why}; remove `{name}`, or begin a transaction of your own in the function"

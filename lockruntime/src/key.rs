@@ -57,6 +57,13 @@ impl LockKey {
         key.finish(limit)
     }
 
+    /// A template in place of a key, for the errors of a call that has no key.
+    #[cfg(feature = "transaction")]
+    pub(crate) fn unfilled(template: &str) -> Self {
+        let (key, shown) = (template.into(), None);
+        Self { key, shown }
+    }
+
     /// Whether this is the key `whole`, or what a manager's limit has made of it.
     pub(crate) fn stands_for(&self, whole: &Self) -> bool {
         let hash = || const_hex::encode(Sha256::digest(whole.as_str()));

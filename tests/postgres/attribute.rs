@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use lockruntime::transaction::Connection;
 use lockruntime::{LockError, distributed_lock};
 use tests::timing;
 use tests_postgres::{Fault, Pool, Tx};
@@ -293,4 +294,37 @@ async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
     );
     blocker.rollback().await.unwrap();
     assert_eq!(bank.receipts().await.len(), 1);
+}
+
+#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db, when = !key.is_empty())]
+async fn optional(db: &Pool, key: &str, payment: &str, sql: &str) -> Result<i64, Failure> {
+    let receipt = tx.book(payment).await?;
+    match sql {
+        "decline" => return Err(Failure::Declined),
+        _ => drop(tx.run(sql).await),
+    }
+    Ok(receipt)
+}
+
+on_each_driver! {
+    /// These calls have no manager either.
+    async fn without_a_key_a_function_runs_in_a_plain_transaction(bank: Bank) {
+        let call = async |sql| optional(&bank.db, "", &bank.key, sql).await;
+        let receipts = [call("SELECT").await.unwrap(), call("SELECT").await.unwrap()];
+        assert!(matches!(call("decline").await, Err(Failure::Declined)));
+        assert!(matches!(call("SELECT 1 / 0").await, Err(Failure::Lock(error)) if error.is_rolled_back()));
+        assert!(matches!(call("ROLLBACK").await, Err(Failure::Lock(LockError::CommitUnknown { .. }))));
+        assert_eq!(bank.receipts().await, receipts);
+        let with_key = || bank.locks.scope(optional(&bank.db, &bank.key, &bank.key, "SELECT"));
+        assert_eq!(with_key().await.unwrap(), with_key().await.unwrap());
+        bank.assert_closed().await;
+    }
+
+    async fn without_a_key_a_commit_that_has_no_reply_is_unknown(bank: Bank) {
+        let (_proxy, db) = bank.breaking(Fault::ReplyLost).await;
+        let Err(Failure::Lock(error)) = optional(&db, "", &bank.key, "SELECT").await else {
+            panic!("it has a reply");
+        };
+        assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(), "{error}");
+    }
 }

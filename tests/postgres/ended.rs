@@ -49,7 +49,8 @@ everywhere! {
             "BEGIN; SELECT; COMMIT",
             // the connection is in a transaction that has failed, but not in the library's
             "COMMIT; BEGIN; SELECT 1 / 0",
-            "ROLLBACK AND CHAIN; SAVEPOINT inner_one; SELECT 1 / 0",
+            "COMMIT AND CHAIN; SAVEPOINT inner_one; SELECT 1 / 0",
+            "ROLLBACK AND CHAIN; SAVEPOINT inner_one",
         ];
         for (sql, ends) in helpers.into_iter().flat_map(|sql| [(sql, Ok(0)), (sql, Err(()))]) {
             let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
@@ -89,6 +90,17 @@ on_each_driver! {
             assert_blocked(&bank, way).await;
         }
         assert_eq!(bank.receipts().await.len(), 3);
+    }
+
+    /// The connection dies before the call can write anything more.
+    async fn a_function_that_has_committed_blocks_its_key_even_if_its_connection_dies(bank: Bank) {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await?;
+            tx.run("COMMIT").await?;
+            tx.run("SELECT pg_terminate_backend(pg_backend_pid())").await.map(|()| 0)
+        });
+        assert!(!matches!(call.await, Ok(Ok(_))));
+        assert_blocked(&bank, "it has died").await;
     }
 
     /// sqlx then rolls the whole transaction back, and the credit commits alone. The other drivers stay within the transaction.

@@ -303,14 +303,3 @@ async fn every_key_is_text_and_not_sql() {
         assert_eq!(row.fetch_one(&bank.admin).await.unwrap(), 1, "{key}");
     }
 }
-
-#[tokio::test]
-async fn vacuum_is_not_held_back_before_the_first_statement_of_the_function() {
-    let bank = Bank::new();
-    let guard = bank.guard().await;
-    let holding = "SELECT coalesce(backend_xid, backend_xmin) IS NOT NULL FROM pg_stat_activity JOIN pg_locks USING (pid) \
-        WHERE locktype = 'advisory' AND (classid::bigint << 32 | objid::bigint) = lockruntime.gate(sha256($1))";
-    let holding = sqlx::query_scalar::<_, bool>(holding).bind(bank.record().into_bytes());
-    let holding = guard.transaction_in(&bank.db, async |_| holding.fetch_one(&bank.admin).await);
-    assert!(!holding.await.unwrap().unwrap());
-}

@@ -121,6 +121,11 @@ async fn a_function_may_change_its_role_and_its_settings() {
         ("SET TRANSACTION READ ONLY", "Łukasz''s"),
         ("RESET ALL", "Łukasz''s"),
     ] {
+        // from version 16 on, the transaction stays read-only, so the witness can't write
+        let is_new = "(SELECT) version WHERE current_setting('server_version_num')::int >= 160000";
+        if sql.ends_with("READ ONLY") && bank.count(is_new).await == 1 {
+            continue;
+        }
         let key = format!("{} {}", bank.key, sql.replace('\'', ""));
         for replayed in [false, true] {
             let done = bank
@@ -180,6 +185,18 @@ async fn a_schema_of_its_own_with_the_default_names_is_warned_of_once() {
 }
 
 on_each_driver! {
+    async fn a_function_that_ends_read_only_commits_and_is_replayed(bank: Bank) {
+        for replayed in [false, true] {
+            let done = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+                let receipt = tx.book(&bank.key).await?;
+                tx.run("SET TRANSACTION READ ONLY").await.map(|()| receipt)
+            });
+            let done = done.await.unwrap().unwrap();
+            assert_eq!((vec![done.value], done.replayed), (bank.receipts().await, replayed));
+        }
+        bank.assert_closed().await;
+    }
+
     /// As when a name leads to a replica for a moment.
     async fn a_read_only_connection_does_not_stay_in_the_pool(bank: Bank) {
         let role = bank.role(&["default_transaction_read_only = on"]).await;

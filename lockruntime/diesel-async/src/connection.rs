@@ -1,9 +1,10 @@
 //! Requests and transactions on an `AsyncPgConnection`.
 
 use std::error::Error as _;
+use std::num::NonZeroU32;
 use std::ops::DerefMut;
 
-use diesel::result::{ConnectionError, DatabaseErrorKind, Error};
+use diesel::result::{ConnectionError, Error};
 use diesel::sql_types::{Array, Binary, Nullable, Text};
 use diesel::{QueryableByName, sql_query};
 use diesel_async::pooled_connection::PoolError;
@@ -14,6 +15,8 @@ use diesel_async::{
 use futures_util::future::join;
 use lockruntime::BackendErrorKind as Kind;
 use lockruntime::transaction::{Connection, DriverError, Reply};
+
+use crate::errors::failed;
 
 /// Anything that leads to a connection.
 #[derive(Debug)]
@@ -33,8 +36,7 @@ impl<C: DerefMut<Target = AsyncPgConnection> + Send> Connection for Link<C> {
     fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>> {
         let connection: &mut AsyncPgConnection = &mut self.0;
         Box::pin(async move {
-            let depth = Manager::transaction_manager_status_mut(connection).transaction_depth();
-            if depth.map_err(failed)?.is_some() {
+            if transaction_depth(connection).map_err(failed)?.is_some() {
                 return fetch(connection, before, query).await;
             }
             // Rows take several requests here. A process that pauses between them must not keep its locks.
@@ -65,6 +67,10 @@ impl<C: DerefMut<Target = AsyncPgConnection> + Send> Connection for Link<C> {
             before.and(done.map(drop).map_err(failed))
         })
     }
+
+    fn has_open_transaction(&mut self) -> Option<bool> {
+        Some(!matches!(transaction_depth(&mut self.0), Ok(None)))
+    }
 }
 
 async fn run(mut connection: &AsyncPgConnection, statements: &str) -> Result<(), DriverError> {
@@ -87,10 +93,23 @@ async fn fetch(
         .and_then(|row| row.reply))
 }
 
+fn transaction_depth(connection: &mut AsyncPgConnection) -> Result<Option<NonZeroU32>, Error> {
+    Manager::transaction_manager_status_mut(connection).transaction_depth()
+}
+
+/// Refuses a connection that the pool hands out inside a transaction. It goes back to the pool, so that the test's writes still roll back.
+pub(crate) fn check_outside(connection: &mut AsyncPgConnection) -> Result<(), DriverError> {
+    let message = "its connection is in a test transaction (`begin_test_transaction`), in which nothing can commit; give this test a \
+                   database of its own, or use `within`";
+    match transaction_depth(connection) {
+        Ok(Some(_)) => Err(DriverError::of_client(Kind::Unsupported, message)),
+        Ok(None) | Err(_) => Ok(()),
+    }
+}
+
 pub(crate) async fn begin(
     connection: &mut AsyncPgConnection,
 ) -> Result<Link<&mut AsyncPgConnection>, DriverError> {
-    // `begin_transaction` would make a savepoint in a test transaction, which never commits
     let begun = Manager::begin_transaction_sql(connection, "BEGIN").await;
     begun.map(|()| Link(connection)).map_err(failed)
 }
@@ -107,35 +126,7 @@ pub(crate) async fn end(
         true => Manager::commit_transaction(connection).await,
         false => Manager::rollback_transaction(connection).await,
     };
-    ended.map_err(failed)?;
-    // diesel-async hides the failure of a savepoint's rollback after a serialization failure
-    match Manager::transaction_manager_status_mut(connection).transaction_depth() {
-        Ok(None) => Ok(()),
-        Ok(Some(_)) | Err(_) => Err(DriverError::of_client(
-            Kind::Protocol,
-            "a savepoint is still open",
-        )),
-    }
-}
-
-fn failed(error: Error) -> DriverError {
-    told(&error).with_source(error)
-}
-
-fn told(error: &Error) -> DriverError {
-    if let Error::RollbackErrorOnCommit { commit_error, .. } = error {
-        return told(commit_error);
-    }
-    let Error::DatabaseError(kind, details) = error else {
-        return DriverError::of_client(Kind::Protocol, error.to_string());
-    };
-    match (details.sqlstate(), kind) {
-        (Some(code), _) => DriverError::of_server(code.to_string(), details.message()),
-        (None, DatabaseErrorKind::UnableToSendCommand | DatabaseErrorKind::ClosedConnection) => {
-            DriverError::of_client(Kind::Unreachable, details.message())
-        }
-        (None, _) => DriverError::of_client(Kind::Protocol, details.message()),
-    }
+    ended.map_err(failed)
 }
 
 pub(crate) fn not_connected(error: PoolError) -> DriverError {

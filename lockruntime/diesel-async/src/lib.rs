@@ -10,6 +10,7 @@
 
 #[cfg(any(feature = "bb8", feature = "deadpool"))]
 mod connection;
+mod errors;
 #[cfg(any(feature = "bb8", feature = "deadpool"))]
 mod pools;
 

@@ -1,6 +1,6 @@
 //! The two pools. They differ in how they hand out and close a connection.
 
-/// The module that uses this has the functions `acquire`, `connect` and `close`.
+/// The module that uses this has the functions `acquire`, `is_exhausted`, `connect` and `close`.
 macro_rules! driver {
     ($(#[$doc:meta])* $name:ident, $pooled:ty) => {
         use diesel_async::AsyncPgConnection;
@@ -26,7 +26,14 @@ macro_rules! driver {
             type Tx<'c> = AsyncPgConnection;
 
             fn acquire(pool: &Self::Pool) -> Reply<'_, Self::Pooled> {
-                Box::pin(async { acquire(pool).await.map(Link) })
+                Box::pin(async {
+                    let mut pooled = acquire(pool).await?;
+                    connection::check_outside(&mut pooled).map(|()| Link(pooled))
+                })
+            }
+
+            fn is_exhausted(pool: &Self::Pool) -> Option<bool> {
+                is_exhausted(pool)
             }
 
             fn connect(pool: &Self::Pool) -> Reply<'_, Box<dyn Connection>> {
@@ -80,6 +87,11 @@ pub(crate) mod deadpool {
         })
     }
 
+    fn is_exhausted(pool: &Pool<AsyncPgConnection>) -> Option<bool> {
+        let status = pool.status();
+        Some(status.size >= status.max_size)
+    }
+
     async fn connect(pool: &Pool<AsyncPgConnection>) -> Result<AsyncPgConnection, DriverError> {
         pool.manager().create().await.map_err(not_connected)
     }
@@ -106,6 +118,11 @@ pub(crate) mod bb8 {
             RunError::User(error) => not_connected(error),
             RunError::TimedOut => DriverError::of_client(Kind::Timeout, error.to_string()),
         })
+    }
+
+    /// bb8 always has a time limit of its own.
+    fn is_exhausted(_: &Pool<AsyncPgConnection>) -> Option<bool> {
+        None
     }
 
     async fn connect(pool: &Pool<AsyncPgConnection>) -> Result<AsyncPgConnection, DriverError> {

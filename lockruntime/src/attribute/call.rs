@@ -168,6 +168,19 @@ impl Call {
         self
     }
 
+    /// If the `when` argument is false: the template and the mode, by which errors name the call.
+    #[cfg(feature = "transaction")]
+    pub(super) fn name_without_lock(&self) -> Option<(crate::key::LockKey, Mode)> {
+        let key = self.0.before.first().unwrap_or(&self.0.key);
+        let name = || {
+            (
+                crate::key::LockKey::unfilled(key.template),
+                self.0.options.mode,
+            )
+        };
+        (!self.0.locked).then(name)
+    }
+
     /// Text of the key between placeholders, without the template's escapes: `{{` is one brace here.
     #[must_use]
     pub fn text(mut self, text: &str) -> Self {

@@ -1,10 +1,11 @@
 //! Annotated functions with `transaction`.
 
 use super::Call;
+use crate::call::nesting;
 use crate::call::once::replay;
 use crate::error::LockError;
 use crate::manager::transaction_request::Locked;
-use crate::transaction::{Database, Driver, Plan};
+use crate::transaction::{Database, Driver, Plan, run_plain};
 
 /// Runs an annotated function with `transaction`. Returns the stored value if there is one.
 pub async fn transact<D: Driver, R>(
@@ -18,6 +19,10 @@ pub async fn transact<D: Driver, R>(
         Plan::Once(_, format) => Some(*format),
         Plan::Plain(_) => None,
     };
+    if let Some(name) = call.name_without_lock() {
+        let outcome = Box::pin(run_plain(&database, name, plan, function)).await;
+        return outcome.map_err(nesting::failed);
+    }
     let manager = call.take_manager()?;
     let locked = Locked {
         specs: call.specs(&manager)?,

@@ -42,7 +42,7 @@ enum Stage {
     Entering(Entering),
     Running(Entered),
     Releasing(BoxedFuture),
-    /// The function was stopped. A transaction inside it may change the error.
+    /// The function was stopped. Work that it has left behind may change the error.
     Stopped(Pin<Box<dyn Future<Output = LockError> + Send>>),
     Over,
 }
@@ -98,15 +98,19 @@ impl LockedCall {
         // invariant 1 of `acquisition`: check the deadline, because after a pause somebody else may have the lock
         let now = clock::now();
         for key in chain.keys() {
-            if let Some(reason) = key.stops(now) {
+            if let Some(reason) = key.stops(now)
+                && chain.may_stop()
+            {
                 return Polled::Stopped(key.clone(), reason);
             }
         }
         if let Poll::Ready(()) = span.run(|| chain.poll(context, function)) {
             return Polled::Ended;
         }
-        let chain = Arc::clone(chain);
-        self.wake_at_end(&chain, context);
+        if chain.may_stop() {
+            let chain = Arc::clone(chain);
+            self.wake_at_end(&chain, context);
+        }
         Polled::Pending
     }
 

@@ -10,7 +10,7 @@ use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::Mode;
 use crate::stored::OnceCall;
-use crate::transaction::{self, AsDatabase, Database, Driver, Plan, Shield};
+use crate::transaction::{self, AsDatabase, Database, Driver, Plan, Progress};
 
 impl LockRequest<'_> {
     /// Waits for the lock, runs `function` in a transaction that the lock fences, and releases the lock. `Ok` commits. See the
@@ -185,24 +185,27 @@ impl<D: Driver> Locked<D> {
         };
         // before the call waits for its lock, because an outer transaction would stay open meanwhile
         first.map_or(Ok(()), transaction::check)?;
-        let (shield, database) = (Shield::default(), self.database);
-        let transaction = shield.keep(Box::pin(async {
+        let (progress, database) = (Progress::default(), self.database);
+        let transaction = Box::pin(async {
             let lock = nesting::current().expect("it is first polled under its lock");
-            plan.run(&lock, &database, &shield, function).await
-        }));
-        let lent = Box::pin(transaction.lend());
-        // the call or its transaction may be the first to see that the lock has ended
-        let outcome = match run::run_under(
-            self.manager.watchdog().clone(),
-            self.specs,
-            lent,
-            self.in_background,
-        )
-        .await
-        {
-            Ok(output) => output,
-            Err(error) => transaction.after(error).await,
-        };
-        outcome.map_err(|error| nesting::failed(shield.of_call(error)))
+            plan.run(&lock, &database, &progress, true, function).await
+        });
+        let watchdog = self.manager.watchdog().clone();
+        let outcome = run::run_under(watchdog, self.specs, transaction, self.in_background).await;
+        outcome.flatten().map_err(|error| {
+            nesting::failed(match error {
+                // `max_hold` went into waiting for a gate or a connection, so nothing is half done
+                LockError::HoldCapReached { key, mode, cap } if !progress.has_function_begun() => {
+                    LockError::WaitTimedOut {
+                        key,
+                        mode,
+                        waited: cap,
+                        rank: None,
+                        inner: false,
+                    }
+                }
+                error => error,
+            })
+        })
     }
 }

@@ -14,6 +14,8 @@
 //! Everything is in the schema `lockruntime`. A migration only adds, or gives a function a body that older versions work with. So an older
 //! version of your service runs on a newer schema. If you apply a migration a second time, also repeat those after it.
 
+#[cfg(feature = "transaction")]
+pub(crate) mod row;
 pub(crate) mod script;
 pub(crate) mod sqlstate;
 

@@ -1,27 +1,27 @@
-//! Winds up a connection whose call was dropped or has given up (invariants 8 and 9).
+//! Ends a connection that can't return to the pool, because its call was dropped or something has failed (invariants 8 and 9).
 //!
-//! A server doesn't notice that a connection was closed while a statement waits for a lock. So a task keeps the connection's place in the
-//! pool until the server has replied:
+//! Closing the connection isn't enough: a server doesn't notice that while a statement waits for a lock. So a task keeps the connection's
+//! place in the pool until the server has replied:
 //!
-//! 1. It asks the connection whether the function's transaction was still open. The question waits behind a statement that still runs.
-//! 2. Until there is a reply, it looks for the transaction's [`Tag`] from one extra connection, and cancels that statement. It never
-//!    cancels after `COMMIT` was sent, because the commit may only wait for a replica.
-//! 3. If either connection shows that the function has ended its transaction, the task stores a result that can't be replayed.
-//! 4. It closes the connection. So it does if neither connection has shown a sign of life for [`SILENCE`].
+//! 1. The task asks the connection whether the function has ended its transaction. The question waits behind a statement that still runs.
+//! 2. Until there is a reply, the task looks at the transaction from one extra connection, and cancels that statement. It never cancels
+//!    after `COMMIT` was sent, because the commit may only be waiting for a replica.
+//! 3. If either connection shows that the function has ended its transaction, the task writes the claim again.
+//! 4. The task closes the connection. It also does that if neither connection has shown a sign of life for [`SILENCE`].
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 
 use super::driver::{Connection, Driver, DriverError};
-use super::statements::{self, Backend, Record, Sight, Tag};
+use super::outcome::{Progress, TxOutcome};
+use super::sql::{self, Activity, CommitRows, Tag, TxId};
 use crate::backoff::Backoff;
-use crate::call::nesting::{self, Fate, FateWatch};
 use crate::clock;
 use crate::mutex::lock;
 
@@ -32,128 +32,88 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_s
 /// How long one such look may take.
 const LONGEST_LOOK: Duration = Duration::from_secs(5);
 
-/// For each server, the right to have the extra connection.
+/// One mutex for each server, so that the cleanup opens at most one extra connection to it.
 static EXTRA: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
 
-/// What a call leaves on its connection.
-pub(super) struct Left {
+/// What a call knows of the transaction on its connection. The cleanup takes this over with the connection.
+pub(super) struct TxInfo {
+    pub(super) progress: Progress,
     pub(super) tag: Tag,
-    /// The server's identity, once the call knows it.
+    /// A name for the server, once the call knows one.
     pub(super) server: String,
-    stage: Stage,
+    /// Set when the function begins.
+    pub(super) id: Option<TxId>,
+    /// With `once`, the rows for step 3.
+    pub(super) claim: Option<CommitRows>,
+    /// All requests have the replies that were expected, and the transaction is over. Only then may the connection return to the pool.
+    pub(super) is_fit: bool,
+    /// A `ROLLBACK` that isn't the function's is on its way, so a later transaction on this connection proves nothing against the function.
+    has_own_rollback: AtomicBool,
+    is_claim_written: AtomicBool,
 }
 
-enum Stage {
-    /// Only statements of the library have run.
-    Entering,
-    Running(Running),
-    Committing,
-}
-
-struct Running {
-    backend: Option<Backend>,
-    fate: watch::Sender<Fate>,
-    /// With `once`, the result for step 3.
-    blocker: Option<Record>,
-}
-
-impl Running {
-    /// The first answer stands, because the cleanup's own requests may end the transaction.
-    fn decide(&self, found: Fate) -> Fate {
-        self.fate.send_modify(|fate| {
-            if *fate == Fate::Unknown {
-                *fate = found;
-            }
-        });
-        *self.fate.borrow()
-    }
-
-    /// Step 3, if this answer calls for it.
-    async fn conclude(&self, found: Fate, connection: &mut dyn Connection) {
-        if let (Fate::Ended, Some(blocker)) = (self.decide(found), &self.blocker) {
-            // This fails if a later holder has committed, and then its result counts.
-            drop(blocker.commit_alone(connection).await);
-        }
-    }
-}
-
-impl Left {
-    pub(super) fn new() -> Self {
+impl TxInfo {
+    pub(super) fn new(progress: Progress) -> Self {
         Self {
+            progress,
             tag: Tag::new(),
             server: String::new(),
-            stage: Stage::Entering,
+            id: None,
+            claim: None,
+            is_fit: false,
+            has_own_rollback: AtomicBool::new(false),
+            is_claim_written: AtomicBool::new(false),
         }
     }
 
-    /// The function begins. If it ends its transaction, `blocker` is stored.
-    pub(super) fn runs(&mut self, backend: Option<Backend>, blocker: Option<Record>) -> FateWatch {
-        let fate = watch::Sender::new(Fate::Unknown);
-        let watch = FateWatch::of(&fate);
-        self.stage = Stage::Running(Running {
-            backend,
-            fate,
-            blocker,
-        });
-        watch
-    }
-
-    /// The server has said that the function has ended its transaction.
-    pub(super) fn has_ended(&self) {
-        if let Stage::Running(running) = &self.stage {
-            running.decide(Fate::Ended);
+    /// Step 3.
+    async fn write_claim_if_ended(&self, connection: &mut dyn Connection) {
+        let is_due = self.progress.outcome() == TxOutcome::EndedByFunction
+            && !self.is_claim_written.load(Ordering::SeqCst);
+        // This fails if a later holder has committed, and then that holder's result counts.
+        if let (true, Some(claim)) = (is_due, &self.claim)
+            && claim.commit_alone(connection).await.is_ok()
+        {
+            self.is_claim_written.store(true, Ordering::SeqCst);
         }
-    }
-
-    /// The function's writes are rolled back.
-    pub(super) fn is_undone(&mut self) {
-        self.stage = Stage::Entering;
-    }
-
-    /// The next request commits.
-    pub(super) fn commits(&mut self) {
-        self.stage = Stage::Committing;
     }
 }
 
 /// Closes the connection when it is dropped, also with a runtime that shuts down.
-struct Closing<D: Driver>(Option<D::Pooled>);
+struct CloseOnDrop<D: Driver>(Option<D::Pooled>, Progress);
 
-impl<D: Driver> Drop for Closing<D> {
+impl<D: Driver> Drop for CloseOnDrop<D> {
     fn drop(&mut self) {
         self.0.take().into_iter().for_each(D::close);
+        self.1.cleanup_ends();
     }
 }
 
 /// Starts the task.
-pub(super) fn start<D: Driver>(runtime: &Handle, pool: D::Pool, pooled: D::Pooled, left: Left) {
-    if let Stage::Running(running) = &left.stage {
-        nesting::leave_undecided(&FateWatch::of(&running.fate));
-    }
-    let mut closing = Closing::<D>(Some(pooled));
+pub(super) fn start<D: Driver>(runtime: &Handle, pool: D::Pool, pooled: D::Pooled, info: TxInfo) {
+    // read now, because the call may go on to settle its commit, or to try again on another connection
+    let may_cancel = !info.progress.is_commit_sent();
+    info.progress.cleanup_begins();
+    let mut closing = CloseOnDrop::<D>(Some(pooled), info.progress.clone());
     drop(runtime.spawn(async move {
         let Some(connection) = &mut closing.0 else {
             return;
         };
-        // That ROLLBACK would look like one of the function. Until it is sent, the tag shows that the transaction is still open.
-        if let (Stage::Running(running), true) = (&left.stage, connection.has_unsent_rollback())
-            && let Some(Sight::Busy | Sight::Idle) = look::<D>(&pool, &left).await
-        {
-            running.decide(Fate::RolledBack);
-        }
-        let (winds_up, watches) = (
-            wind_up(connection, &left.stage),
-            watch_over::<D>(&pool, &left),
-        );
-        let was_silent = matches!(
-            select(pin!(winds_up), pin!(watches)).await,
-            Either::Right(_)
-        );
+        let replies = async {
+            if info.id.is_some() && may_cancel {
+                end_function(connection, &info).await;
+            } else {
+                // any reply shows that the earlier statements are over
+                drop(connection.run(sql::PING).await);
+            }
+        };
+        let looks = look_until_silent::<D>(&pool, &info, may_cancel);
+        let was_silent = matches!(select(pin!(replies), pin!(looks)).await, Either::Right(_));
         drop(closing);
-        if was_silent && !matches!(left.stage, Stage::Committing) {
-            // A pooler may have had no server for the extra connection until now.
+        if was_silent && may_cancel {
+            // A pooler may have had no server for the extra connection until now, so the statement may still run.
             let tries = async {
-                while look::<D>(&pool, &left).await.is_none() {
+                while look::<D>(&pool, &info, may_cancel).await.is_none() {
                     clock::sleep(Duration::from_secs(1)).await;
                 }
             };
@@ -162,71 +122,91 @@ pub(super) fn start<D: Driver>(runtime: &Handle, pool: D::Pool, pooled: D::Poole
     }));
 }
 
-/// Steps 1 and 3.
-async fn wind_up(connection: &mut dyn Connection, stage: &Stage) {
-    match stage {
-        Stage::Running(running) => running.conclude(ask(connection).await, connection).await,
-        // any reply shows that the earlier statements are over
-        Stage::Entering | Stage::Committing => drop(connection.run(statements::PING).await),
+/// Steps 1 and 3 on the function's own connection.
+async fn end_function(connection: &mut dyn Connection, info: &TxInfo) {
+    ask(connection, info).await;
+    if info.progress.outcome() != TxOutcome::Unconfirmed {
+        // Closing would roll back too, but the next holder could be faster and find the gate taken.
+        drop(connection.run(sql::ROLLBACK).await);
+        info.write_claim_if_ended(connection).await;
     }
 }
 
-/// Undoes the function's writes, if its transaction is still open.
-pub(super) async fn ask(connection: &mut dyn Connection) -> Fate {
-    let mut was_missing = false;
-    // An error may be that of an earlier request, or of the cancellation. So it takes the same answer twice.
+/// Step 1: asks whether the function has ended its transaction, and records the answer. Returns whether all replies were the expected ones.
+pub(super) async fn ask(connection: &mut dyn Connection, info: &TxInfo) -> bool {
+    let Some(id) = info.id else { return false };
+    // sqlx may have queued a `ROLLBACK` of its own. Once that is sent, the transaction is over, and the function isn't to blame.
+    if connection.has_unsent_rollback() {
+        info.has_own_rollback.store(true, Ordering::SeqCst);
+    }
+    let mut is_as_expected = !info.has_own_rollback.load(Ordering::SeqCst);
+    // An empty request can't fail by itself. So an error here belongs to something that the function has left unfinished, such as a `COPY`
+    // or the unlock of a guard. The pool would close the connection for that error, but it no longer gets to see it.
+    match connection.run(sql::PING).await {
+        Ok(()) => {}
+        Err(error) if error.code().is_empty() => return false,
+        Err(_) => is_as_expected = false,
+    }
+    // A question may get the reply of an earlier request, or be hit by the cancellation. It is then asked again.
     for _ in 0..8 {
-        match connection.run(statements::UNDO).await {
-            Ok(()) => return Fate::RolledBack,
+        let has_own_rollback = info.has_own_rollback.load(Ordering::SeqCst);
+        let answer = match has_own_rollback {
+            false => sql::ask_open_transaction(connection, id).await,
+            true => sql::ask_after_rollback(connection, id).await,
+        };
+        match answer {
+            Ok(Some(outcome)) => {
+                info.progress.confirm(outcome);
+                return is_as_expected;
+            }
             Err(error) if error.code().is_empty() => break,
-            Err(error) if was_missing && statements::lacks_savepoint(&error) => break,
-            Err(error) => was_missing = statements::lacks_savepoint(&error),
+            // A statement of the function has failed, and the server answers nothing until the transaction is rolled back.
+            Err(error) if error.code() == sql::ABORTED && !has_own_rollback => {
+                info.has_own_rollback.store(true, Ordering::SeqCst);
+            }
+            Ok(None) | Err(_) => is_as_expected = false,
         }
     }
-    if was_missing {
-        Fate::Ended
-    } else {
-        Fate::Unknown
-    }
+    false
 }
 
 /// Step 2. Returns when the connection counts as silent.
-async fn watch_over<D: Driver>(pool: &D::Pool, left: &Left) {
+async fn look_until_silent<D: Driver>(pool: &D::Pool, info: &TxInfo, may_cancel: bool) {
     let (mut pauses, mut last_seen) = (PAUSES, clock::now());
     loop {
         let rest = SILENCE.saturating_sub(clock::now().since(last_seen));
         let next = async {
             clock::sleep(pauses.advance()).await;
-            look::<D>(pool, left).await
+            look::<D>(pool, info, may_cancel).await
         };
         match clock::within(rest, next).await {
             None => return,
-            Some(Some(Sight::Busy | Sight::Ended { waits: true })) => last_seen = clock::now(),
-            // nothing runs, and there is nothing to find out; the call may need the place to settle
-            Some(Some(_)) if matches!(left.stage, Stage::Committing) => return,
+            Some(Some(Activity::Busy | Activity::MovedOn { waits: true })) => {
+                last_seen = clock::now();
+            }
+            // The `COMMIT` doesn't run any more, and the call may need this place in the pool to settle it.
+            Some(Some(_)) if !may_cancel => return,
             Some(_) => {}
         }
     }
 }
 
-/// What the extra connection sees. Unless the connection commits, this cancels its statement. `None` if there is no answer.
-async fn look<D: Driver>(pool: &D::Pool, left: &Left) -> Option<Sight> {
-    let extra = extra_of(&left.server);
+/// What the extra connection sees of the transaction. `None` if it gets no answer.
+async fn look<D: Driver>(pool: &D::Pool, info: &TxInfo, may_cancel: bool) -> Option<Activity> {
+    let extra = extra_of(&info.server);
     let _turn = extra.lock().await;
-    let (cancels, running) = match &left.stage {
-        Stage::Entering => (true, None),
-        Stage::Running(running) => (true, Some(running)),
-        Stage::Committing => (false, None),
-    };
     let asks = async {
         let mut connection = D::connect(pool).await?;
-        let backend = running.and_then(|running| running.backend);
-        let sight = left.tag.look(&mut *connection, cancels, backend).await?;
-        // the function's own connection may still wait for a statement that it has begun afterwards
-        if let (Sight::Ended { .. }, Some(running)) = (sight, running) {
-            running.conclude(Fate::Ended, &mut *connection).await;
+        let id = info.id.filter(|_| may_cancel);
+        let activity = sql::look(&mut *connection, info.tag, id, may_cancel).await?;
+        // Step 1 can't answer while the function's connection waits for a statement that it has begun after its own `COMMIT`.
+        if let Activity::MovedOn { .. } = activity {
+            if !info.has_own_rollback.load(Ordering::SeqCst) {
+                info.progress.confirm(TxOutcome::EndedByFunction);
+            }
+            info.write_claim_if_ended(&mut *connection).await;
         }
-        Ok::<_, DriverError>(sight)
+        Ok::<_, DriverError>(activity)
     };
     clock::within(LONGEST_LOOK, asks).await?.ok()
 }

@@ -3,7 +3,8 @@
 use std::error::Error;
 use std::pin::Pin;
 
-use crate::error::BackendErrorKind;
+use crate::error::{BackendError, BackendErrorKind};
+use crate::schema::sqlstate::ServerError;
 
 /// The reply to a request of a [`Driver`].
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, DriverError>> + Send + 'a>>;
@@ -40,6 +41,13 @@ pub trait Driver: Sized + 'static {
     /// Waits for a connection of the pool.
     fn acquire(pool: &Self::Pool) -> Reply<'_, Self::Pooled>;
 
+    /// Whether all places of the pool are in use. Implement this if [`acquire`](Self::acquire) can wait for a silent server without a limit.
+    /// The library then drops such a wait after a while, and asks this to tell a silent server from a busy pool. With the default, `None`,
+    /// it relies on the pool's own limits.
+    fn is_exhausted(_pool: &Self::Pool) -> Option<bool> {
+        None
+    }
+
     /// Opens a connection that needs no place in the pool. Dropping it closes it.
     fn connect(pool: &Self::Pool) -> Reply<'_, Box<dyn Connection>>;
 
@@ -52,7 +60,8 @@ pub trait Driver: Sized + 'static {
     /// What the function gets.
     fn tx<'a, 'c>(open: &'a mut Self::Open<'c>) -> &'a mut Self::Tx<'c>;
 
-    /// Sends `COMMIT`. If the function has left a savepoint open, the client library may release that instead: this fails, as it must.
+    /// Sends `COMMIT`. If the function has left a savepoint open, the client library may release that instead. The library notices
+    /// that by [`Connection::has_open_transaction`].
     fn commit<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()>;
 
     /// Sends `ROLLBACK`. After a success, the connection must be fit for the pool.
@@ -73,7 +82,7 @@ pub trait Driver: Sized + 'static {
 
 /// A connection of a [`Driver`], whose contract applies. All SQL is ASCII, and has no value of a user.
 pub trait Connection: Send {
-    /// Runs statements as one simple query.
+    /// Runs statements as one simple query. The text may be empty.
     fn run<'a>(&'a mut self, statements: &'a str) -> Reply<'a, ()>;
 
     /// Runs the statements `before`, and then `query`, which returns at most one row with one column of text, named `reply`. `None`
@@ -97,19 +106,25 @@ pub trait Connection: Send {
     fn has_unsent_rollback(&self) -> bool {
         false
     }
+
+    /// Whether the client library is still in a transaction after [`Driver::commit`] or [`Driver::roll_back`], because it has only ended a
+    /// savepoint that the function has leaked. With the default, `None`, the library asks the server, which costs a round trip.
+    fn has_open_transaction(&mut self) -> Option<bool> {
+        None
+    }
 }
 
-/// Why a request of a [`Driver`] has failed.
+/// Why a request of a [`Driver`] or of a [`TransactionClient`](crate::within::TransactionClient) has failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct DriverError {
-    pub(super) cause: Cause,
-    pub(super) message: String,
-    pub(super) source: Option<Box<dyn Error + Send + Sync>>,
+    cause: Cause,
+    message: String,
+    source: Option<Box<dyn Error + Send + Sync>>,
 }
 
 #[derive(Debug)]
-pub(super) enum Cause {
+enum Cause {
     /// With this SQLSTATE.
     Server(String),
     Client(BackendErrorKind),
@@ -145,10 +160,29 @@ impl DriverError {
     }
 
     /// The SQLSTATE. Empty if the error isn't from the server.
-    pub(super) fn code(&self) -> &str {
+    pub(crate) fn code(&self) -> &str {
         match &self.cause {
             Cause::Server(code) => code,
             Cause::Client(_) => "",
+        }
+    }
+
+    /// The error for the user. `context` says what has failed. `judge` gives an error of the server its kind, and advice, which may be empty.
+    pub(crate) fn explained(
+        self,
+        context: &str,
+        judge: impl FnOnce(&ServerError<'_>) -> (BackendErrorKind, String),
+    ) -> BackendError {
+        let message = &self.message;
+        let (kind, advice) = match &self.cause {
+            Cause::Client(kind) => (*kind, String::new()),
+            Cause::Server(code) => judge(&ServerError { code, message }),
+        };
+        let separator = if advice.is_empty() { "" } else { "; " };
+        let error = BackendError::new(kind, format!("{context}: {message}{separator}{advice}"));
+        match self.source {
+            Some(source) => error.with_source(source),
+            None => error,
         }
     }
 }

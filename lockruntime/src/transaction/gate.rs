@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use super::Database;
-use super::connection::{in_time, reply_limit};
+use futures_util::FutureExt;
+
 use super::driver::Driver;
-use super::failure::{self, Step};
-use super::requests;
-use super::statements::RowId;
+use super::errors::{Step, StepError};
+use super::limits::{in_time, reply_limit};
+use super::{Database, request, sql};
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, SHORTEST_LEASE};
+use crate::schema::row::RowId;
 use crate::telemetry::Event;
 
 /// The first pause between two tries. Usually the last holder's rollback is just on its way.
@@ -86,14 +87,11 @@ impl<'a, D: Driver> GateWait<'a, D> {
         else {
             return;
         };
-        let asks = requests::blocked_for::<D>(
-            &self.database.pool,
-            RowId::of(&key.acquisition.spec.record),
-        );
+        let blocked_for = sql::blocked_for(RowId::of(&key.acquisition.spec.record));
+        let asks = request::send::<D, u64>(&self.database.pool, blocked_for);
         // without an answer, only the call's own time counts
-        let all = in_time(reply_limit(self.lock), asks)
-            .await
-            .unwrap_or_default();
+        let millis = in_time(reply_limit(self.lock), asks).await.ok().flatten();
+        let all = Duration::from_millis(millis.unwrap_or_default());
         blocked.earlier = Some(all.saturating_sub(waited(blocked)));
     }
 
@@ -117,14 +115,14 @@ impl<'a, D: Driver> GateWait<'a, D> {
         if acquisition.spec.watchdog {
             self.lock.extend(SHORTEST_LEASE).await?;
         }
-        super::shield::check(self.lock)?;
-        let evicts = requests::evict::<D>(pool, RowId::of(&acquisition.spec.record), only_idle);
+        check_held(self.lock)?;
+        let evict = sql::evict(RowId::of(&acquisition.spec.record), only_idle);
+        let evicts = request::send::<D, i32>(pool, evict);
         let evicted = match in_time(reply_limit(self.lock), evicts).await {
             Ok(evicted) => evicted,
             Err(error) => {
-                return Err(acquisition
-                    .spec
-                    .failed(failure::of::<D>(pool, Step::Evict, error).await));
+                let error = request::explain::<D>(pool, StepError::new(Step::Evict, error)).await;
+                return Err(acquisition.spec.failed(error));
             }
         };
         if let Some(process) = evicted {
@@ -133,6 +131,12 @@ impl<'a, D: Driver> GateWait<'a, D> {
         }
         Ok(())
     }
+}
+
+/// The error of a lock that has ended.
+pub(super) fn check_held(lock: &HeldLock) -> Result<(), LockError> {
+    let ended = |key: &KeyHold| Some(key.ended(key.lost().now_or_never()?));
+    lock.keys().find_map(ended).map_or(Ok(()), Err)
 }
 
 /// Without evictions, the gate counts as part of the lock.

@@ -1,10 +1,12 @@
 //! Applies the migrations.
 
 use super::AsDatabase;
-use super::connection::Borrowed;
+use super::borrowed::BorrowedConnection;
 use super::driver::{Connection, Driver, DriverError};
-use super::failure::{self, Step};
-use super::statements::unexpected;
+use super::errors::{Step, StepError};
+use super::limits::LONGEST_REPLY;
+use super::outcome::Progress;
+use super::sql::unexpected;
 use crate::error::BackendError;
 use crate::schema::script;
 
@@ -29,8 +31,9 @@ use crate::schema::script;
 /// If the database can't be reached, or the role may not create the schema `lockruntime` and its tables.
 pub async fn migrate<D: Driver>(pool: &impl AsDatabase<D>) -> Result<usize, BackendError> {
     let pool = pool.database().pool;
-    let failed = |step, error| failure::new::<D>(&pool, step, error);
-    let borrowed = Borrowed::<D>::from(&pool).await;
+    let failed = |step, error| StepError::new(step, error).explained(D::address(&pool), None);
+    let borrowed =
+        BorrowedConnection::<D>::acquire(&pool, &Progress::default(), LONGEST_REPLY).await;
     let borrowed = borrowed.map_err(|error| failed(Step::Connect, error))?;
     apply(borrowed)
         .await
@@ -40,18 +43,17 @@ pub async fn migrate<D: Driver>(pool: &impl AsDatabase<D>) -> Result<usize, Back
 /// The last migration that `transaction` needs.
 const NEEDED: u16 = 1;
 
-async fn apply<D: Driver>(mut borrowed: Borrowed<D>) -> Result<usize, DriverError> {
+async fn apply<D: Driver>(mut borrowed: BorrowedConnection<D>) -> Result<usize, DriverError> {
     let mut tx = borrowed.begin().await?;
     let before = format!(
         "{}; {}; {}",
         script::ISOLATION,
-        tx.left.tag.take(),
+        tx.info.tag.take(),
         script::script(Some(NEEDED))
     );
-    let count = Connection::fetch(tx.open(), &before, script::COUNT).await?;
-    tx.left.commits();
-    D::commit(tx.into_open()).await?;
-    borrowed.give_back_if(true);
+    let count = Connection::fetch(tx.connection(), &before, script::COUNT).await?;
+    tx.commit().await.map_err(|failed| failed.error)?;
+    borrowed.give_back();
     count
         .and_then(|count| count.parse().ok())
         .ok_or_else(unexpected)

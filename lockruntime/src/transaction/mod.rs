@@ -1,74 +1,73 @@
 //! Transactions in PostgreSQL that a lock fences: the function's writes, its fencing token and its result are one commit. The
-//! [guide](crate::guide::transaction) shows how to use them.
+//! [guide](crate::guide::transaction) shows how to use them. If your code opens the transaction itself, see [`within`](crate::within).
 //!
 //! # Algorithm
 //!
-//! A call first gets its lock, and only then a connection. Each key has a row in `lockruntime.commits`, and a *gate*: an advisory lock that
-//! ends with the transaction. The SQL is in [`schema`](crate::schema).
+//! Each key has a row in `lockruntime.commits`, and a *gate*: an advisory lock that ends with the transaction. A call first gets its lock
+//! from the manager, and only then a connection from the pool. `fenced.rs` has these steps in their order:
 //!
-//! ```text
-//!    +-- blocked: roll back, pause, evict --+
-//!    v                                      |
-//! Entering ---------------------------------+
-//!    |  |  run             Ok, finish               no reply
-//!    |  +------> Running --------------> Committing ---------> Settling --> committed, rolled back, or unknown
-//!    |              |                        |
-//!    |              |                        +--> committed, or refused
-//!    |              +--> rolled back: Err, a panic, a drop, a lost lock
-//!    +--> done: a result is stored; or fenced: a greater token has committed
-//! ```
+//! 1. **Enter.** The call takes the gates without waiting, and reads the rows. It ends here if a result is stored, or if a greater token has
+//!    committed. If another transaction has a gate, the call rolls back and tries again. After a third of the lease it *evicts* that
+//!    transaction: it ends its connection (`gate.rs`).
+//! 2. **Claim.** The same request writes the call's tokens into the rows, with a random id of the attempt. With `once`, it also writes a
+//!    *claim*: a result without a value. So whatever commits from now on, commits with the token and blocks a second run.
+//! 3. **Run** the function, at the top level of the transaction.
+//! 4. **End** the transaction (`borrowed.rs`). After `Ok`, the call replaces the claim by the result, and sends `COMMIT`. After `Err`, it
+//!    sends `ROLLBACK`. Before either, it checks by the transaction's id that the function hasn't ended the transaction itself.
+//! 5. **Settle**, if `COMMIT` has no reply: the call looks for the attempt's id from another connection (`settle.rs`).
 //!
-//! `enter` takes the gates without waiting, and reads the rows. If another transaction has blocked a gate for a third of the lease, the call
-//! renews its own lock and *evicts* that transaction: it ends its connection. `finish` writes the tokens, the result, and a random id of
-//! the attempt. If `COMMIT` has no reply, `settle` looks for that id from another connection.
-//!
-//! The algorithm names no client library. It sends its requests through a [`Driver`].
+//! `TxOutcome` in `outcome.rs` records what is known after each step. All SQL is in `sql.rs`, and goes through a [`Driver`].
 //!
 //! # Invariants
 //!
 //! 1. **One transaction per key.** The gate ensures this, whatever the lock does. Only the order of commits depends on tokens.
-//! 2. **Writes and result are one commit.** `enter` reads the result after it has the gate. A failover keeps both or loses both.
+//! 2. **Writes and result are one commit.** The call reads the result after it has the gate. A failover keeps both or loses both.
 //! 3. **Committed tokens never go down.** If the clock of the lock's server goes back, new holders are fenced until it has caught up.
 //! 4. **An eviction is always safe.** It only decides sooner whether a transaction commits.
 //! 5. **A lost lock doesn't stop a `COMMIT` that has begun.** The gate still excludes the next holder, and the caller learns the outcome.
-//! 6. **Transactions of one holder take turns**, until they are settled. So they don't evict each other, and an id that `settle` looks for
+//! 6. **Transactions of one holder take turns**, until they are settled. So they don't evict each other, and an id that step 5 looks for
 //!    is only overwritten by a greater token.
-//! 7. **Only the function's transaction and the one of `migrate` stay open between two requests.** Settling, evicting and sweeping are one
-//!    request each, so a process that pauses there blocks nobody. A driver that needs several gives the transaction a time limit.
-//! 8. **Only the server says "rolled back".** The function runs inside a savepoint. If that is gone, the function has ended its
-//!    transaction, and writes may have committed without a result. With `once`, the key then gets a result that can't be replayed.
-//! 9. **A connection keeps its place in the pool while the server works for it.** So the pool's limit holds, however calls end.
+//! 7. **A process that pauses outside of the function's transaction blocks nobody.** Settling, evicting and sweeping are one request
+//!    each. Work that needs several requests gives its transaction a time limit. Only `migrate` has none.
+//! 8. **A function that ends its own transaction doesn't run again.** Its `COMMIT` commits the claim. Its `ROLLBACK` removes the claim, and
+//!    its later writes commit one by one, so the cleanup writes the claim again.
+//! 9. **A connection only returns to the pool if nothing unexpected has happened on it.** Any other connection keeps its place in the pool
+//!    while the server works for it, and is then closed. So the pool's limit holds, however calls end.
 //! 10. **A confirmed commit is durable**, whatever `synchronous_commit` says. This needs migration 3.
 //!
 //! # Dropping
 //!
-//! A call can be dropped at any point. A task then cancels its statement, keeps invariants 8 and 9, and closes its connection. If the call
-//! is dropped after it has sent `COMMIT`, the transaction may commit, with its result.
+//! A call can be dropped at any point. Its connection then goes to a task (`cleanup.rs`), which cancels the running statement and keeps
+//! invariants 8 and 9. If the call is dropped after it has sent `COMMIT`, the transaction may commit, with its result.
 
-mod attempt;
-mod call;
+mod borrowed;
 mod cleanup;
-mod connection;
 mod database;
 mod driver;
 pub mod drivers;
-mod failure;
+mod errors;
+mod fenced;
 mod gate;
-mod guard;
+mod limits;
+mod lock_methods;
 mod migrate;
-mod requests;
+mod outcome;
+mod plain;
+mod plan;
+mod request;
 mod results;
 mod settle;
-mod shield;
-mod statements;
+mod sql;
+mod sweep;
 mod turns;
-mod upkeep;
+mod warnings;
 
-pub(crate) use attempt::check;
-#[doc(hidden)]
-pub use call::Plan;
-pub use call::TransactionOutput;
 pub use database::{AsDatabase, Database};
 pub use driver::{Connection, Driver, DriverError, Reply};
+pub(crate) use fenced::check;
 pub use migrate::migrate;
-pub(crate) use shield::Shield;
+pub(crate) use outcome::Progress;
+pub(crate) use plain::run_plain;
+#[doc(hidden)]
+pub use plan::Plan;
+pub use plan::TransactionOutput;

@@ -1,14 +1,14 @@
-//! Stored results, for operators.
+//! Reads and forgets stored results, outside of any call's transaction.
 
 use std::time::Duration;
 
-use super::Database;
-use super::connection::in_time;
-use super::driver::Driver;
-use super::failure::{self, Step};
-use super::requests;
-use super::statements::RowId;
+use super::driver::{Driver, DriverError};
+use super::errors::{Step, StepError};
+use super::limits::in_time;
+use super::{Database, request, sql};
 use crate::error::BackendError;
+use crate::schema::row::RowId;
+use crate::stored::StoredResult;
 
 /// How long an operator waits. An open transaction can have locked the row.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,10 +20,21 @@ impl<D: Driver> Database<D> {
         record: &str,
         forget: bool,
     ) -> Result<Option<Duration>, BackendError> {
-        let result = requests::result::<D>(&self.pool, RowId::of(record), forget);
-        match in_time(TIMEOUT, result).await {
+        match in_time(TIMEOUT, self.stored_result(record, forget)).await {
             Ok(result) => Ok(result.map(|result| result.keep)),
-            Err(error) => Err(failure::of::<D>(&self.pool, Step::Result, error).await),
+            Err(error) => {
+                Err(request::explain::<D>(&self.pool, StepError::new(Step::Result, error)).await)
+            }
         }
+    }
+
+    pub(super) async fn stored_result(
+        &self,
+        record: &str,
+        forget: bool,
+    ) -> Result<Option<StoredResult>, DriverError> {
+        let result = sql::result(RowId::of(record), forget);
+        let reply = request::send::<D, String>(&self.pool, result).await?;
+        reply.as_deref().map(sql::read_result).transpose()
     }
 }

@@ -1,55 +1,47 @@
 //! Finds out on another connection what became of a `COMMIT` without a reply.
+//!
+//! The keys' rows tell. If one has the attempt's UUID, the transaction has committed. If none has it and the gate is free, the transaction
+//! has rolled back. If later holders have overwritten all rows, nobody can tell any more.
 
-use super::Database;
-use super::connection::reply_limit;
 use super::driver::Driver;
 use super::gate::GateWait;
-use super::requests::{self, Verdict};
-use super::statements::{RowId, Statements};
+use super::limits::reply_limit;
+use super::outcome::{Progress, TxOutcome};
+use super::sql::Attempt;
+use super::{Database, request};
 use crate::clock;
 use crate::guard::HeldLock;
 use crate::stored::StoredResult;
 
-pub(super) enum Settled {
-    Committed,
-    RolledBack,
-    /// With `once`: it isn't known, but the function has succeeded in this or a later call.
-    Found(StoredResult),
-    Unknown,
-}
-
+/// Records the outcome, if it can be found. If it is overwritten, and the call has `once`, this returns the result that is stored by now:
+/// the function has succeeded, in this call or in a later one.
 pub(super) async fn settle<D: Driver>(
     lock: &HeldLock,
     database: &Database<D>,
-    statements: &Statements,
-    once: bool,
-) -> Settled {
-    let (pool, limit) = (&database.pool, reply_limit(lock));
+    attempt: &Attempt<'_>,
+    progress: &Progress,
+    has_once: bool,
+) -> Option<StoredResult> {
+    let (spec, limit) = (&lock.first().acquisition.spec, reply_limit(lock));
     let mut gate = GateWait::new(lock, database);
     let asks = async {
         loop {
-            match requests::settle::<D>(pool, statements).await {
-                Ok(Verdict::Committed) => return Some(Settled::Committed),
-                Ok(Verdict::RolledBack) => return Some(Settled::RolledBack),
-                // later commits have overwritten the answer
-                Ok(Verdict::Unknown) => return None,
-                Ok(Verdict::Blocked) => gate.wait_to_settle().await,
+            let reply = request::send::<D, String>(&database.pool, attempt.settle()).await;
+            match reply.ok().flatten().as_deref() {
+                Some("committed") => return TxOutcome::Committed,
+                Some("rolled back") => return TxOutcome::RolledBack,
+                Some("unknown") => return TxOutcome::InDoubt,
+                Some("blocked") => gate.wait_to_settle().await,
                 // the server may be restarting
-                Err(_) => gate.pause().await,
+                _ => gate.pause().await,
             }
         }
     };
-    match clock::within(limit, asks).await {
-        Some(Some(settled)) => settled,
-        Some(None) if once => {
-            let stored = requests::result::<D>(
-                pool,
-                RowId::of(&lock.first().acquisition.spec.record),
-                false,
-            );
-            let stored = clock::within(limit, stored).await.and_then(Result::ok);
-            stored.flatten().map_or(Settled::Unknown, Settled::Found)
-        }
-        Some(None) | None => Settled::Unknown,
+    let outcome = clock::within(limit, asks).await?;
+    progress.set(outcome);
+    if outcome != TxOutcome::InDoubt || !has_once {
+        return None;
     }
+    let stored = database.stored_result(&spec.record, false);
+    clock::within(limit, stored).await?.ok()?
 }

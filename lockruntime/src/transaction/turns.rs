@@ -8,8 +8,11 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::OwnedMutexGuard;
 use tokio::task;
 
+use crate::error::LockError;
 use crate::guard::HeldLock;
+use crate::key::LockKey;
 use crate::mutex::lock;
+use crate::options::{Mode, Sharing};
 use crate::token::OwnerToken;
 use crate::{clock, telemetry};
 
@@ -77,7 +80,15 @@ pub(super) async fn inside<F: Future>(function: F) -> F::Output {
     poll_fn(|context| INSIDE.sync_scope(task::try_id(), || function.as_mut().poll(context))).await
 }
 
-/// Whether the function of a transaction awaits the caller.
-pub(super) fn is_inside() -> bool {
-    INSIDE.try_with(|owner| *owner == task::try_id()) == Ok(true)
+/// Refuses a transaction if the function of another one awaits the caller.
+pub(super) fn check_outside(key: &LockKey, mode: Mode) -> Result<(), LockError> {
+    if INSIDE.try_with(|owner| *owner == task::try_id()) != Ok(true) {
+        return Ok(());
+    }
+    Err(LockError::SelfDeadlock {
+        key: key.clone(),
+        mode,
+        held: Sharing::Alone,
+        in_transaction: true,
+    })
 }

@@ -53,6 +53,9 @@ macro_rules! drivers {
             fn acquire(pool: &Pool) -> Reply<'_, Pooled> {
                 match pool { $(Pool::$name(pool) => Box::pin(async { <$driver>::acquire(pool).await.map(Pooled::$name) }),)* }
             }
+            fn is_exhausted(pool: &Pool) -> Option<bool> {
+                match pool { $(Pool::$name(pool) => <$driver>::is_exhausted(pool),)* }
+            }
             fn connect(pool: &Pool) -> Reply<'_, Box<dyn Connection>> {
                 match pool { $(Pool::$name(pool) => <$driver>::connect(pool),)* }
             }
@@ -112,6 +115,9 @@ macro_rules! connections {
             }
             fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, keys: &'a [String], result: Option<&'a [u8]>) -> Reply<'a, ()> {
                 self.inner().execute(before, statement, keys, result)
+            }
+            fn has_open_transaction(&mut self) -> Option<bool> {
+                self.inner().has_open_transaction()
             }
             fn has_unsent_rollback(&self) -> bool {
                 match self {

@@ -24,13 +24,13 @@
 //! A nested call can be dropped at any point, because it has nothing in the storage: [`WaitingCall`](turns::WaitingCall) removes its wait, and
 //! [`NestedPermit`] ends its turn.
 
-mod aftermath;
 mod callers;
+mod dropped_work;
 mod turns;
 
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::{Either, select};
@@ -44,11 +44,8 @@ use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, Sharing};
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
-use aftermath::Aftermath;
-pub(crate) use aftermath::{
-    BRIEFLY, CommitUnderWay, Fate, FateWatch, ended_by_function, leave_undecided,
-};
 pub(crate) use callers::{as_part, failed, interrupted, is_inner};
+pub(crate) use dropped_work::{BRIEFLY, DroppedWork, explain, leave_behind};
 pub(crate) use turns::NestedPermit;
 use turns::{TurnGuard, Turns};
 
@@ -80,7 +77,10 @@ pub(crate) struct ChainEntry {
     permit: Option<u64>,
     /// On a worker of rayon, the address of the function's waker while it is polled (invariant 4). Else 0.
     waker: AtomicUsize,
-    aftermath: Aftermath,
+    /// What dropped parts of the function have left behind.
+    dropped_work: Mutex<Vec<Arc<dyn DroppedWork>>>,
+    /// The end of the lock no longer stops the function, see [`never_stop`].
+    never_stops: AtomicBool,
 }
 
 /// One key of a function that starts.
@@ -109,7 +109,8 @@ impl ChainEntry {
             turns: OnceLock::new(),
             permit: new.permit,
             waker: AtomicUsize::new(0),
-            aftermath: Aftermath::default(),
+            dropped_work: Mutex::default(),
+            never_stops: AtomicBool::new(false),
         };
         let mut keys = keys.into_iter();
         let mut first = entry(keys.next()?);
@@ -143,6 +144,11 @@ impl ChainEntry {
     /// All keys that the function holds.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &KeyHold> {
         self.lock.keys()
+    }
+
+    /// Whether the end of a lock stops the function.
+    pub(crate) fn may_stop(&self) -> bool {
+        !self.never_stops.load(Ordering::Relaxed)
     }
 
     /// The token of the first key.
@@ -313,6 +319,13 @@ fn entries() -> impl Iterator<Item = Arc<ChainEntry>> {
 #[must_use]
 pub fn current() -> Option<HeldLock> {
     innermost().map(|entry| entry.lock.clone())
+}
+
+/// Lets the running function end even if its lock ends first. This is for a function of the library that only waits for an outcome any more.
+pub(crate) fn never_stop() {
+    if let Some(function) = innermost() {
+        function.never_stops.store(true, Ordering::Relaxed);
+    }
 }
 
 /// The innermost function of this call chain that holds this key of this manager. A function that has ended, has released the key, or

@@ -49,8 +49,8 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
             "the stored value is not of the type {}",
             std::any::type_name::<R>()
         ),
-        None => "the value was too large to be stored, or JSON can't represent it, or the function has ended its own transaction and \
-                 may have done only a part of its work".to_owned(),
+        None => "the value was too large to be stored, or JSON can't represent it, or the function's writes have committed before \
+                 its end, so it may have done only a part of its work".to_owned(),
     };
     Err(LockError::NoResult { key, mode, reason })
 }

@@ -79,6 +79,13 @@ impl<R> Clone for Format<R> {
 impl<R> Copy for Format<R> {}
 
 impl<R> Format<R> {
+    /// `None` if the output is a failure. Otherwise its value in JSON, if that can be stored.
+    #[cfg(feature = "transaction")]
+    pub(crate) fn success(&self, output: &R) -> Option<Option<Vec<u8>>> {
+        let json = (self.write)(output).map(Result::ok);
+        json.or_else(|| (self.succeeds)(output).then_some(None))
+    }
+
     /// For an output that is its own value.
     pub(crate) fn of_value<K>() -> (Self, PhantomData<Value<K>>)
     where

@@ -1,14 +1,14 @@
 //! tokio-postgres with deadpool-postgres.
 
-use std::error::Error as _;
 use std::sync::{Arc, OnceLock};
 
 use deadpool::managed::Manager as _;
 use deadpool_postgres::tokio_postgres::types::Type;
-use deadpool_postgres::tokio_postgres::{Client, Error, SimpleQueryMessage};
+use deadpool_postgres::tokio_postgres::{Client, SimpleQueryMessage};
 use deadpool_postgres::{ClientWrapper, Object, Pool, PoolError, StatementCache, Transaction};
 use futures_util::future::join;
 
+use super::tokio_postgres::failed;
 use crate::error::BackendErrorKind as Kind;
 use crate::transaction::{AsDatabase, Connection, Database, Driver, DriverError, Reply};
 
@@ -33,8 +33,18 @@ impl Driver for DeadpoolPostgres0_15 {
         Box::pin(async { pool.get().await.map(Link).map_err(not_acquired) })
     }
 
+    fn is_exhausted(pool: &Pool) -> Option<bool> {
+        let status = pool.status();
+        Some(status.size >= status.max_size)
+    }
+
     fn connect(pool: &Pool) -> Reply<'_, Box<dyn Connection>> {
-        Box::pin(async { Ok(Box::new(Link(pool.manager().create().await.map_err(failed)?)) as _) })
+        Box::pin(async {
+            let mut client = pool.manager().create().await.map_err(failed)?;
+            // the manager would keep this connection in its list of statement caches for ever
+            pool.manager().detach(&mut client);
+            Ok(Box::new(Link(client)) as _)
+        })
     }
 
     fn close(pooled: Self::Pooled) {
@@ -86,6 +96,11 @@ macro_rules! connection {
                 let $held = &self.0;
                 Box::pin(execute($client, before, statement, keys, result))
             }
+
+            fn has_open_transaction(&mut self) -> Option<bool> {
+                // tokio-postgres doesn't count savepoints, so it always ends the whole transaction
+                Some(false)
+            }
         }
     )*};
 }
@@ -128,21 +143,4 @@ fn not_acquired(error: PoolError) -> DriverError {
         PoolError::NoRuntimeSpecified | PoolError::PostCreateHook(_) => Kind::Protocol,
     };
     DriverError::of_client(kind, error.to_string()).with_source(error)
-}
-
-fn failed(error: Error) -> DriverError {
-    let told = match (error.as_db_error(), error.source()) {
-        (Some(refusal), _) => DriverError::of_server(refusal.code().code(), refusal.message()),
-        (None, None) => DriverError::of_client(Kind::Unreachable, error.to_string()),
-        (None, Some(cause)) => {
-            let is_broken = cause.is::<std::io::Error>();
-            let kind = if is_broken {
-                Kind::Unreachable
-            } else {
-                Kind::Protocol
-            };
-            DriverError::of_client(kind, format!("{error}: {cause}"))
-        }
-    };
-    told.with_source(error)
 }

@@ -3,7 +3,9 @@
 #[cfg(feature = "deadpool-postgres-0_15")]
 mod deadpool;
 #[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
-mod sqlx;
+pub(crate) mod sqlx;
+#[cfg(feature = "tokio-postgres-0_7")]
+pub(crate) mod tokio_postgres;
 
 #[cfg(feature = "deadpool-postgres-0_15")]
 pub use self::deadpool::DeadpoolPostgres0_15;

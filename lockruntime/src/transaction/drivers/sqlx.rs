@@ -30,34 +30,37 @@ macro_rules! driver {
             }
 
             fn acquire(pool: &PgPool) -> Reply<'_, Self::Pooled> {
-                Box::pin(async { pool.acquire().await.map(Link).map_err(failed) })
+                Box::pin(async { pool.acquire().await.map(Link::new).map_err(failed) })
             }
 
             fn connect(pool: &PgPool) -> Reply<'_, Box<dyn Connection>> {
                 Box::pin(async {
                     let connection = PgConnection::connect_with(&pool.connect_options()).await;
-                    Ok(Box::new(Link(Box::new(connection.map_err(failed)?))) as _)
+                    Ok(Box::new(Link::new(Box::new(connection.map_err(failed)?))) as _)
                 })
             }
 
             fn close(mut pooled: Self::Pooled) {
-                pooled.0.close_on_drop();
+                pooled.inner.close_on_drop();
             }
 
             fn begin(pooled: &mut Self::Pooled) -> Reply<'_, Self::Open<'_>> {
-                Box::pin(async { pooled.0.begin().await.map(Link).map_err(failed) })
+                Box::pin(async {
+                    let inner = pooled.inner.begin().await.map_err(failed)?;
+                    Ok(Link { cached_at_begin: Some(inner.cached_statements_size()), inner })
+                })
             }
 
             fn tx<'a, 'c>(open: &'a mut Self::Open<'c>) -> &'a mut Self::Tx<'c> {
-                &mut open.0
+                &mut open.inner
             }
 
             fn commit<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()> {
-                Box::pin(async { open.0.commit().await.map_err(failed) })
+                Box::pin(async { open.inner.commit().await.map_err(failed) })
             }
 
             fn roll_back<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()> {
-                Box::pin(async { open.0.rollback().await.map_err(failed) })
+                Box::pin(async { open.inner.rollback().await.map_err(failed) })
             }
 
             fn leave<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()> {
@@ -69,35 +72,56 @@ macro_rules! driver {
 
         /// Anything that leads to a connection.
         #[derive(Debug)]
-        pub struct Link<C>(C);
+        pub struct Link<C> {
+            inner: C,
+            /// For a transaction: how many named statements the connection had at its beginning.
+            cached_at_begin: Option<usize>,
+        }
+
+        impl<C> Link<C> {
+            fn new(inner: C) -> Self {
+                Self { inner, cached_at_begin: None }
+            }
+        }
 
         impl<C: std::ops::DerefMut<Target = PgConnection> + Send> Connection for Link<C> {
             fn run<'a>(&'a mut self, statements: &'a str) -> Reply<'a, ()> {
-                Box::pin(async move { self.0.execute(sql(statements)).await.map(drop).map_err(failed) })
+                Box::pin(async move { self.inner.execute(sql(statements)).await.map(drop).map_err(failed) })
             }
 
             fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>> {
                 Box::pin(async move {
                     let both = format!("{before}; {query}");
-                    let rows = self.0.fetch_all(sql(both.as_str())).await.map_err(failed)?;
+                    let rows = self.inner.fetch_all(sql(both.as_str())).await.map_err(failed)?;
                     Ok(rows.last().and_then(|row| row.try_get("reply").ok()))
                 })
             }
 
             fn execute<'a>(&'a mut self, before: &'a str, statement: &'a str, keys: &'a [String], result: Option<&'a [u8]>) -> Reply<'a, ()> {
                 Box::pin(async move {
-                    self.run(before).await?;
+                    // After a `COPY` that was dropped, sqlx can be one reply behind. A prepared statement wouldn't notice that, and
+                    // `COMMIT` would then get that statement's reply.
+                    if self.fetch(before, "SELECT 'in step' AS reply").await?.as_deref() != Some("in step") {
+                        return Err(DriverError::of_client(Kind::Protocol, "the connection is out of step with its replies"));
+                    }
+                    // A named statement saves a round trip, but some poolers lack them. If the function has just left one in the session,
+                    // they work here. sqlx then uses ours for as long as this connection has it.
+                    let is_named = self.cached_at_begin.is_some_and(|before| self.inner.cached_statements_size() > before);
                     let query = $sqlx::query(sql(statement)).bind(keys).bind(result);
-                    self.0.execute(query.persistent(false)).await.map(drop).map_err(failed)
+                    self.inner.execute(query.persistent(is_named)).await.map(drop).map_err(failed)
                 })
             }
 
             fn has_unsent_rollback(&self) -> bool {
-                !self.0.is_in_transaction() && self.0.should_flush()
+                !self.inner.is_in_transaction() && self.inner.should_flush()
+            }
+
+            fn has_open_transaction(&mut self) -> Option<bool> {
+                Some(self.inner.is_in_transaction())
             }
         }
 
-        fn failed(error: Error) -> DriverError {
+        pub(crate) fn failed(error: Error) -> DriverError {
             if let Some(refusal) = error.as_database_error() {
                 // sqlx's own message adds a line number of the server's source code
                 let code = refusal.code().unwrap_or_default();
@@ -115,7 +139,7 @@ macro_rules! driver {
 }
 
 #[cfg(feature = "sqlx-0_8")]
-pub(super) mod v0_8 {
+pub(crate) mod v0_8 {
     use std::convert::identity as sql;
 
     driver! {
@@ -125,7 +149,7 @@ pub(super) mod v0_8 {
 }
 
 #[cfg(feature = "sqlx-0_9")]
-pub(super) mod v0_9 {
+pub(crate) mod v0_9 {
     use sqlx::AssertSqlSafe as sql;
 
     driver! {

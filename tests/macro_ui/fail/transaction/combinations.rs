@@ -27,11 +27,6 @@ async fn runs_on(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
 
-#[distributed_lock(key = "a", transaction = tx, pool = db, when = db > 0)]
-async fn sometimes(db: u8) -> Result<u8, LockError> {
-    Ok(db)
-}
-
 #[distributed_lock(key = "a", transaction = true, pool = db)]
 async fn not_a_name(db: u8) -> Result<u8, LockError> {
     Ok(db)
@@ -60,5 +55,4 @@ async fn hides_its_error(db: u8) -> impl axum::response::IntoResponse {
 fn main() {
     drop(hides_its_error(1));
     drop((no_pool(), only_a_pool(1), with_permits(1), as_reader(1), runs_on(1)));
-    drop((sometimes(1), not_a_name(1), quoted(1), hides_an_argument(1), hides_the_guard(1)));
 }

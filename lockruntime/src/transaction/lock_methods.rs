@@ -1,6 +1,6 @@
 //! Transactions under a lock that is already held.
 
-use super::{AsDatabase, Driver, Plan, Shield};
+use super::{AsDatabase, Driver, Plan, Progress};
 use crate::error::LockError;
 use crate::guard::{HeldLock, LockGuard};
 
@@ -32,9 +32,9 @@ impl HeldLock {
         pool: &impl AsDatabase<D>,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
     ) -> Result<Result<T, E>, LockError> {
-        let (database, shield) = (pool.database(), Shield::default());
+        let (database, progress) = (pool.database(), Progress::default());
         let plan = Plan::Plain(Result::is_ok);
-        let outcome = plan.run(self, &database, &shield, function).await;
+        let outcome = plan.run(self, &database, &progress, false, function).await;
         outcome.map_err(crate::call::nesting::failed)
     }
 }

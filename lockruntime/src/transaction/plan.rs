@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Database;
-use super::attempt::{Attempt, Ended, Ending};
 use super::driver::Driver;
-use super::shield::Shield;
+use super::fenced::{Decision, FencedTransaction, Returned};
+use super::outcome::{Progress, TxOutcome};
 use crate::call::nesting;
 use crate::call::once::{self, Format};
 use crate::clock;
@@ -48,75 +48,86 @@ pub enum Plan<R> {
 }
 
 impl<R> Plan<R> {
+    /// Whether a transaction without a key commits after this output.
+    pub(super) fn commits(&self, output: &R) -> bool {
+        match self {
+            Self::Plain(commits) => commits(output),
+            Self::Once(_, format) => format.success(output).is_some(),
+        }
+    }
+
     /// Runs the transaction. A stored result is returned as [`LockError::AlreadyDone`], like one from the lock's storage.
+    ///
+    /// `is_whole_call`: the transaction is the whole function of a locked call.
     pub(crate) async fn run<D: Driver>(
         self,
         lock: &HeldLock,
         database: &Database<D>,
-        shield: &Shield,
+        progress: &Progress,
+        is_whole_call: bool,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
     ) -> Result<R, LockError> {
-        let attempt = Attempt {
+        let once = match &self {
+            Self::Once(call, _) => Some(call),
+            Self::Plain(_) => None,
+        };
+        let transaction = FencedTransaction {
             lock,
             database,
-            shield,
-            once: match &self {
-                Self::Once(call, _) => Some(call),
-                Self::Plain(_) => None,
-            },
+            once: once.map(Arc::as_ref),
+            progress,
+            is_whole_call,
         };
-        let (mut begun, mut result) = (None, None);
-        // only after `enter`, so that a committed result wins over the mark of an interrupted attempt
+        let (mut mark, mut result) = (None, None);
+        // This comes after the rows are read, so that a committed result wins over the mark of an interrupted attempt.
         let begin = || {
-            if let Self::Once(call, _) = &self {
-                begun = Some(once::Attempt::begin(Arc::clone(call))?);
-            }
+            mark = once.cloned().map(once::Attempt::begin).transpose()?;
             Ok(())
         };
-        let ending = |output: &R| match &self {
-            Self::Plain(commits) if commits(output) => Ending::Commit(None),
-            Self::Plain(_) => Ending::RollBack,
+        let decide = |output: &R| match &self {
+            Self::Plain(commits) if commits(output) => Decision::Commit(None),
+            Self::Plain(_) => Decision::RollBack,
             Self::Once(call, format) => {
-                let json = (format.write)(output).map(Result::ok);
-                let json = json.or_else(|| (format.succeeds)(output).then_some(None));
-                let text = json.map(|json| call.text(json));
+                let text = format.success(output).map(|json| call.text(json));
                 result = text.map(|text| call.kept(text, clock::now()));
-                (result.clone()).map_or(Ending::RollBack, |result| Ending::Commit(Some(result)))
+                (result.clone()).map_or(Decision::RollBack, |it| Decision::Commit(Some(it)))
             }
         };
-        let ended = attempt.run(begin, function, ending).await;
+        let returned = transaction.run(begin, function, decide).await;
+
+        // With `once`, the release tells the lock's storage how the attempt has ended.
         let succeed = |result: StoredResult| {
-            if let Self::Once(call, _) = &self {
+            if let Some(call) = once {
                 call.succeed_elsewhere(database.copies_results.then_some(result), clock::now());
             }
         };
-        let acquisition = &lock.first().acquisition;
-        match ended {
-            Ok(Ended::Committed(output)) => {
+        match (returned, progress.outcome()) {
+            (Ok(Returned::Output(output)), TxOutcome::Committed) => {
                 result.into_iter().for_each(succeed);
-                begun.into_iter().for_each(once::Attempt::end);
+                mark.into_iter().for_each(once::Attempt::end);
                 Ok(output)
             }
-            Ok(Ended::RolledBack(output)) => {
-                begun.into_iter().for_each(once::Attempt::fail);
+            (Ok(Returned::Output(output)), TxOutcome::RolledBack) => {
+                mark.into_iter().for_each(once::Attempt::fail);
                 Ok(output)
             }
-            // the server may have failed the function after it had called its bank, so the mark stays
-            Ok(Ended::Broken(output)) => {
-                begun.into_iter().for_each(once::Attempt::interrupt);
+            // The connection has broken. That may be why the function has failed, after it had called its bank. So the mark stays.
+            (Ok(Returned::Output(output)), _) => {
+                mark.into_iter().for_each(once::Attempt::interrupt);
                 nesting::interrupted();
                 Ok(output)
             }
-            Ok(Ended::Found(result)) => {
+            (Ok(Returned::Stored(result)), _) => {
+                let acquisition = &lock.first().acquisition;
                 let error = acquisition.spec.already_done(Arc::clone(&result.text));
                 succeed(result);
-                begun.into_iter().for_each(once::Attempt::end);
+                mark.into_iter().for_each(once::Attempt::end);
                 acquisition.emit(&Event::refused(acquisition.subject(), &error));
                 Err(error)
             }
-            // the function may have done work outside of its transaction, so the mark stays
-            Err(error) => {
-                begun.into_iter().for_each(once::Attempt::interrupt);
+            // The function may have done work outside of its transaction, so the mark stays.
+            (Err(error), _) => {
+                mark.into_iter().for_each(once::Attempt::interrupt);
                 Err(error)
             }
         }

@@ -1,13 +1,41 @@
 //! Errors of a driver as errors of this library, with what to do about them.
 
-use super::driver::{Cause, Driver, DriverError};
-use super::requests;
-use crate::acquisition::{Acquisition, CallSpec};
-use crate::call::nesting::BRIEFLY;
-use crate::clock;
+use super::driver::DriverError;
+use super::outcome::{TxOutcome, ended_by_function};
+use super::sql;
 use crate::error::{BackendError, BackendErrorKind as Kind, LockError};
+use crate::key::LockKey;
+use crate::options::Mode;
 use crate::schema::sqlstate::{ServerError, Task, identifier};
-use crate::telemetry::Event;
+
+/// The result of a call whose function has returned. `cause` says why its transaction couldn't commit, if it should have.
+pub(super) fn of_outcome(
+    outcome: TxOutcome,
+    cause: Option<BackendError>,
+    key: &LockKey,
+    mode: Mode,
+    has_once: bool,
+) -> Result<(), LockError> {
+    let unknown = |source: BackendError, once| LockError::CommitUnknown {
+        key: key.clone(),
+        mode,
+        source: source.about(key),
+        once,
+    };
+    Err(match (outcome, cause) {
+        // The writes may be half done, so not even `once` makes a retry succeed.
+        (TxOutcome::EndedByFunction, _) => unknown(ended_by_function(), false),
+        (TxOutcome::Committed, _) | (_, None) => return Ok(()),
+        (TxOutcome::InDoubt, Some(cause)) => unknown(cause, has_once),
+        (_, Some(cause)) => LockError::from_backend(key.clone(), mode, cause.rolled_back()),
+    })
+}
+
+/// The error of a driver, and what it has interrupted.
+pub(super) struct StepError {
+    pub(super) step: Step,
+    pub(super) error: DriverError,
+}
 
 /// What has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,54 +85,32 @@ pub(super) fn is_conflict(error: &DriverError) -> bool {
     matches!(error.code(), "40001" | "40P01")
 }
 
-/// Whether this reply to `COMMIT` shows that nothing was committed. Class 23 has the deferred constraints.
-pub(super) fn is_refusal(error: &DriverError) -> bool {
-    is_conflict(error) || error.code().starts_with("23") || error.code() == "3B001"
+/// Whether this reply to the last statement before `COMMIT` shows that the connection has left the call's transaction.
+pub(super) fn shows_other_transaction(error: &DriverError) -> bool {
+    matches!(error.code(), sql::NO_TRANSACTION | sql::OTHER_TRANSACTION)
 }
 
-/// Like [`new`], but asks the server for the role that lacks a right. The caller must hold no connection of the pool.
-pub(super) async fn of<D: Driver>(pool: &D::Pool, step: Step, error: DriverError) -> BackendError {
-    let role = match error.code() {
-        "42501" => clock::within(BRIEFLY, requests::role::<D>(pool)).await,
-        _ => None,
-    };
-    let role = role.and_then(Result::ok).flatten();
-    explained(D::address(pool), step, error, role.as_deref())
-}
+impl StepError {
+    pub(super) fn new(step: Step, error: DriverError) -> Self {
+        Self { step, error }
+    }
 
-/// The error of a request of this library.
-pub(super) fn new<D: Driver>(pool: &D::Pool, step: Step, error: DriverError) -> BackendError {
-    explained(D::address(pool), step, error, None)
-}
-
-fn explained(
-    address: Option<String>,
-    step: Step,
-    error: DriverError,
-    role: Option<&str>,
-) -> BackendError {
-    let (kind, advice) = match &error.cause {
-        Cause::Client(kind) => (*kind, String::new()),
-        Cause::Server(code) => {
-            let message = &error.message;
-            judge(
-                step,
-                &ServerError { code, message },
-                role.unwrap_or("your pool's role"),
-            )
+    /// Some errors of `COMMIT` show that nothing was committed. Class 23 has the deferred constraints. Any other error leaves that open.
+    pub(super) fn of_commit(error: DriverError) -> Self {
+        let code = error.code();
+        match is_conflict(&error) || code.starts_with("23") || code == sql::OPEN_SAVEPOINT {
+            true => Self::new(Step::RefusedCommit, error),
+            false => Self::new(Step::Commit, error),
         }
-    };
-    let at = address.map_or(String::new(), |address| format!(" at {address}"));
-    let separator = if advice.is_empty() { "" } else { "; " };
-    let message = format!(
-        "PostgreSQL{at}: {}: {}{separator}{advice}",
-        step.text(),
-        error.message
-    );
-    let told = BackendError::new(kind, message);
-    match error.source {
-        Some(source) => told.with_source(source),
-        None => told,
+    }
+
+    /// The error for the user, with the server's address and advice. `role` is the role that lacks a right, if that is known.
+    pub(super) fn explained(self, address: Option<String>, role: Option<&str>) -> BackendError {
+        let Self { step, error } = self;
+        let at = address.map_or(String::new(), |address| format!(" at {address}"));
+        let role = role.unwrap_or("your pool's role");
+        let context = format!("PostgreSQL{at}: {}", step.text());
+        error.explained(&context, |error| judge(step, error, role))
     }
 }
 
@@ -128,10 +134,10 @@ fn judge(step: Step, error: &ServerError<'_>, role: &str) -> (Kind, String) {
         .meaning(task, role)
         .unwrap_or((unknown, String::new()));
     let advice = match (step, error.code) {
-        (Step::Finish, "25P02") => {
+        (Step::Finish, sql::ABORTED) => {
             "the function returned `Ok` after one of its statements had failed: return that error, or run the statement in a savepoint".to_owned()
         }
-        (Step::RefusedCommit, "3B001") => "the function has left a savepoint open; commit it or roll it back".to_owned(),
+        (Step::RefusedCommit, sql::OPEN_SAVEPOINT) => "the function has left a savepoint open; commit it or roll it back".to_owned(),
         (Step::Evict, "42501") if !error.message.contains("lockruntime") => format!(
             "use one role in all replicas, or run: GRANT pg_signal_backend TO {} (not enough if the other role is a superuser); to wait \
              instead, use `Database::evict(false)`",
@@ -143,26 +149,4 @@ fn judge(step: Step, error: &ServerError<'_>, role: &str) -> (Kind, String) {
         _ => advice,
     };
     (kind, advice)
-}
-
-/// The error of a call that couldn't find out whether it has committed.
-pub(super) fn unknown(spec: &CallSpec, source: BackendError, once: bool) -> LockError {
-    let (key, mode) = (spec.key.clone(), spec.mode);
-    let source = source.about(&key);
-    LockError::CommitUnknown {
-        key,
-        mode,
-        source,
-        once,
-    }
-}
-
-/// Emits the event of a transaction that ends with this error.
-pub(super) fn report(acquisition: &Acquisition, error: LockError) -> LockError {
-    let lock = acquisition.subject();
-    acquisition.emit(&Event::TransactionFailed {
-        lock,
-        error: &error,
-    });
-    error
 }

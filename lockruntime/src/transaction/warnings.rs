@@ -1,0 +1,37 @@
+//! Warnings about a set-up that works, but weakens a promise.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use super::sql::SessionInfo;
+use crate::acquisition::CallSpec;
+use crate::mutex::lock;
+use crate::schema::row::UNNAMED;
+use crate::schema::sqlstate::APPLY;
+use crate::telemetry;
+
+/// The schemas and the databases that this process has warned of.
+static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Warns once if migration 3 is missing, or if environments seem to be told apart by their schemas alone.
+pub(super) fn check(spec: &CallSpec, session: Option<&SessionInfo>, server: &str) {
+    let Some(session) = session else {
+        if lock(&WARNED).insert(server.to_owned()) {
+            let at = if server.is_empty() { "" } else { " at " };
+            telemetry::advise(&format!(
+                "the database of `transaction`{at}{server} lacks migration 3, which makes commits durable whatever `synchronous_commit` says; run \
+                 `{APPLY}`, or call `transaction::migrate`. If an older migration was applied after it, apply `lockctl schema 3` again"
+            ));
+        }
+        return;
+    };
+    if let Some(schema) = session.schema.as_ref().filter(|schema| *schema != "public")
+        && spec.record.starts_with(UNNAMED)
+        && lock(&WARNED).insert(schema.clone())
+    {
+        telemetry::advise(&format!(
+            "transactions use the schema {schema:?} with the default `app` and `env`. Schemas don't separate results: another \
+             environment in this database would get this one's. Name `app` and `env` in the lock's URL; a change forgets all stored results"
+        ));
+    }
+}
