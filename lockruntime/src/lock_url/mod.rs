@@ -64,7 +64,7 @@ impl LockUrl {
         }
         // the parser would read a `+` as a space
         let query = query.replace('+', "%2B");
-        for (name, value) in url::form_urlencoded::parse(query.as_bytes()).into_owned() {
+        for (name, value) in form_urlencoded::parse(query.as_bytes()).into_owned() {
             match &*name {
                 "app" | "env" if value.is_empty() => {}
                 "app" => url.app = Some(value),
