@@ -158,14 +158,16 @@ async fn a_schema_that_is_applied_again_waits_for_no_payment() {
         )
     };
     assert_eq!(timing::soon("they don't wait", both).await, (0, 0));
-    // so does the migration that is new
-    bank.sql(&format!("SET lock_timeout = 1; {}", MIGRATIONS[2].sql))
-        .await;
+    // neither do the migrations that only have functions
+    for migration in &MIGRATIONS[2..] {
+        bank.sql(&format!("SET lock_timeout = 1; {}", migration.sql))
+            .await;
+    }
     open.end().await.unwrap();
 }
 
 #[tokio::test]
-async fn without_the_last_migration_transactions_work_and_warn_once() {
+async fn without_migration_3_transactions_work_and_warn_once() {
     // the warning comes once for each address, so the server is this test's own
     let (postgres, bank) = (Postgres::start(&["fsync=off"]).await, Bank::new());
     let [owner, service] = ["postgres", ROLE].map(|role| postgres.url(role, "postgres"));
@@ -189,6 +191,6 @@ async fn without_the_last_migration_transactions_work_and_warn_once() {
             "the service still starts"
         );
     }
-    assert_eq!(migrate(&db).await.unwrap(), 2);
+    assert_eq!(migrate(&db).await.unwrap(), MIGRATIONS.len() - 1);
     assert_eq!(warnings(), 1);
 }

@@ -33,7 +33,8 @@
 //!
 //! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the
 //! result expires, no ticket with [`AcquireRequest::once`] waits for this lock or gets it. The calls that
-//! were waiting get the result even if it expires before they ask for it again, see [`AcquireRequest::waited_as`].
+//! were waiting get the result even if it expires before they ask for it again, see [`AcquireRequest::waited_as`]. A release also stores its result
+//! after its lease, if the lock is free. It doesn't replace a stored result. [Marks](self#marks) extend these two rules.
 //!
 //! For each queue, the storage records which processes count as alive. After each heartbeat and each acquire request in queue mode, the
 //! sending process counts as alive for [`AcquireRequest::presence_timeout`], by the storage's clock. During that time, all of the process's
@@ -110,7 +111,9 @@
 //! * A release with [`AttemptEnd::Failed`], and a withdrawal with [`WithdrawRequest::unmark`], remove the ticket's own mark. They do so
 //!   even if the ticket has lost the lock.
 //! * A release with [`AttemptEnd::Succeeded`] removes all marks, if the ticket holds the lock. It also does if the lock is free and the
-//!   ticket still has its mark.
+//!   ticket still has its mark. If another ticket holds the lock, the release only removes its own ticket's mark.
+//! * If a ticket still has its mark, its release stores its result even while another ticket holds the lock. That holder keeps the lock. If
+//!   the holder has a mark and succeeds too, its result replaces the late one.
 //! * A release with [`AttemptEnd::Interrupted`] leaves the mark. If the ticket holds the lock and others wait, the mark lasts at least as
 //!   long as they count as alive.
 //! * The holder's mark belongs to a running attempt until that release. [`Backend::mark`] doesn't report it, and [`Backend::result`] doesn't

@@ -9,7 +9,7 @@
 //! The first two ways skip what is applied, and you can use them beside a running service.
 //!
 //! `transaction` needs migration 1, and the storage `postgres://` also migration 2. Both work without migration 3, but lack its repairs,
-//! and warn once.
+//! and warn once. Without migration 4, the storage warns too, and drops a result of `once` that arrives while another call holds the key.
 //!
 //! Everything is in the schema `lockruntime`. A migration only adds, or gives a function a body that older versions work with. So an older
 //! version of your service runs on a newer schema. If you apply a migration a second time, also repeat those after it.
@@ -48,6 +48,11 @@ pub const MIGRATIONS: &[Migration] = &[
         name: "repairs",
         sql: include_str!("0003_repairs.sql"),
     },
+    Migration {
+        number: 4,
+        name: "claims",
+        sql: include_str!("0004_claims.sql"),
+    },
 ];
 
 #[cfg(test)]
@@ -57,10 +62,11 @@ mod tests {
     use super::*;
 
     /// Databases have these, and don't apply them again. To change the schema, add a migration, and its hash here.
-    const PINNED: [&str; 3] = [
+    const PINNED: [&str; 4] = [
         "683d6aff2f69fb267980315d631df9c7cd9d97285085afeae068b21064c176a2",
         "de714667b4dfd025a54a10a080202259bb5a9f5bd24d51b3d454fc74476b56ed",
         "ee78c713562506c242898f4486826a74d16b7daf7ca56883867ddfa2b782d970",
+        "801a32119bbe43b84fbd1add5d423d6687b0591e3cb432b82b42f52ea38bd731",
     ];
 
     #[test]

@@ -198,7 +198,7 @@ macro_rules! cases {
         ] }
         $crate::module! { $attribute once_requests Virtual [
             the_first_result_stays_as_it_was_stored
-            a_late_result_is_stored_unless_another_ticket_holds_the_lock
+            a_late_result_without_a_mark_needs_a_free_lock
             a_result_removes_the_tickets_with_once_for_good
         ] [] }
     };
@@ -216,6 +216,9 @@ macro_rules! cases {
         $crate::module! { $attribute mark_requests Virtual [
             a_repeated_acquire_sets_one_mark_which_a_withdrawal_removes
             a_late_end_leaves_the_mark_of_the_next_attempt
+            a_late_result_is_stored_while_another_ticket_holds_the_lock
+            a_late_result_gives_way_to_a_later_one
+            a_late_result_stays_out_of_a_held_key_that_was_forgotten
         ] [] }
     };
     ($other:ident $attribute:tt) => {

@@ -13,7 +13,8 @@ use server::{Acquired, End, Server};
 
 const TICKETS: Ticket = 3;
 
-const NOT_WHILE_STORED: &str = "no function begins while a result is stored";
+const NOT_WHILE_STORED: &str = "no call is told to begin while a result is stored";
+const STORED: &str = "a result is stored after the release of a success";
 const TOLD: &str = "a function that begins after a payment is told";
 const AT_MOST_ONCE: &str = "a call that refuses never runs after a payment";
 const NO_MARK_WITHOUT_CAUSE: &str = "no mark is left after all calls have failed in order";
@@ -29,8 +30,8 @@ struct Rules {
     /// After a handoff, the call sends an acquire request before its function begins.
     asks_after_a_handoff: bool,
     an_error_removes_only_its_own: bool,
-    /// A success that isn't stored, because another ticket has the lock, clears no mark.
-    only_a_result_clears: bool,
+    /// A ticket that still has its mark stores its result while another ticket has the lock.
+    a_mark_admits_a_late_result: bool,
     only_failures_unmark: bool,
     /// The withdrawal for a request in doubt also removes the mark that it may have set.
     withdrawal_unmarks: bool,
@@ -41,7 +42,7 @@ const ALL: Rules = Rules {
     acquire_finds_the_result: true,
     asks_after_a_handoff: true,
     an_error_removes_only_its_own: true,
-    only_a_result_clears: true,
+    a_mark_admits_a_late_result: true,
     only_failures_unmark: true,
     withdrawal_unmarks: true,
     refuses_at_a_mark: true,
@@ -99,9 +100,7 @@ impl World {
             return Phase::Leaves(End::Failed);
         }
         self.repeated |= found_mark && self.is_paid();
-        if self.server.has_result {
-            self.broken = Some(NOT_WHILE_STORED);
-        } else if self.is_paid() && !found_mark {
+        if self.is_paid() && !found_mark {
             self.broken = Some(TOLD);
         } else if self.is_paid() && me == REFUSES {
             self.broken = Some(AT_MOST_ONCE);
@@ -163,7 +162,12 @@ impl Model for Rules {
         };
         let change = match step {
             Step::Acquire(me) => match next.server.acquire(self, me) {
-                Acquired::Held { found_mark } => Some((me, Phase::Granted { found_mark })),
+                Acquired::Held { found_mark } => {
+                    if next.server.has_result {
+                        next.broken = Some(NOT_WHILE_STORED);
+                    }
+                    Some((me, Phase::Granted { found_mark }))
+                }
                 Acquired::Done => Some((me, Phase::Leaves(End::Failed))),
                 Acquired::Busy => None,
             },
@@ -184,6 +188,9 @@ impl Model for Rules {
             Step::Leave(me, end) => Some((me, Phase::Leaves(end))),
             Step::Release(me) => {
                 next.server.release(self, me, end(me));
+                if end(me) == End::Succeeded && !next.server.has_result {
+                    next.broken = Some(STORED);
+                }
                 None
             }
             Step::Withdraw(me) => {
@@ -208,6 +215,7 @@ impl Model for Rules {
             Property::always(NOT_WHILE_STORED, |_, world: &World| {
                 world.broken != Some(NOT_WHILE_STORED)
             }),
+            Property::always(STORED, |_, world: &World| world.broken != Some(STORED)),
             Property::always(TOLD, |_, world: &World| world.broken != Some(TOLD)),
             Property::always(AT_MOST_ONCE, |_, world: &World| {
                 world.broken != Some(AT_MOST_ONCE)
@@ -242,7 +250,7 @@ fn each_rule_is_needed() {
     );
     without(|rules| rules.asks_after_a_handoff = false, TOLD);
     without(|rules| rules.an_error_removes_only_its_own = false, TOLD);
-    without(|rules| rules.only_a_result_clears = false, TOLD);
+    without(|rules| rules.a_mark_admits_a_late_result = false, STORED);
     without(|rules| rules.only_failures_unmark = false, TOLD);
     without(
         |rules| rules.withdrawal_unmarks = false,

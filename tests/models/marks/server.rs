@@ -45,16 +45,16 @@ impl Server {
         let has_mark = self.marks.contains(&(me, false));
         match end {
             End::Failed => self.unmark(rules, me),
-            End::Succeeded if holds || has_mark && (is_free || !rules.only_a_result_clears) => {
-                self.marks.clear()
-            }
+            End::Succeeded if holds || has_mark && is_free => self.marks.clear(),
+            End::Succeeded => drop(self.marks.remove(&(me, false))),
             End::Interrupted if holds && has_mark => {
                 self.marks.remove(&(me, false));
                 self.marks.insert((me, true));
             }
-            End::Succeeded | End::Interrupted => {}
+            End::Interrupted => {}
         }
-        self.has_result |= end == End::Succeeded && (holds || is_free);
+        let stores = holds || is_free || has_mark && rules.a_mark_admits_a_late_result;
+        self.has_result |= end == End::Succeeded && stores;
         self.owner.take_if(|owner| *owner == me);
     }
 

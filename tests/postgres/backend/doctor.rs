@@ -94,7 +94,7 @@ fn doctor_finds_a_role_that_cannot_evict_and_its_advice_helps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn without_migration_3_a_manager_works_and_warns_once() {
+async fn without_the_later_migrations_a_manager_works_and_warns_once() {
     SERVER.sql("postgres").run("CREATE DATABASE earlier");
     let mut sql = SERVER.sql("earlier");
     for migration in &MIGRATIONS[..2] {
@@ -112,15 +112,16 @@ async fn without_migration_3_a_manager_works_and_warns_once() {
 
     let warnings = || {
         let all = logs::warnings_about(&[&address]);
-        (all.iter().filter(|line| line.contains("migration 3"))).count()
+        (all.iter().filter(|line| line.contains("migrations 3, 4"))).count()
     };
     timing::until("it warns", timing::timeout(), || warnings() > 0).await;
     assert_works(&holder).await;
     // a probe that passed before the upgrade still does
     let health = format!("{:?}", holder.health().await.unwrap());
     assert!(!health.contains("migration"), "{health}");
-    assert_check(&direct, "schema", "warning the database lacks migration 3");
     sql.run(MIGRATIONS[2].sql);
+    assert_check(&direct, "schema", "warning the database lacks migration 4");
+    sql.run(MIGRATIONS[3].sql);
     assert_check(&direct, "schema", "good ");
     assert_eq!(warnings(), 1);
 }

@@ -110,6 +110,11 @@ impl Attempts {
         self.result.is_some() || !self.marks.is_empty()
     }
 
+    /// Deletes the result, and leaves the marks.
+    pub(super) fn clear_result(&mut self) {
+        self.result = None;
+    }
+
     /// Stores a result, unless there is one.
     pub(super) fn store(&mut self, result: &StoredResult, waiters: Option<Waiters>, now: Moment) {
         if self.result.as_ref().is_none_or(|kept| kept.until <= now) {

@@ -178,8 +178,8 @@ impl Store {
         self.release_ticket(record, *ticket, *sharing, *keep, now)
     }
 
-    /// Settles the ticket's mark, and stores its result unless somebody else has the lock by now. Waiting tickets with `once` then leave
-    /// the queue.
+    /// Settles the ticket's mark, and stores its result. Waiting tickets with `once` then leave the queue. If another ticket holds the
+    /// lock by now, the result is only stored if its ticket still has its mark.
     fn end_attempt(&mut self, request: &ReleaseRequest, now: Moment) {
         let (ticket, holder) = (request.ticket, self.holder(&request.record, now));
         let (holds, others) = (
@@ -193,17 +193,20 @@ impl Store {
             until: lock.presence.values().copied().max().unwrap_or(now),
         });
         let attempts = self.attempts.of(&request.record, now);
+        let marked = attempts.has_mark(ticket);
         match request.attempt {
-            Some(AttemptEnd::Failed) => attempts.unmark(ticket),
             Some(AttemptEnd::Interrupted) if holds => attempts.interrupt(ticket, waiters),
-            Some(AttemptEnd::Succeeded) if holds || !others && attempts.has_mark(ticket) => {
-                attempts.clear_marks();
-            }
-            Some(AttemptEnd::Interrupted | AttemptEnd::Succeeded) | None => {}
+            Some(AttemptEnd::Succeeded) if holds || !others && marked => attempts.clear_marks(),
+            Some(AttemptEnd::Succeeded | AttemptEnd::Failed) => attempts.unmark(ticket),
+            Some(AttemptEnd::Interrupted) | None => {}
         }
-        let Some(result) = request.result.as_ref().filter(|_| !others) else {
+        let Some(result) = request.result.as_ref().filter(|_| !others || marked) else {
             return;
         };
+        // a result that came while the holder's function ran is that of an earlier attempt
+        if holds && marked {
+            attempts.clear_result();
+        }
         attempts.store(result, waiters, now);
         let mut informed = HashSet::new();
         let once = |(number, waiting): (&u64, &Ticket)| waiting.once.then_some(*number);

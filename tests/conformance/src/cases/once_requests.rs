@@ -17,12 +17,12 @@ async fn store(process: &Process, ticket: &AcquireRequest, text: &[u8]) -> Relea
         .await
 }
 
-async fn assert_done(process: &Process, ticket: &AcquireRequest, text: &[u8]) {
+pub(super) async fn assert_done(process: &Process, ticket: &AcquireRequest, text: &[u8]) {
     let result = text.into();
     assert_eq!(process.acquire(ticket).await, Acquired::Done { result });
 }
 
-async fn forget(process: &Process, ticket: &AcquireRequest) {
+pub(super) async fn forget(process: &Process, ticket: &AcquireRequest) {
     assert!(
         process
             .backend
@@ -47,7 +47,7 @@ pub async fn the_first_result_stays_as_it_was_stored(scene: Scene) {
     scene.end(0).await;
 }
 
-pub async fn a_late_result_is_stored_unless_another_ticket_holds_the_lock(scene: Scene) {
+pub async fn a_late_result_without_a_mark_needs_a_free_lock(scene: Scene) {
     let (process, other) = (scene.process(), scene.process());
     let late = process.ticket_with(|request| (request.once, request.lease) = (true, BRIEF));
     process.holds(&late).await;

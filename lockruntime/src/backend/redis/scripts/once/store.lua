@@ -1,4 +1,6 @@
--- Ends an attempt with `once`: settles its mark, and stores its result unless somebody else has the lock by now. Comes before release.lua.
+-- Ends an attempt with `once`: settles its mark, and stores its result. Comes before release.lua.
+-- If another ticket holds the lock by now, the result is only stored if its ticket still has its mark. A later success deletes that mark,
+-- and so does an operator who forgets the key.
 -- KEYS: as in marks.lua
 -- ARGV: as in release.lua, then 'succeeded', 'failed', 'interrupted' or '', the result or '', for how many ms it is kept, and the arrival
 --       number up to which the queue has been searched
@@ -15,10 +17,10 @@ if holds then redis.call('PEXPIRE', L, math.max(redis.call('PTTL', L), 1)) end
 local waiters_left = redis.call('PTTL', Q)
 
 local own_mark = redis.call('ZSCORE', M, ARGV[1])
-if ending == 'failed' then
-  redis.call('ZREM', M, ARGV[1])
-elseif ending == 'succeeded' and (holds or own_mark and not record) then
+if ending == 'succeeded' and (holds or own_mark and not record) then
   redis.call('DEL', M)
+elseif ending == 'succeeded' or ending == 'failed' then
+  redis.call('ZREM', M, ARGV[1])
 elseif ending == 'interrupted' and holds and (own_mark or waiters_left > 0) then
   clock()
   redis.call('ZREM', M, ARGV[1])
@@ -26,9 +28,16 @@ elseif ending == 'interrupted' and holds and (own_mark or waiters_left > 0) then
 end
 expire_marks()
 
-if result ~= '' and (holds or not record) then
-  -- a newer owner may have stored its result already
-  if redis.call('SET', D, result, 'NX', 'PX', kept) and waiters_left > tonumber(kept) then
+-- in a long queue, the first call has removed the mark
+if result ~= '' and (holds or not record or own_mark or searched ~= '0') then
+  -- A result that came while the holder's function ran is that of an earlier attempt. Any other result stays.
+  local stored
+  if holds and own_mark then
+    stored = redis.call('SET', D, result, 'PX', kept)
+  else
+    stored = redis.call('SET', D, result, 'NX', 'PX', kept)
+  end
+  if stored and waiters_left > tonumber(kept) then
     local last = redis.call('ZRANGE', Q, '-1', '-1', 'WITHSCORES')[2]
     redis.call('SET', T, string.format('%016.0f', last) .. result, 'PX', waiters_left)
   end
