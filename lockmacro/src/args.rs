@@ -31,6 +31,8 @@ pub(crate) struct Args {
     pub(crate) refuses_if_interrupted: bool,
     /// The name under which results are stored, if it isn't the function's.
     pub(crate) result_name: Option<LitStr>,
+    /// The caller's transaction.
+    pub(crate) within: Option<Expr>,
     /// The variable for the transaction's connection.
     pub(crate) transaction: Option<Ident>,
     pub(crate) pool: Option<Expr>,
@@ -97,6 +99,7 @@ impl Args {
         for other in [
             &self.manager,
             &self.pool,
+            &self.within,
             &self.when,
             &self.or_else,
             &self.max_waiters,
@@ -159,6 +162,7 @@ impl Args {
             "fingerprint" => self.fingerprint = Some(value::fingerprint(value)?),
             "on_interrupted" => self.refuses_if_interrupted = value::on_interrupted(&value)?,
             "result_name" => self.result_name = Some(value::result_name(&value)?),
+            "within" => self.within = Some(value::within(value)?),
             "transaction" => self.transaction = Some(value::transaction(&value)?),
             "pool" => self.pool = Some(value::pool(value)?),
             "max_waiters" => self.max_waiters = Some(value::count(known, value)?),
@@ -215,6 +219,9 @@ impl Args {
 
     /// Reports arguments that exclude each other.
     fn check(&self, errors: &mut Vec<Error>) {
+        if self.has("within") && self.check_within(errors) {
+            return;
+        }
         let refused = match self.mode {
             Mode::Queue => None,
             Mode::Reject => Some(("reject", "rejected")),
@@ -244,6 +251,51 @@ impl Args {
             let message = "`min_hold` is longer than `max_hold`; make it shorter";
             errors.push(Error::new(span, message));
         }
+    }
+
+    /// Reports the arguments that need a storage, which a function with `within` doesn't use. Returns whether there are any.
+    fn check_within(&self, errors: &mut Vec<Error>) -> bool {
+        let ends = "the lock lasts exactly as long as your transaction";
+        let has_no_lease = "the lock has no lease: it can't be lost while your transaction is open";
+        let is_alone = "only one transaction of a key runs at a time";
+        let opens = "`within` locks in a transaction that you have opened, and `transaction` opens one from a `pool`";
+        let before = errors.len();
+        for (name, why) in [
+            ("lease", has_no_lease),
+            ("watchdog", has_no_lease),
+            ("on_lost", has_no_lease),
+            ("guard", "the lock has neither a lease nor a fencing token"),
+            (
+                "max_hold",
+                "PostgreSQL holds the lock, so limit it with `idle_in_transaction_session_timeout`",
+            ),
+            ("min_hold", ends),
+            ("release", ends),
+            ("endless", ends),
+            ("permits", is_alone),
+            ("access", is_alone),
+            (
+                "max_waiters",
+                "waiting calls are in PostgreSQL's queue, which only your pool's size limits",
+            ),
+            (
+                "reentrant",
+                "a transaction can always lock its own key again",
+            ),
+            (
+                "on_interrupted",
+                "an interrupted attempt rolls back with your transaction, and leaves no mark",
+            ),
+            ("transaction", opens),
+            ("pool", opens),
+        ] {
+            let is_reported = name == "pool" && self.has("transaction");
+            let message =
+                format!("`{name}` and `within` exclude each other: {why}; remove `{name}`");
+            let span = self.span(name).filter(|_| !is_reported);
+            errors.extend(span.map(|span| Error::new(span, message)));
+        }
+        errors.len() > before
     }
 
     /// Reports what a function with `transaction` needs, and what it can't have.
@@ -406,7 +458,7 @@ mod tests {
             ("resource = \"a\"", "called `key`"),
             (
                 "colour = 3",
-                "the lock takes `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
+                "the lock takes `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `within`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
                  `reentrant`, `endless`, `release`, `manager`, `or_else`, `when`, `guard` and `crate`",
             ),
             ("fingerprint = \"<a>\"", "needs `once`"),

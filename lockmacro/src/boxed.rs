@@ -83,7 +83,9 @@ pub(crate) fn with_uses(block: &Group, used: &dyn Fn(&Ident) -> bool) -> Group {
 
 /// The name of `let id = id;` or `let mut id = id;`.
 fn rebound(statement: &[TokenTree]) -> Option<&Ident> {
-    let (first, rest) = statement.split_first()?;
+    // the first such statement follows an `if` without a semicolon
+    let start = statement.iter().rposition(|token| is(token, "let"))?;
+    let (first, rest) = statement.get(start..)?.split_first()?;
     let rest = match rest {
         [word, rest @ ..] if is(word, "mut") => rest,
         rest => rest,

@@ -16,7 +16,8 @@ use crate::parameter::{Parameters, mentions, quiet};
 use crate::response::OpaqueResponse;
 use crate::signature::{Body, ErrorReturn, Function};
 use crate::value::{Access, Fingerprint, Length, Mode};
-use crate::words;
+use crate::within::Within;
+use crate::{warnings, words};
 
 /// Returns the locked function. If something is wrong, returns the unchanged item and one error for each mistake.
 pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
@@ -65,6 +66,13 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         expression.to_tokens(&mut computed);
     }
     let in_expression = |name: &Ident| mentions(computed.clone(), &|word| word == name);
+    let body = function.body.as_ref().map(|body| body.block.stream());
+    let warnings = warnings::of(&args, &function.signature, body.unwrap_or_default());
+    let mut within =
+        (args.within.as_ref()).map(|expression| Within::read(expression, &function.signature));
+    if let Some(within) = within.as_ref().filter(|_| errors.is_empty()) {
+        errors.extend(within.misuse(&function));
+    }
     let macros_below = function.has_macros_below();
     let parameters = match &function.boxed {
         Some(_) => Parameters::read(&function.signature),
@@ -131,13 +139,27 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
             .unused(|name| in_key(name) || in_fingerprint(name)),
     );
     let used = |name: &Ident| in_expression(name) || in_key(name);
-    let moved = parameters.moved(used);
+    let moved = match &mut within {
+        Some(within) => within.moved(&parameters, &used),
+        None => parameters.moved(used),
+    };
     if let Some(boxed) = &mut function.boxed {
         boxed.block = with_uses(&boxed.block, &used);
+        if let Some(within) = &mut within {
+            boxed.block = within.hoist(&boxed.block);
+        }
     }
     let call = call(&args, &keys, &parameters, &function.signature.ident);
-    let body = function.body.take()?;
-    Some(quote(&function, &body, &args, &call, &moved))
+    let mut body = function.body.take()?;
+    body.attributes.extend(warnings);
+    Some(quote(
+        &function,
+        &body,
+        &args,
+        &call,
+        &moved,
+        within.as_ref(),
+    ))
 }
 
 /// The error for the name of a guard or a transaction that is also an argument's.
@@ -178,6 +200,7 @@ fn quote(
     args: &Args,
     call: &TokenStream,
     moved: &TokenStream,
+    within: Option<&Within>,
 ) -> TokenStream {
     let mixed = Span::mixed_site();
     let block = function
@@ -206,8 +229,9 @@ fn quote(
         .guard
         .as_ref()
         .map(|guard| guarded(guard, args.when.is_some()));
+    let capture = within.is_none().then(|| quote_spanned!(mixed=> move));
     let inner = quote_spanned! {mixed=>
-        async move {
+        async #capture {
             #edge
             #moved
             #guard
@@ -222,17 +246,19 @@ fn quote(
             .map(|response| response.body(&inner))
             .unwrap_or(inner);
         let inner = quote_spanned!(mixed=> __lockruntime_private::complete(__lockruntime_format, __lockruntime_kind, #inner));
-        match args.transaction {
-            Some(_) => inner,
-            None => {
+        match args.transaction.is_some() || within.is_some() {
+            true => inner,
+            false => {
                 quote_spanned!(mixed=> __lockruntime_private::stored(__lockruntime_result, __lockruntime_format, #inner))
             }
         }
     } else {
         inner
     };
-    let transaction =
-        (args.transaction.as_ref()).map(|name| transacted(args, name, &output, &inner));
+    let transaction = match within {
+        Some(within) => Some(within.call(&inner, once)),
+        None => (args.transaction.as_ref()).map(|name| transacted(args, name, &output, &inner)),
+    };
     let boxed = quote_spanned!(mixed=> __lockruntime_private::Box::pin(#inner));
     // actix-web's `HttpResponse` is a future too
     let yields_future = once.then(|| quote_spanned!(mixed=> , clippy::async_yields_async));
@@ -282,6 +308,10 @@ fn quote(
         } else {
             quote_spanned!(at_expression=> #[allow(clippy::implicit_return #yields_future)] #run)
         }
+    } else if let (true, false, Some(call)) =
+        (function.returns_opaque_response(), once, &transaction)
+    {
+        quote_spanned!(mixed=> #[allow(clippy::implicit_return)] #call.await)
     } else if function.returns_opaque_response() && !once {
         let run_opaque = named("run_opaque", mixed);
         quote_spanned! {mixed=>
@@ -450,6 +480,9 @@ fn call(args: &Args, keys: &[Key], parameters: &Parameters, name: &Ident) -> Tok
         ));
     }
     statements.extend((args.pool.as_ref()).map(|pool| pooled(pool, args.once.is_some())));
+    if args.within.is_some() && args.once.is_some() {
+        statements.extend(constant("stores_within", &TokenStream::new()));
+    }
     if args.refuses_if_interrupted {
         let refuse = quote_spanned!(mixed=> __lockruntime_private::OnInterrupted::Refuse);
         statements.extend(constant("on_interrupted", &refuse));

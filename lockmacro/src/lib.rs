@@ -32,6 +32,8 @@ mod signature;
 mod spelling;
 mod template;
 mod value;
+mod warnings;
+mod within;
 mod words;
 
 use proc_macro::TokenStream;

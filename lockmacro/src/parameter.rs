@@ -85,12 +85,21 @@ impl Parameters {
     /// Statements at the start of the block that move all arguments into it. `used` returns whether the attribute uses a name, to avoid
     /// warnings about unused variables.
     pub(crate) fn moved(&self, used: impl Fn(&Ident) -> bool) -> TokenStream {
+        self.moved_if(|_| true, &used)
+    }
+
+    /// The same for the arguments that bind a chosen name. A pattern that isn't in the signature counts as the name `_`.
+    pub(crate) fn moved_if(
+        &self,
+        is_chosen: impl Fn(&Ident) -> bool,
+        used: &dyn Fn(&Ident) -> bool,
+    ) -> TokenStream {
         let mixed = Span::mixed_site();
         let mut statements = TokenStream::new();
         for parameter in &self.typed {
-            parameter.moved().to_tokens(&mut statements);
+            statements.extend(parameter.moved(&is_chosen));
         }
-        for name in &self.bound {
+        for name in self.bound.iter().filter(|name| is_chosen(name)) {
             if Some(name) == self.receiver.as_ref() || used(name) {
                 let quiet = quiet(name);
                 quote_spanned!(mixed=> #quiet let _ = &#name;).to_tokens(&mut statements);
@@ -154,12 +163,14 @@ impl Parameter {
         }
     }
 
-    fn moved(&self) -> TokenStream {
+    fn moved(&self, is_chosen: &dyn Fn(&Ident) -> bool) -> TokenStream {
         let mixed = Span::mixed_site();
         let attributes = &self.attributes;
         match &self.form {
+            Form::Hidden(..) if !is_chosen(&Ident::new("_", mixed)) => TokenStream::new(),
             Form::Named(bindings) => bindings
                 .iter()
+                .filter(|binding| is_chosen(&binding.ident))
                 .map(|PatIdent { mutability, ident, .. }| {
                     let (again, quiet) = (again(), quiet(ident));
                     // it may be a variant, so the pattern is refutable; but the value has matched it before

@@ -187,6 +187,14 @@ pub(crate) fn pool(value: Expr) -> Result<Expr, Error> {
     })
 }
 
+pub(crate) fn within(value: Expr) -> Result<Expr, Error> {
+    expression(value, |_| false, &|quoted| match quoted {
+        Some(text) => format!("`within` is an expression without quotes: `within = {text}`"),
+        None => "`within` is an expression that gives your open transaction, such as `within = tx`"
+            .to_owned(),
+    })
+}
+
 pub(crate) fn when(value: Expr) -> Result<Expr, Error> {
     expression(
         value,

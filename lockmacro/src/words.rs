@@ -24,6 +24,7 @@ const KNOWN: &[&str] = &[
     "fingerprint",
     "on_interrupted",
     "result_name",
+    "within",
     "transaction",
     "pool",
     "max_waiters",
@@ -46,7 +47,7 @@ pub(crate) const ON_INTERRUPTED: &[&str] = &["run", "refuse"];
 pub(crate) const MODES: &[&str] = &["queue", "reject", "skip"];
 
 /// Our names, and what other libraries call the same thing.
-const OTHERS: [(&str, &[&str]); 18] = [
+const OTHERS: [(&str, &[&str]); 19] = [
     (
         "key",
         &[
@@ -104,6 +105,7 @@ const OTHERS: [(&str, &[&str]); 18] = [
         &["idempotent", "idempotency", "cache", "result_ttl"],
     ),
     ("transaction", &["tx", "transactional", "atomic"]),
+    ("within", &["inside", "in_transaction", "in_tx"]),
     ("pool", &["db", "database"]),
     ("fingerprint", &["payload", "content", "body"]),
     (
@@ -180,6 +182,7 @@ pub(crate) fn example(name: &str) -> &'static str {
     match name {
         "key" => "key = \"boleto:<id>\"",
         "with" => "with(id = order.id())",
+        "within" => "within = tx",
         "endless" => "endless = true",
         "lease" => "lease = \"30s\"",
         "wait" => "wait = \"5s\"",

@@ -6,6 +6,7 @@ pub use std::clone::Clone;
 pub use std::convert::Infallible;
 pub use std::option::Option::{None, Some};
 pub use std::primitive::{bool, u32};
+pub use std::result::Result::{Err, Ok};
 pub use std::time::Duration;
 pub use std::{concat, module_path, unreachable};
 
@@ -19,6 +20,8 @@ pub use crate::attribute::argument::{AsManager, OrElse};
 pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
 #[cfg(feature = "transaction")]
 pub use crate::attribute::transaction::transact;
+#[cfg(feature = "transaction")]
+pub use crate::attribute::within::{Lend, replay_within, run_within, success};
 pub use crate::call::once::{
     Actix, Axum, OnceOutput, complete, hidden, responding, responding_or, stored,
 };
@@ -190,7 +193,7 @@ pub fn run_opaque_in_background<R, F: Future<Output = R>>(
     )
 }
 
-/// Awaits [`transact`], and converts its error with `or_else`.
+/// Awaits a call with `transaction` or `within`, and converts its error with `or_else`.
 #[cfg(feature = "transaction")]
 pub async fn transact_or<R, F: Future<Output = Result<R, LockError>>, O: FnOnce(LockError) -> R>(
     or_else: O,

@@ -12,7 +12,8 @@
 //! - [`guarantees`]: what is guaranteed, and what isn't.
 //! - [`failures`]: what happens when something fails, on each storage.
 //! - [`once`]: how to keep a repeated request or job from doing its work again.
-//! - [`transaction`]: how to write to PostgreSQL exactly once.
+//! - [`within`]: how to lock inside a transaction that your code has opened.
+//! - [`transaction`]: how to let the library open that transaction.
 //! - [`fencing`]: how your database rejects late writes.
 //! - [`cancellation`]: what stops a function, and why it must not block.
 //!
@@ -73,6 +74,7 @@ pages! {
     guarantees: "guarantees",
     failures: "failures",
     once: "guide/once",
+    within: "guide/within" if "sqlx-0_9",
     transaction: "guide/transaction" if "sqlx-0_9",
     fencing: "guide/fencing" if "sqlx-0_9",
     cancellation: "guide/cancellation",

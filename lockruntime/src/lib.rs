@@ -92,6 +92,8 @@ pub mod transaction;
 mod watchdog;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub mod web;
+#[cfg(feature = "transaction")]
+pub mod within;
 
 #[cfg(all(fuzzing, feature = "redis"))]
 #[doc(hidden)]
@@ -115,6 +117,8 @@ pub use key::LockKey;
 #[doc = concat!(include_str!("docs/links.md"), "\n", include_str!("docs/attribute.md"))]
 pub use lockmacro::distributed_lock;
 pub use manager::backend_from_url;
+#[cfg(feature = "transaction")]
+pub use manager::{Claim, Claimed};
 pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockRequest, OnceRequest};
 pub use options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use redact::Redact;

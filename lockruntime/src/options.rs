@@ -165,6 +165,7 @@ pub(crate) struct Defaults {
     pub(crate) key_limit: usize,
     pub(crate) warn_after: Duration,
     pub(crate) warn_queue: Option<u32>,
+    pub(crate) cache_statements: bool,
 }
 
 impl Default for Defaults {
@@ -177,6 +178,7 @@ impl Default for Defaults {
             key_limit: crate::key::DEFAULT_LIMIT,
             warn_after: Duration::from_secs(5 * 60),
             warn_queue: None,
+            cache_statements: true,
         }
     }
 }

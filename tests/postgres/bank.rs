@@ -7,7 +7,8 @@ use std::time::Duration;
 use examples::Server;
 use lockruntime::transaction::{AsDatabase, DriverError};
 use lockruntime::{
-    Done, Event, HeldLock, LockError, LockGuard, LockManager, OnInterrupted, distributed_lock,
+    Done, Event, HeldLock, LockError, LockGuard, LockManager, LockManagerBuilder, OnInterrupted,
+    distributed_lock,
 };
 use sqlx::{AssertSqlSafe, PgPool};
 use tests::server::{Port, manager_builder};
@@ -204,6 +205,13 @@ impl Bank {
         manager(url, &self.events)
     }
 
+    /// A manager for calls with `within`, whose keys are those of the test's other managers.
+    pub(crate) fn without_storage(&self) -> LockManager {
+        let builder = builder("none://?app=app&env=prod", &self.events);
+        let is_direct = self.port == SERVERS.postgres.server.port();
+        builder.cache_statements(is_direct).build().unwrap()
+    }
+
     /// The test's lock.
     pub(crate) async fn guard(&self) -> LockGuard {
         self.locks.lock(&self.key).acquire().await.unwrap()
@@ -320,6 +328,10 @@ pub(crate) fn url(role: &str, port: u16, database: &str) -> String {
 }
 
 fn manager(url: &str, events: &Arc<Mutex<Vec<&'static str>>>) -> LockManager {
+    builder(url, events).build().unwrap()
+}
+
+fn builder(url: &str, events: &Arc<Mutex<Vec<&'static str>>>) -> LockManagerBuilder {
     let events = Arc::clone(events);
     let record = move |event: &Event<'_>| {
         let kinds = [
@@ -330,7 +342,7 @@ fn manager(url: &str, events: &Arc<Mutex<Vec<&'static str>>>) -> LockManager {
         events.lock().unwrap().extend(kinds.into_iter().flatten());
     };
     let builder = manager_builder(url).lease(timing::long_lease());
-    builder.on_event(record).build().unwrap()
+    builder.on_event(record)
 }
 
 /// Books the test's payment once, and refuses after an interrupted attempt.

@@ -26,3 +26,4 @@ mod settings;
 mod steps;
 mod storages;
 mod upgrade;
+mod within;

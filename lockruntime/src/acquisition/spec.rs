@@ -148,11 +148,17 @@ impl CallSpec {
 
     /// The error of a call with `once` that has no lock of its own.
     pub(crate) fn not_once(&self, reason: &str) -> LockError {
-        let reason = format!("`once` needs a key with a lock of its own, and {reason}");
+        self.misused(&format!(
+            "`once` needs a key with a lock of its own, and {reason}"
+        ))
+    }
+
+    /// The error of a call with a mistake in the program, which no other input would avoid.
+    pub(crate) fn misused(&self, reason: &str) -> LockError {
         LockError::InvalidKey {
             template: self.key.shown().into(),
             mode: self.mode,
-            reason,
+            reason: reason.to_owned(),
             misused: true,
         }
     }

@@ -181,6 +181,15 @@ impl Call {
         (!self.0.locked).then(name)
     }
 
+    /// Notes the templates of the keys, for the warning about those that are used with both kinds of lock.
+    #[cfg(feature = "transaction")]
+    pub(super) fn note_templates(&self, kind: super::templates::LockKind) {
+        let last = Some(&self.0.key).filter(|_| !self.0.fingerprint);
+        for key in self.0.before.iter().chain(last) {
+            super::templates::note(key.template, kind);
+        }
+    }
+
     /// Text of the key between placeholders, without the template's escapes: `{{` is one brace here.
     #[must_use]
     pub fn text(mut self, text: &str) -> Self {
@@ -319,6 +328,8 @@ impl Call {
                     permits: Vec::new(),
                 });
             }
+            #[cfg(feature = "transaction")]
+            self.note_templates(super::templates::LockKind::Plain);
             let manager = self.take_manager()?;
             let specs = self.specs(&manager)?;
             run::enter(manager.watchdog(), specs).await

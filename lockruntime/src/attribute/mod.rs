@@ -6,6 +6,10 @@ mod call;
 mod key_macro;
 pub(crate) mod refusal;
 #[cfg(feature = "transaction")]
+mod templates;
+#[cfg(feature = "transaction")]
 pub(crate) mod transaction;
+#[cfg(feature = "transaction")]
+pub(crate) mod within;
 
 pub use call::Call;

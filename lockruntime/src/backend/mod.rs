@@ -123,6 +123,7 @@ mod caller_connection;
 mod capability;
 mod listing;
 pub mod memory;
+pub(crate) mod none;
 mod notifier;
 #[cfg(feature = "postgres-no-provider")]
 pub mod postgres;

@@ -40,7 +40,7 @@ const AT_ONCE: usize = 256;
 /// The locks of one call with several keys.
 pub(crate) struct Several {
     /// All have different records. In the order in which they are locked.
-    specs: Vec<CallSpec>,
+    pub(super) specs: Vec<CallSpec>,
     /// The keys in the order in which the call names them.
     named: Vec<LockKey>,
     sharing: Sharing,

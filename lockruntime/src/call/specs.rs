@@ -12,12 +12,25 @@ pub(crate) enum CallSpecs {
 }
 
 impl CallSpecs {
-    /// Adds key and mode to the call's span.
-    pub(super) fn describe(&self) {
-        let (first, more) = match self {
-            Self::One(spec) => (Some(&**spec), 0),
+    /// The key that is locked first, and how many follow.
+    pub(crate) fn first(&self) -> (Option<&CallSpec>, usize) {
+        match self {
+            Self::One(spec) => (Some(spec), 0),
             Self::Several(several) => several.first(),
-        };
+        }
+    }
+
+    /// All keys, in the order in which they are locked.
+    pub(crate) fn into_sorted(self) -> Vec<CallSpec> {
+        match self {
+            Self::One(spec) => vec![*spec],
+            Self::Several(several) => several.specs,
+        }
+    }
+
+    /// Adds key and mode to the call's span.
+    pub(crate) fn describe(&self) {
+        let (first, more) = self.first();
         if let Some(spec) = first {
             let key = spec.key.logged();
             match more {

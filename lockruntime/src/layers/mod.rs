@@ -16,14 +16,14 @@ const ROOMS: &str = "
     acquisition
     watchdog
     guard
-    call transaction
+    call transaction within
     manager
     attribute __private
     report web cli testing deprecated guide __fuzzing
 ";
 
 /// The storages in `backend`.
-const STORAGES: [&str; 3] = ["memory", "postgres", "redis"];
+const STORAGES: [&str; 4] = ["memory", "none", "postgres", "redis"];
 
 #[test]
 fn modules_import_only_from_those_before_them() {

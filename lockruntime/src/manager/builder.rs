@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::naming::Naming;
-use super::storage::Storage;
+use super::storage::{NO_STORAGE, Storage};
 use super::variable::{set, variable};
 use crate::backend::Backend;
 use crate::error::ConfigError;
@@ -200,6 +200,14 @@ impl LockManagerBuilder {
         self
     }
 
+    /// Whether calls with [`within`](crate::guide::within) let your driver keep their statements prepared, as it keeps your own. `true` by
+    /// default. Set `false` behind a pooler without prepared statements, such as PgBouncer before 1.21.
+    #[cfg(feature = "transaction")]
+    pub fn cache_statements(mut self, caches: bool) -> Self {
+        self.defaults.cache_statements = caches;
+        self
+    }
+
     /// Builds the manager and starts its thread.
     ///
     /// # Errors
@@ -220,6 +228,7 @@ impl LockManagerBuilder {
         self.check()?;
         let defaults = self.defaults;
         let (backend, url) = self.storage.open()?;
+        let has_storage = url.as_ref().is_none_or(|url| url.scheme != NO_STORAGE);
         let (url_app, url_environment) = url.map_or((None, None), |url| (url.app, url.environment));
         let app = match (self.app, url_app) {
             (Some(app), _) => Some(("app", app)),
@@ -233,6 +242,11 @@ impl LockManagerBuilder {
                 variable("LOCK_ENV")?.map(|environment| ("variable LOCK_ENV", environment))
             }
         };
+        if !has_storage && (app.is_none() || environment.is_none()) {
+            return Err(ConfigError::new(
+                "a manager without a storage needs the names that separate its keys in the database: none://?app=billing&env=prod",
+            ));
+        }
         let naming = Naming::new(app, environment)?;
         let storage = backend.name();
         telemetry::started(&storage, naming.prefix());

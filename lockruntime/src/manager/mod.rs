@@ -14,6 +14,8 @@ mod storage_settings;
 #[cfg(feature = "transaction")]
 pub(crate) mod transaction_request;
 mod variable;
+#[cfg(feature = "transaction")]
+mod within_request;
 
 use std::fmt;
 use std::future::Future;
@@ -31,6 +33,8 @@ use naming::Naming;
 pub use once_request::{Done, OnceRequest};
 pub(crate) use specs::NamedKey;
 pub use storage::backend_from_url;
+#[cfg(feature = "transaction")]
+pub use within_request::{Claim, Claimed};
 
 use crate::backend::Capabilities;
 use crate::call::run_to_end::{self, RunsToEnd};

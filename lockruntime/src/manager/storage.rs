@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::backend::Backend;
 use crate::backend::memory::MemoryBackend;
+use crate::backend::none::NoStorage;
 #[cfg(feature = "postgres-no-provider")]
 use crate::backend::postgres::PostgresBackend;
 #[cfg(feature = "redis")]
@@ -17,6 +18,9 @@ use crate::tls::TlsSettings;
 const EXAMPLES: &str = "memory://, redis://host:6379, rediss://host:6379, redis+unix:///path/redis.sock, \
                         redis+sentinel://host:26379,host:26379,host:26379/mymaster, redis+cluster://host:6379,host:6379, \
                         redlock://host:6379,host:6379,host:6379 or postgres://user@host:5432/database";
+
+/// The scheme of a manager that only serves calls with `within`.
+pub(super) const NO_STORAGE: &str = "none";
 
 /// Commands that people copy together with a URL.
 const COMMANDS: [&str; 3] = ["redis-cli -u ", "valkey-cli -u ", "psql "];
@@ -92,6 +96,10 @@ impl Storage {
             "memory" => {
                 self.refuse_settings_of_servers()?;
                 Ok(Arc::new(MemoryBackend::from_url(url)?))
+            }
+            NO_STORAGE => {
+                self.refuse_settings_of_servers()?;
+                Ok(Arc::new(NoStorage::from_url(url)?))
             }
             "redis" | "rediss" | "redis+unix" | "redis+sentinel" | "rediss+sentinel"
             | "redis+cluster" | "rediss+cluster" | "redlock" | "rediss+redlock" => self.redis(url),

@@ -179,10 +179,7 @@ impl<D: Driver> Locked<D> {
         plan: Plan<R>,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
     ) -> Result<R, LockError> {
-        let first = match &self.specs {
-            CallSpecs::One(spec) => Some(&**spec),
-            CallSpecs::Several(several) => several.first().0,
-        };
+        let (first, _) = self.specs.first();
         // before the call waits for its lock, because an outer transaction would stay open meanwhile
         first.map_or(Ok(()), transaction::check)?;
         let (progress, database) = (Progress::default(), self.database);

@@ -1,4 +1,4 @@
--- lockruntime, migration 4: a late result of `once` is stored while another ticket holds the lock.
+-- lockruntime, migration 4: the functions of `within`, and a storage that keeps a late result of `once` while another ticket holds the lock.
 -- It locks no table, and older versions of the library work with it, so you can apply it beside a running service.
 
 -- ---- the storage
@@ -41,5 +41,62 @@ BEGIN
         IF NOT EXISTS (SELECT FROM lockruntime.waiters WHERE id = k) THEN DELETE FROM lockruntime.presence WHERE id = k; END IF;
     END IF;
 END $$;
+
+-- ---- within
+-- The planner puts the bodies of the functions in LANGUAGE sql into the statements that use them, so they cost no call.
+
+-- The claim of a call: a result without a value. `own` is the call's random text with a line break, or empty for the beginning that all
+-- claims of this transaction have.
+CREATE OR REPLACE FUNCTION lockruntime.claim(own bytea) RETURNS bytea LANGUAGE sql STABLE AS $$
+    SELECT convert_to('claim-' || txid_current()::text || '-', 'SQL_ASCII') || own
+$$;
+
+-- The column `key` is only for people. If the database's encoding may lack a character, the key is escaped.
+CREATE OR REPLACE FUNCTION lockruntime.key_text(key bytea) RETURNS text LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN getdatabaseencoding() IN ('UTF8', 'SQL_ASCII') THEN convert_from(key, 'UTF8') ELSE encode(key, 'escape') END
+$$;
+
+CREATE OR REPLACE FUNCTION lockruntime.duration(written bytea) RETURNS interval LANGUAGE sql STABLE AS $$
+    SELECT encode(written, 'escape')::interval
+$$;
+
+-- When a row may go whose result is kept for this time. It is a whole hour, so that most updates leave the index alone.
+CREATE OR REPLACE FUNCTION lockruntime.row_end(keep interval) RETURNS timestamptz LANGUAGE sql STABLE AS $$
+    SELECT date_trunc('hour', statement_timestamp() + greatest(keep, interval '24 hours')) + interval '1 hour'
+$$;
+
+-- Takes the gates of these ids, which have 32 bytes each, in their order. If the wait is over first, it returns false, and the transaction
+-- is as it was. Without `wait_ms`, only the transaction's own lock_timeout limits the wait.
+CREATE OR REPLACE FUNCTION lockruntime.take_gates(ids bytea, wait_ms integer) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    own_timeout text := current_setting('lock_timeout');
+    give_up timestamptz := clock_timestamp() + wait_ms * interval '1 millisecond';
+    rest_ms bigint;
+    number bigint;
+BEGIN
+    FOR i IN 0..length(ids) / 32 - 1 LOOP
+        number := lockruntime.gate(substr(ids, i * 32 + 1, 32));
+        CONTINUE WHEN pg_try_advisory_xact_lock(number);
+        rest_ms := ceil(date_part('epoch', give_up - clock_timestamp()) * 1000);
+        IF rest_ms <= 0 THEN RAISE lock_not_available; END IF;
+        IF rest_ms > 0 THEN PERFORM set_config('lock_timeout', least(rest_ms, wait_ms)::text, true); END IF;
+        PERFORM pg_advisory_xact_lock(number);
+    END LOOP;
+    PERFORM set_config('lock_timeout', own_timeout, true);
+    RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+    -- The server has rolled this block back, with its gates and its setting. The block writes nothing, so it takes no transaction id.
+    RETURN false;
+END $$;
+
+CREATE OR REPLACE FUNCTION lockruntime.claim_is_gone() RETURNS bytea LANGUAGE plpgsql AS $$
+BEGIN
+    RAISE 'the function has rolled back past the claim of its key, or has ended the transaction; check what has committed'
+        USING ERRCODE = 'invalid_transaction_termination';
+END $$;
+
+-- They run with the caller's rights. Default privileges could have taken this right away, and each role would then need a new GRANT.
+GRANT EXECUTE ON FUNCTION lockruntime.claim, lockruntime.key_text, lockruntime.duration, lockruntime.row_end, lockruntime.take_gates,
+    lockruntime.claim_is_gone TO PUBLIC;
 
 INSERT INTO lockruntime.migrations (number, name) VALUES (4, 'claims') ON CONFLICT DO NOTHING;

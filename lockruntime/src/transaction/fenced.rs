@@ -292,12 +292,7 @@ pub(crate) fn check(spec: &CallSpec) -> Result<(), LockError> {
     turns::check_outside(&spec.key, spec.mode)?;
     if !spec.sharing.is_alone() {
         let reason = "`transaction` needs a lock that nobody shares; remove `permits` or `read`";
-        return Err(LockError::InvalidKey {
-            template: spec.key.shown().into(),
-            mode: spec.mode,
-            reason: reason.to_owned(),
-            misused: true,
-        });
+        return Err(spec.misused(reason));
     }
     Ok(())
 }

@@ -124,6 +124,16 @@ impl Watchdog {
         self.0.origin.is_inherited()
     }
 
+    /// The id of the manager in the storage.
+    pub(crate) fn process(&self) -> ProcessId {
+        self.0.shared.settings.process
+    }
+
+    /// Receives the manager's events.
+    pub(crate) fn observer(&self) -> &Observer {
+        &self.0.shared.settings.observer
+    }
+
     /// The longest lease that the backend supports.
     pub(crate) fn longest_lease(&self) -> Duration {
         self.0.shared.settings.longest_lease

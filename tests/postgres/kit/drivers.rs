@@ -14,6 +14,7 @@ use diesel_async::{
 use lockruntime::BackendErrorKind;
 use lockruntime::transaction::drivers::{DeadpoolPostgres0_15, Sqlx0_8, Sqlx0_9};
 use lockruntime::transaction::{AsDatabase, Connection, Database, Driver, DriverError, Reply};
+use lockruntime::within::{LockStatement, TransactionClient};
 use lockruntime_diesel_async::{Bb8, Deadpool};
 use tests::timing;
 
@@ -133,6 +134,24 @@ macro_rules! connections {
 }
 
 connections!(Pooled, Tx<'_>);
+
+impl TransactionClient for &mut Tx<'_> {
+    fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
+        Box::pin(async move {
+            match self {
+                Tx::Sqlx09(open) => Sqlx0_9::tx(open).fetch_reply(statement).await,
+                Tx::Sqlx08(open) => Sqlx0_8::tx(open).fetch_reply(statement).await,
+                Tx::TokioPostgres(open) => {
+                    (&**DeadpoolPostgres0_15::tx(open))
+                        .fetch_reply(statement)
+                        .await
+                }
+                Tx::DieselDeadpool(open) => Deadpool::tx(open).fetch_reply(statement).await,
+                Tx::DieselBb8(open) => Bb8::tx(open).fetch_reply(statement).await,
+            }
+        })
+    }
+}
 
 impl AsDatabase<Any> for Pool {
     fn database(&self) -> Database<Any> {

@@ -54,5 +54,6 @@ async fn hides_its_error(db: u8) -> impl axum::response::IntoResponse {
 
 fn main() {
     drop(hides_its_error(1));
+    drop((not_a_name(1), quoted(1), hides_an_argument(1), hides_the_guard(1)));
     drop((no_pool(), only_a_pool(1), with_permits(1), as_reader(1), runs_on(1)));
 }

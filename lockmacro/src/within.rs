@@ -1,0 +1,217 @@
+//! Generates the call of a function with `within`.
+//!
+//! The transaction is borrowed before and after the function's body. So the body is an async block without `move`: it borrows the arguments
+//! that the expression names, and takes the others.
+
+use proc_macro2::{Group, Ident, Span, TokenStream, TokenTree};
+use quote::{ToTokens, quote_spanned};
+use syn::spanned::Spanned;
+use syn::{Error, Expr, FnArg, Pat, PatType, Signature, Type};
+
+use crate::boxed::regrouped;
+use crate::parameter::{Parameters, mentions};
+use crate::signature::Function;
+
+/// The transactions that roll back when their owner drops them.
+const OWNED: [&str; 3] = ["Transaction", "PgTransaction", "DatabaseTransaction"];
+
+/// The argument `within`, and what the body has to leave outside for it.
+pub(crate) struct Within {
+    expression: TokenStream,
+    span: Span,
+    /// The named arguments whose type is `&mut`, and a statement for each that borrows it again. The body could otherwise consume it by
+    /// accident, as `query.execute(tx)` does.
+    references: Vec<(Ident, TokenStream)>,
+    /// Statements that come before the first borrow.
+    outside: TokenStream,
+}
+
+impl Within {
+    /// Must see the signature before [`Parameters::take`] changes it.
+    pub(crate) fn read(expression: &Expr, signature: &Signature) -> Self {
+        let mut within = Self {
+            expression: expression.to_token_stream(),
+            span: expression.span(),
+            references: Vec::new(),
+            outside: TokenStream::new(),
+        };
+        for input in &signature.inputs {
+            if let FnArg::Typed(typed) = input
+                && let (Pat::Ident(pattern), Type::Reference(ty)) =
+                    (&*typed.pat, ungrouped(&typed.ty))
+                && ty.mutability.is_some()
+                && within.names(&pattern.ident)
+            {
+                let (mutability, name) = (&pattern.mutability, &pattern.ident);
+                let again = quote_spanned! {Span::mixed_site()=>
+                    #[allow(clippy::shadow_reuse, clippy::shadow_same, clippy::shadow_unrelated)]
+                    let #mutability #name = &mut *#name;
+                    let _ = &#name;
+                };
+                within.references.push((name.clone(), again));
+            }
+        }
+        within
+    }
+
+    /// The error for a function whose transaction nobody could commit, or for a build without a client.
+    pub(crate) fn misuse(&self, function: &Function) -> Option<Error> {
+        let is_owned = |typed: &&PatType| {
+            matches!(&*typed.pat, Pat::Ident(pattern) if self.names(&pattern.ident))
+                && matches!(ungrouped(&typed.ty), Type::Path(ty) if ty.path.segments.last().is_some_and(|last| OWNED.iter().any(|name| last.ident == name)))
+        };
+        let mut typed = function
+            .signature
+            .inputs
+            .iter()
+            .filter_map(|input| match input {
+                FnArg::Typed(typed) => Some(typed),
+                FnArg::Receiver(_) => None,
+            });
+        if !self.has_argument(&function.signature) {
+            let message = "`within` must name an argument of this function that has the caller's transaction: `within = tx`. If the function \
+                           begins the transaction itself, move the rest of it into a function of its own";
+            Some(Error::new_spanned(&self.expression, message))
+        } else if let Some(owned) = typed.find(is_owned) {
+            let message = "this function owns the transaction, but the caller must commit it after the call; take a `&mut` of it";
+            Some(Error::new_spanned(&owned.ty, message))
+        } else if function.never_returns() {
+            let message =
+                "with `within`, the caller commits after the call, so the function must return";
+            Some(Error::new_spanned(&function.signature.output, message))
+        } else if !cfg!(feature = "transaction") {
+            let message = "`within` needs a client; in Cargo.toml, add lockruntime's feature `sqlx-0_9`, `sqlx-0_8` or `tokio-postgres-0_7`, \
+                           or the crate `lockruntime-diesel-async`. For a client of your own, add the feature `transaction`";
+            Some(Error::new_spanned(&self.expression, message))
+        } else {
+            None
+        }
+    }
+
+    /// A call, such as `current_transaction()`, may find the transaction elsewhere. A bare name must be an argument.
+    fn has_argument(&self, signature: &Signature) -> bool {
+        let name = syn::parse2::<Ident>(self.expression.clone());
+        name.map_or(true, |name| {
+            Parameters::read(signature).bound.contains(&name)
+        })
+    }
+
+    fn names(&self, name: &Ident) -> bool {
+        mentions(self.expression.clone(), &|word| word == name)
+    }
+
+    /// The statements with which the body begins: it takes the arguments that the expression doesn't name, and borrows the others.
+    pub(crate) fn moved(&mut self, all: &Parameters, used: &dyn Fn(&Ident) -> bool) -> TokenStream {
+        let is_reference = |name: &Ident| self.references.iter().any(|(it, _)| it == name);
+        let outside = all.moved_if(|name| self.names(name) && !is_reference(name), used);
+        let mut inside = all.moved_if(|name| !self.names(name) && name != "self", used);
+        inside.extend(self.references.iter().map(|(_, again)| again.clone()));
+        self.outside.extend(outside);
+        inside
+    }
+
+    /// `#[async_trait]` begins its block with `let __self = self;` and `let unit = unit;`, which would move those arguments into the body.
+    /// This takes such statements out of the block, and lets the expression use their names.
+    pub(crate) fn hoist(&mut self, block: &Group) -> Group {
+        let tokens = Vec::from_iter(block.stream());
+        let ends =
+            |token: &TokenTree| matches!(token, TokenTree::Punct(punct) if punct.as_char() == ';');
+        let mut rest = TokenStream::new();
+        for statement in tokens.split_inclusive(ends) {
+            // the first statement follows an `if` without a semicolon
+            let start = statement
+                .iter()
+                .rposition(|token| token.to_string() == "let");
+            let (before, last) = statement.split_at(start.unwrap_or_default());
+            rest.extend(before.iter().cloned());
+            match last {
+                [
+                    _,
+                    ..,
+                    TokenTree::Ident(new),
+                    TokenTree::Punct(_),
+                    TokenTree::Ident(old),
+                    end,
+                ] if ends(end)
+                    && last.len() <= 6
+                    && self.names(old)
+                    && (new == old || old == "self") =>
+                {
+                    self.expression = renamed(self.expression.clone(), old, new);
+                    self.outside.extend(last.iter().cloned());
+                }
+                _ => rest.extend(last.iter().cloned()),
+            }
+        }
+        regrouped(block, rest)
+    }
+
+    /// The future of the call. Its output is a `Result` of the function's output and a `LockError`.
+    pub(crate) fn call(&self, body: &TokenStream, once: bool) -> TokenStream {
+        let (mixed, expression, outside) = (Span::mixed_site(), &self.expression, &self.outside);
+        // the same span as the expression, so that an error shows all of it
+        let lent = quote_spanned!(self.span=> (#expression).lend_to_lock());
+        let with_client = |call: TokenStream| {
+            quote_spanned! {mixed=>
+                #[allow(unused_parens)]
+                let __lockruntime_reply = { use __lockruntime_private::Lend as _; #call.await };
+            }
+        };
+        let enter = with_client(quote_spanned!(mixed=> __lockruntime_within.enter(#lent)));
+        let refused = match once {
+            true => {
+                quote_spanned!(mixed=> __lockruntime_private::replay_within(__lockruntime_format, __lockruntime_error))
+            }
+            false => quote_spanned!(mixed=> __lockruntime_private::Err(__lockruntime_error)),
+        };
+        let end = once.then(|| {
+            let end = with_client(quote_spanned!(mixed=> __lockruntime_within.end(__lockruntime_success, #lent)));
+            quote_spanned! {mixed=>
+                if let __lockruntime_private::Some(__lockruntime_within) = __lockruntime_within {
+                    let __lockruntime_success = __lockruntime_private::success(__lockruntime_format, &__lockruntime_output);
+                    #end
+                    if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
+                        return __lockruntime_private::Err(__lockruntime_error);
+                    }
+                }
+            }
+        });
+        quote_spanned! {mixed=>
+            async move {
+                #outside
+                let mut __lockruntime_within = match __lockruntime_private::Call::within(__lockruntime_call) {
+                    __lockruntime_private::Ok(__lockruntime_within) => __lockruntime_within,
+                    __lockruntime_private::Err(__lockruntime_error) => return __lockruntime_private::Err(__lockruntime_error),
+                };
+                if let __lockruntime_private::Some(__lockruntime_within) = __lockruntime_within.as_deref_mut() {
+                    #enter
+                    if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
+                        return #refused;
+                    }
+                }
+                let __lockruntime_output =
+                    __lockruntime_private::run_within(__lockruntime_within.as_deref(), __lockruntime_private::Box::pin(#body)).await;
+                #end
+                __lockruntime_private::Ok(__lockruntime_output)
+            }
+        }
+    }
+}
+
+/// A type that `macro_rules` has passed on is in an invisible group.
+pub(crate) fn ungrouped(ty: &Type) -> &Type {
+    match ty {
+        Type::Group(group) => ungrouped(&group.elem),
+        Type::Paren(parentheses) => ungrouped(&parentheses.elem),
+        _ => ty,
+    }
+}
+
+fn renamed(tokens: TokenStream, old: &Ident, new: &Ident) -> TokenStream {
+    let rename = |token| match token {
+        TokenTree::Ident(word) if word == *old => TokenTree::Ident(new.clone()),
+        TokenTree::Group(group) => regrouped(&group, renamed(group.stream(), old, new)).into(),
+        other => other,
+    };
+    tokens.into_iter().map(rename).collect()
+}

@@ -1,0 +1,67 @@
+//! Annotated functions with `within`. The generated code borrows the transaction before and after the function, so it has these steps itself.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+
+use super::Call;
+use super::templates::LockKind;
+use crate::call::once::{Format, replay};
+use crate::error::LockError;
+use crate::within::{TransactionClient, WithinCall};
+
+/// Has a method, so that the compiler borrows and dereferences the argument `within` until it finds a client.
+pub trait Lend<Marker>: Sized {
+    /// The client.
+    fn lend_to_lock(self) -> Self {
+        self
+    }
+}
+
+impl<Marker, C: TransactionClient<Marker>> Lend<Marker> for C {}
+
+impl Call {
+    /// For a call with `once` and `within`. Must come before [`result`](Self::result).
+    #[must_use]
+    pub fn stores_within(self) -> Self {
+        self.with_once(|once| once.stores_with_lock = false)
+    }
+
+    /// The call, or `None` if its `when` argument is false.
+    ///
+    /// # Errors
+    ///
+    /// If there is no manager, or a key can't be used.
+    pub fn within(mut self) -> Result<Option<Box<WithinCall>>, LockError> {
+        if self.name_without_lock().is_some() {
+            return Ok(None);
+        }
+        self.note_templates(LockKind::Within);
+        let manager = self.take_manager()?;
+        Ok(Some(Box::new(manager.within(self.specs(&manager)?))))
+    }
+}
+
+/// Runs the function of a call.
+pub fn run_within<R, F: Future<Output = R>>(
+    call: Option<&WithinCall>,
+    mut function: Pin<Box<F>>,
+) -> impl Future<Output = R> {
+    poll_fn(move |context| match call {
+        Some(call) => call.in_span(|| function.as_mut().poll(context)),
+        None => function.as_mut().poll(context),
+    })
+}
+
+/// The stored value, if `error` says that there is one.
+///
+/// # Errors
+///
+/// Otherwise `error`, or why the value can't be read.
+pub fn replay_within<R>(format: Format<R>, error: LockError) -> Result<R, LockError> {
+    replay(format, error)
+}
+
+/// The first argument of [`WithinCall::end`].
+pub fn success<R>(format: Format<R>, output: &R) -> Option<Option<Vec<u8>>> {
+    format.success(output)
+}

@@ -1,0 +1,72 @@
+//! `none://`: no storage, for a service whose locks are all [within its transactions](crate::guide::within).
+
+use std::future::{pending, ready};
+
+use super::{
+    AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
+    HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
+    Replies, Snapshot, WithdrawRequest, Withdrawn,
+};
+use crate::error::ConfigError;
+use crate::lock_url::{self, LockUrl};
+
+/// Refuses every lock, so it never has anything to renew or release.
+#[derive(Debug)]
+pub(crate) struct NoStorage;
+
+impl NoStorage {
+    pub(crate) fn from_url(url: &LockUrl) -> Result<Self, ConfigError> {
+        url.check()?;
+        match url.parameters.first() {
+            Some((name, _)) => Err(lock_url::unknown_parameter(name, &[], false)),
+            None => Ok(Self),
+        }
+    }
+}
+
+impl Backend for NoStorage {
+    /// With these, a call gets as far as the error that says what to do.
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            shares: true,
+            once: true,
+            marks: true,
+            ..Capabilities::new()
+        }
+    }
+
+    fn name(&self) -> String {
+        "none".to_owned()
+    }
+
+    fn run(&self, _: &str, _: Notifier) -> BoxFuture<()> {
+        Box::pin(pending())
+    }
+
+    fn acquire(&self, _: AcquireRequest) -> BoxFuture<AcquireReply> {
+        let message = "this manager has no storage, so it only serves calls with `within`; add `within = tx`, or give the manager the URL of a \
+                       storage";
+        let error = BackendError::new(BackendErrorKind::Unsupported, message).unsent();
+        Box::pin(ready(AcquireReply::new(Err(error), 0)))
+    }
+
+    fn heartbeat(&self, _: Vec<HeartbeatRequest>, _: Replies<HeartbeatReply>) -> BoxFuture<()> {
+        Box::pin(ready(()))
+    }
+
+    fn renew(&self, _: Vec<RenewRequest>, _: Replies<Renewed>) -> BoxFuture<()> {
+        Box::pin(ready(()))
+    }
+
+    fn release(&self, _: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
+        Box::pin(ready(Ok(Released::NotHeld)))
+    }
+
+    fn withdraw(&self, _: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
+        Box::pin(ready(Ok(Withdrawn::new(Released::NotHeld, u64::MAX))))
+    }
+
+    fn snapshot(&self, _: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
+        Box::pin(ready(Ok(Snapshot::default())))
+    }
+}

@@ -1,0 +1,186 @@
+//! Calls with `within`, without the attribute.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use super::{LockManager, LockRequest, OnceRequest};
+use crate::call::CallSpecs;
+use crate::call::once::{OnceOutput, Storable, replay};
+use crate::error::{ConfigError, LockError};
+use crate::options::{AcquireOptions, Mode, OnInterrupted};
+use crate::stored::OnceCall;
+use crate::within::{TransactionClient, WithinCall};
+
+/// What [`OnceRequest::claim_within`] has found.
+#[derive(Debug)]
+#[must_use = "store a value in the claim, or remove it"]
+pub enum Claimed<T> {
+    /// The work is done already, and this is its value.
+    Stored(T),
+    /// The work is yours.
+    New(Claim<T>),
+}
+
+/// The right to do a key's work. If your transaction commits before you call one of the two methods, the key counts as done without a value,
+/// and later calls return [`LockError::NoResult`].
+#[must_use = "store a value in the claim, or remove it"]
+pub struct Claim<T>(Box<WithinCall>, PhantomData<fn(&T)>);
+
+impl<T: Storable> Claim<T> {
+    /// Stores the value of the work. It commits with your transaction, which must be the one of the claim.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::CommitUnknown`] if the claim was rolled back, or belongs to another transaction. Otherwise [`LockError::Backend`]. Roll
+    /// back in both cases.
+    pub fn store<M, C: TransactionClient<M>>(
+        self,
+        tx: C,
+        value: &T,
+    ) -> impl Future<Output = Result<(), LockError>> + use<T, M, C> {
+        self.0.end(Some(value.write().and_then(Result::ok)), tx)
+    }
+
+    /// Gives the claim up, so that the next call does the work. You only need this if you commit after a failure. It undoes none of your writes.
+    pub async fn remove<M>(self, tx: impl TransactionClient<M>) {
+        // without a value to store, there is no error
+        drop(self.0.end(None, tx).await);
+    }
+}
+
+impl<T> fmt::Debug for Claim<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Claim")
+    }
+}
+
+impl LockRequest<'_> {
+    /// Waits for the lock inside your transaction. PostgreSQL releases it when that transaction ends. See the [guide](crate::guide::within).
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, its statement still waits on the server, and so does the next one on this connection. Use
+    /// [`wait`](Self::wait) instead of a timeout.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::WaitTimedOut`]. Your transaction is still usable.
+    /// - [`LockError::Backend`] or [`LockError::Permission`] if a statement has failed. Roll back.
+    /// - [`LockError::InvalidKey`] if no transaction is open, or the request has an option that needs a storage, such as a lease.
+    pub async fn acquire_within<M>(self, tx: impl TransactionClient<M>) -> Result<(), LockError> {
+        self.within(Mode::Queue, None)?.enter(tx).await
+    }
+
+    /// Like [`acquire_within`](Self::acquire_within), but doesn't wait.
+    ///
+    /// # Errors
+    ///
+    /// As `acquire_within`, and [`LockError::Busy`], after which your transaction is still usable.
+    pub async fn try_acquire_within<M>(
+        self,
+        tx: impl TransactionClient<M>,
+    ) -> Result<(), LockError> {
+        self.within(Mode::Reject, None)?.enter(tx).await
+    }
+
+    fn within(&self, mode: Mode, once: Option<OnceCall>) -> Result<WithinCall, LockError> {
+        let mut specs = self.specs(mode)?;
+        let refuses = |once: &OnceCall| once.options.on_interrupted == OnInterrupted::Refuse;
+        let interrupted = once.as_ref().is_some_and(refuses);
+        let option = needs_storage(&self.options).or(interrupted.then_some("on_interrupted"));
+        if let (Some(option), (Some(spec), _)) = (option, specs.first()) {
+            return Err(spec.misused(&format!(
+                "a lock within a transaction belongs to that transaction alone, and ends with it; remove `{option}`"
+            )));
+        }
+        if let Some(once) = once {
+            specs = self.manager.with_once(specs, Arc::new(once))?;
+        }
+        Ok(self.manager.within(specs))
+    }
+}
+
+/// The name of an option that only a storage can provide.
+fn needs_storage(options: &AcquireOptions) -> Option<&'static str> {
+    let all = [
+        ("lease", options.lease.is_some()),
+        ("max_hold", options.max_hold.is_some()),
+        ("min_hold", options.min_hold.is_some()),
+        ("max_waiters", options.max_waiters.is_some()),
+        ("watchdog", !options.watchdog),
+        ("reentrant", options.reentrant == Some(false)),
+        ("permits` or `read", !options.sharing.is_alone()),
+    ];
+    all.into_iter()
+        .find_map(|(name, is_set)| is_set.then_some(name))
+}
+
+impl OnceRequest<'_> {
+    /// Waits for the lock inside your transaction, like [`LockRequest::acquire_within`]. Then it returns the stored value, or else a [`Claim`],
+    /// in which you store the value of your work. See the [guide](crate::guide::within#without-the-attribute).
+    ///
+    /// # Cancel safety
+    ///
+    /// As `acquire_within`. Roll back after you have dropped the future, because it may have written a claim.
+    ///
+    /// # Errors
+    ///
+    /// As `acquire_within`. Also [`LockError::OtherRequest`], and [`LockError::NoResult`] if the stored value can't be read.
+    pub async fn claim_within<T: Storable, M>(
+        self,
+        tx: impl TransactionClient<M>,
+    ) -> Result<Claimed<T>, LockError> {
+        self.claim(Mode::Queue, tx).await
+    }
+
+    /// Like [`claim_within`](Self::claim_within), but doesn't wait.
+    ///
+    /// # Errors
+    ///
+    /// As `claim_within`, and [`LockError::Busy`], after which your transaction is still usable.
+    pub async fn try_claim_within<T: Storable, M>(
+        self,
+        tx: impl TransactionClient<M>,
+    ) -> Result<Claimed<T>, LockError> {
+        self.claim(Mode::Reject, tx).await
+    }
+
+    async fn claim<T: Storable, M>(
+        mut self,
+        mode: Mode,
+        tx: impl TransactionClient<M>,
+    ) -> Result<Claimed<T>, LockError> {
+        self.options.stores_with_lock = false;
+        let once = OnceCall::new(self.options);
+        if let Some(text) = self.fingerprint {
+            once.set_fingerprint(text);
+        }
+        let mut call = Box::new(self.request.within(mode, Some(once))?);
+        match call.enter(tx).await {
+            Ok(()) => Ok(Claimed::New(Claim(call, PhantomData))),
+            Err(error) => {
+                let (format, _) = <Result<T, LockError> as OnceOutput>::format();
+                replay(format, error).flatten().map(Claimed::Stored)
+            }
+        }
+    }
+}
+
+impl LockManager {
+    /// A manager for a service that only uses [`within`](crate::guide::within). It opens no connection, and other calls return an error.
+    /// `app` and `environment` separate its keys from those of other services in the database. The URL `none://?app=…&env=…` gives the same.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if a name has other characters than letters, digits, `.`, `_` and `-`.
+    pub fn without_storage(app: &str, environment: &str) -> Result<Self, ConfigError> {
+        let builder = Self::builder().url("none://");
+        builder.app(app).environment(environment).build()
+    }
+
+    pub(crate) fn within(&self, specs: CallSpecs) -> WithinCall {
+        let may_cache = self.inner.defaults.cache_statements;
+        WithinCall::new(specs, self.watchdog().clone(), may_cache)
+    }
+}

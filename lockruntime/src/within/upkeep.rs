@@ -1,0 +1,56 @@
+//! Creates the schema, and deletes its expired rows.
+
+use std::sync::LazyLock;
+
+use super::errors::explained;
+use super::{DriverError, LockStatement, TransactionClient, sql};
+use crate::error::BackendError;
+use crate::schema::script;
+use crate::schema::sqlstate::Task;
+
+/// Applies those of the [migrations](crate::schema) that the database lacks. Call this first in a transaction of its own, and then commit.
+///
+/// All instances of a service can call this at the same time: they take turns. If nothing is missing, the role only needs the right to read
+/// `lockruntime.migrations`.
+///
+/// # Errors
+///
+/// If the database can't be reached, or the role may not create the schema `lockruntime` and its tables.
+pub async fn migrate<M>(mut tx: impl TransactionClient<M>) -> Result<(), BackendError> {
+    /// The last migration that `within` needs.
+    const NEEDED: u16 = 4;
+    static SCRIPT: LazyLock<String> = LazyLock::new(|| script::script(Some(NEEDED)));
+    for sql in [script::ISOLATION, &SCRIPT] {
+        let done = send_once(&mut tx, sql, &[]).await;
+        done.map_err(|error| explained("the schema wasn't migrated", Task::Migrate, error))?;
+    }
+    Ok(())
+}
+
+/// Deletes at most this many expired rows of `lockruntime.commits`, and returns their number. Calls ignore those rows, so this only frees space.
+///
+/// Call this in a transaction of its own, and commit at once: until then, a call for one of those keys waits.
+///
+/// # Errors
+///
+/// If the database can't be reached, or the role lacks a right.
+pub async fn sweep<M>(mut tx: impl TransactionClient<M>, most: u32) -> Result<u32, BackendError> {
+    let most = i32::try_from(most).unwrap_or(i32::MAX).to_string();
+    let reply = send_once(&mut tx, sql::SWEEP, &[most.as_bytes()]).await;
+    let reply = reply.map_err(|error| explained("nothing was swept", Task::Use, error))?;
+    let count = reply.and_then(|reply| str::from_utf8(&reply).ok()?.parse().ok());
+    Ok(count.unwrap_or_default())
+}
+
+async fn send_once<M>(
+    tx: &mut dyn TransactionClient<M>,
+    sql: &'static str,
+    parameters: &[&[u8]],
+) -> Result<Option<Vec<u8>>, DriverError> {
+    let statement = LockStatement {
+        sql,
+        parameters,
+        may_cache: false,
+    };
+    tx.fetch_reply(statement).await
+}
