@@ -31,6 +31,15 @@ pub enum Step {
         /// Its fencing token.
         token: u64,
     },
+    /// The function returns `Ok`.
+    Succeeded {
+        /// Its fencing token.
+        token: u64,
+        /// Its worker.
+        worker: usize,
+        /// Its lease in nanoseconds.
+        lease: u64,
+    },
     /// A call has returned the stored value of the run with this token.
     Replayed {
         /// That run's fencing token.

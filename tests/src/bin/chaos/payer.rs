@@ -29,6 +29,12 @@ pub(crate) async fn pay(
 ) {
     let folder = setup.journal.parent().unwrap_or(Path::new("."));
     let book = Arc::new(Book::open(folder, &setup.process));
+    let worker = setup
+        .process
+        .split('.')
+        .next()
+        .and_then(|it| it.parse().ok());
+    let worker = worker.expect("the name of a process begins with its worker");
     let mut random = StdRng::seed_from_u64(!setup.seed);
     while !*stopped.borrow() {
         let locks = manager();
@@ -39,7 +45,7 @@ pub(crate) async fn pay(
             let mut random = StdRng::seed_from_u64(random.random());
             tasks.spawn(async move {
                 while !*ended.borrow() {
-                    call(&locks, &book, &mut random).await;
+                    call(&locks, &book, worker, &mut random).await;
                     timing::pass(timing::millis(random.random_range(0..200))).await;
                 }
             });
@@ -69,6 +75,7 @@ enum Ending {
 #[derive(Clone, Copy)]
 struct Payment {
     boleto: u64,
+    worker: usize,
     called: u64,
     refuses: bool,
     lease: Duration,
@@ -80,7 +87,7 @@ struct Payment {
     ending: Ending,
 }
 
-async fn call(locks: &LockManager, book: &Arc<Book>, random: &mut StdRng) {
+async fn call(locks: &LockManager, book: &Arc<Book>, worker: usize, random: &mut StdRng) {
     let mut sometimes = |percent, most| {
         (random.random_range(0..100) < percent)
             .then(|| timing::millis(random.random_range(1..most)))
@@ -90,6 +97,7 @@ async fn call(locks: &LockManager, book: &Arc<Book>, random: &mut StdRng) {
     let boleto = 1 + now() / nanos(timing::millis(600));
     let payment = Payment {
         boleto,
+        worker,
         called: now(),
         refuses: boleto.is_multiple_of(3) || random.random_range(0..5) == 0,
         lease: timing::millis(random.random_range(600..=2_000)),
@@ -173,7 +181,18 @@ impl Payment {
             work.await;
         }
         match self.ending {
-            Ending::Pays => Ok(token),
+            Ending::Pays => {
+                let (worker, lease) = (self.worker, nanos(self.lease));
+                book.note(
+                    self.boleto,
+                    Step::Succeeded {
+                        token,
+                        worker,
+                        lease,
+                    },
+                );
+                Ok(token)
+            }
             Ending::Declines => self.decline(token, book),
             Ending::Panics => panic!("{MEANT}"),
         }

@@ -107,6 +107,7 @@ pub fn judge(evidence: &Evidence) -> Vec<Verdict> {
         verdicts.push(once::no_run_while_a_result_is_stored(evidence));
         verdicts.push(once::a_repeated_run_is_told(evidence));
         verdicts.push(once::refuse_pays_at_most_once(evidence));
+        verdicts.push(once::no_run_after_a_success(evidence));
     }
     if evidence.run.is_long() {
         verdicts.iter_mut().for_each(|verdict| verdict.least *= 10);

@@ -157,6 +157,61 @@ pub(super) fn refuse_pays_at_most_once(evidence: &Evidence) -> Verdict {
     verdict.rest_is_unexcused()
 }
 
+/// R13: no function runs after one that has succeeded, unless that one's lock was lost before its result was stored. A release that is only
+/// late excuses nothing, because the lock is renewed until then.
+pub(super) fn no_run_after_a_success(evidence: &Evidence) -> Verdict {
+    let mut verdict = Verdict::new("R13 no run after a success").needs(2);
+    for (boleto, entries) in &evidence.payments {
+        let runs = runs(entries);
+        for entry in entries {
+            let Step::Succeeded {
+                token,
+                worker,
+                lease,
+            } = entry.step
+            else {
+                continue;
+            };
+            verdict.checked += 1;
+            let mut later = runs.iter().skip_while(|run| run.token != token);
+            let (Some(first), Some(second)) = (later.next(), later.next()) else {
+                continue;
+            };
+            let from = first.called.max(entry.at.saturating_sub(lease));
+            let excuse = (forgotten(evidence, first, second).then_some(Excuse::LostData))
+                .or_else(|| for_a_lost_lock(evidence, worker, lease, from, second.begin));
+            verdict.blame(excuse, || {
+                format!(
+                    "boleto {boleto}: run {} began after run {token} had succeeded, and nothing can have cost that run its lock",
+                    second.token
+                )
+            });
+        }
+    }
+    verdict.rest_is_unexcused()
+}
+
+/// What can have kept a worker from renewing a lease between two moments.
+fn for_a_lost_lock(
+    evidence: &Evidence,
+    worker: usize,
+    lease: u64,
+    from: u64,
+    to: u64,
+) -> Option<Excuse> {
+    // reconnecting takes up to a second after a fault
+    let fault = evidence.faults.iter().find(|fault| {
+        fault.concerns(worker)
+            && fault.kind.costs_places()
+            && fault.touches(from.saturating_sub(SECOND), to)
+    });
+    fault.map(|fault| Excuse::Fault(fault.kind)).or_else(|| {
+        let stalls = evidence.stalls.iter();
+        let stalls = Stalls::new(stalls.filter(|stall| stall.worker.is_none_or(|of| of == worker)));
+        stalls.exhaust(lease, from, to).then_some(Excuse::Stall)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -191,6 +246,7 @@ mod tests {
             no_run_while_a_result_is_stored,
             a_repeated_run_is_told,
             refuse_pays_at_most_once,
+            no_run_after_a_success,
         ];
         let wrong = rules
             .map(|rule| rule(&evidence))
@@ -199,6 +255,22 @@ mod tests {
         wrong
             .map(|verdict| verdict.promise.get(..3).unwrap())
             .collect()
+    }
+
+    #[test]
+    fn only_a_lost_lock_excuses_a_run_after_a_success() {
+        let succeeded = Step::Succeeded {
+            token: 1,
+            worker: 0,
+            lease: SECOND,
+        };
+        let steps = [begin(1, false, false), succeeded, begin(3, true, false)];
+        for fault in [None, Some(Kind::Cut), Some(Kind::AnnouncementsLost)] {
+            assert_eq!(broken(&steps, fault), ["R13"], "{fault:?}");
+        }
+        for fault in [Kind::WorkerKilled, Kind::BlackHole, Kind::DataFlushed] {
+            assert_eq!(broken(&steps, Some(fault)), [""; 0], "{fault:?}");
+        }
     }
 
     #[test]
