@@ -108,11 +108,15 @@ async fn a_waiter_that_times_out_leaves_no_ticket() {
     let mut lost = proxy.swallow_requests(|request| Verb::of(request) == Some(Verb::Withdraw));
     give_up(&far).await;
     timing::soon("a withdrawal is lost", lost.sprung()).await;
-    // a late request can put a ticket behind it, where nobody removes a dead one
+    // first, because a late request could put a ticket behind the next call, where nobody removes a dead one
+    timing::until_async("the tickets are dead", async || {
+        let seen = near.snapshot(KEY).await;
+        seen.is_ok_and(|seen| seen.waiting.iter().all(|it| it.alive_for.is_none()))
+    })
+    .await;
     let is_first = timing::until_async("only the next call waits", async || {
         let waiting = near.snapshot(KEY).await.unwrap_or_default().waiting;
-        let last_alive = (waiting.iter()).rposition(|ticket| ticket.alive_for.is_some());
-        last_alive == Some(0)
+        matches!(&waiting[..], [only] if only.alive_for.is_some())
     });
     let release = async {
         is_first.await;

@@ -1,5 +1,6 @@
 //! Thousands of tasks or keys in one process.
 
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -38,8 +39,7 @@ async fn a_crowd_outlives_a_moment_without_a_processor() {
     for key in &keys {
         guards.push(locks.lock(key).acquire().await.unwrap());
     }
-    // with the default presence, the process would have to renew its locks within 300 ms after it continues
-    let setup = (Setup::new(&server, &register).with_defaults()).presence(timing::timeout());
+    let setup = Setup::new(&server, &register).with_defaults();
     let mut crowd = Holder::start(HOLDER, &setup);
     crowd.send(&Instruction::Pay {
         tasks: TASKS.into(),
@@ -53,6 +53,8 @@ async fn a_crowd_outlives_a_moment_without_a_processor() {
     })
     .await;
 
+    let waited: HashMap<_, _> = keys.iter().map(|key| (key, waiting(key))).collect();
+
     let scripts = || raw.calls("evalsha") + raw.calls("eval");
     let before = scripts();
     timing::pass(timing::DEFAULTS.1 * 2).await;
@@ -65,7 +67,12 @@ async fn a_crowd_outlives_a_moment_without_a_processor() {
     for guard in guards {
         guard.release().await.unwrap();
     }
-    timing::pass(timing::millis(50)).await;
+    // The first lease after a handoff from another process is as short as the presence, and the pause would use it up. The next tickets
+    // get their locks from their own process, with the full lease.
+    timing::until("each key has had its first call", timing::timeout(), || {
+        keys.iter().all(|key| waiting(key) + 2 <= waited[key])
+    })
+    .await;
     crowd.process().stop();
     timing::pass(Duration::from_millis(1_200)).await;
     crowd.process().resume();

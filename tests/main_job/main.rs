@@ -20,8 +20,7 @@ const ALL: usize = 2_000;
 
 /// Lets all processes pay, and returns when they are through.
 fn pay(server: &RedisServer, register: &Register, api: Api) {
-    // a process that stands still for longer than its presence loses its places
-    let setup = (Setup::new(server, register).with_defaults()).presence(timing::timeout());
+    let setup = Setup::new(server, register).with_defaults();
     let mut holders: Vec<_> = (0..PROCESSES)
         .map(|_| Holder::start(env!("CARGO_BIN_EXE_holder"), &setup))
         .collect();
@@ -98,16 +97,11 @@ fn charge(
     killed: usize,
 ) -> Vec<Vec<u64>> {
     let _alone = BURST.lock().unwrap_or_else(PoisonError::into_inner);
-    // A request times out after a fifth of the presence or the lease. If the server is further behind, all calls repeat their requests, and
-    // a release can wait behind them until its lease is over. So both are as long as the wait for a dead process allows.
-    let (setup, time) = (
-        Setup::new(server, register).with_defaults(),
-        timing::crash_lease(),
-    );
-    let setup = match killed {
-        0 => setup.presence(timing::timeout()),
-        _ => setup.lease(time).presence(time),
-    };
+    let mut setup = Setup::new(server, register).with_defaults();
+    if killed > 0 {
+        // the others wait for the lease of a dead process
+        setup = setup.lease(timing::crash_lease());
+    }
     let start = || {
         let mut holder = Holder::start(env!("CARGO_BIN_EXE_holder"), &setup);
         let (boletos, requests) = (CHARGED, 5);

@@ -102,8 +102,5 @@ pub async fn outlast_a_slower_network(locks: &LockManager, proxies: &[Proxy]) {
         outcome = timing::soon("the call ends", call.acquire()) => outcome,
         () = renewing => unreachable!(),
     };
-    // a busy machine can use up so short a lease, but the lock has reached the call
-    if let Err(error) = outcome {
-        assert!(error.to_string().contains("to reach this call"), "{error}");
-    }
+    drop(outcome.expect("the call gets its lock"));
 }
