@@ -8,6 +8,14 @@ pub(crate) const LONGEST_PRESENCE: Duration = Duration::from_secs(60);
 /// From this round trip on, timeouts may have to be longer: those of the shortest lease, 100 ms, are twice as long.
 pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(10);
 
+/// The slowest network that large results still get through, in bytes per millisecond.
+const SLOWEST: u64 = 250;
+
+/// How long it may take to transfer this many bytes.
+pub(crate) fn transfer_time(bytes: u64) -> Duration {
+    Duration::from_millis(bytes / SLOWEST)
+}
+
 /// The times of the protocol, the same for all locks of one manager.
 ///
 /// Two relations keep waiters safe (invariants 6 and 7 of [`acquisition`](crate::acquisition)):

@@ -10,6 +10,7 @@ use lockruntime::backend::{
     WithdrawRequest, Withdrawn,
 };
 use lockruntime::{LockError, LockManager, OnInterrupted};
+use tests::fault::Proxy;
 use tests::{RedisServer, timing, wire};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -84,6 +85,31 @@ async fn a_result_that_may_not_be_stored_is_stored_when_the_right_is_back() {
     let again = other.lock("boleto:refused").once(DAY);
     let again = again.run(async { Ok::<_, ()>(2) }).await;
     assert_eq!(again.unwrap().unwrap().value, 1);
+}
+
+/// A proxy closes the connection at each large request, as Redis does above `proto-max-bulk-len`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_that_ends_each_connection_is_left_out() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let manager = server.manager_at(&proxy.address());
+    let large = "x".repeat(100_000);
+    let _limit = proxy.hang_up_at(|request| {
+        let arguments = request.arguments();
+        arguments.iter().any(|argument| argument.len() > 50_000)
+    });
+    let first = manager.lock("boleto:large").once(DAY);
+    let first = first.run(async { Ok::<_, ()>(large.clone()) }).await;
+    assert_eq!(first.unwrap().unwrap().value, large);
+    // it returns when the manager has nothing left to send
+    timing::soon("the release is confirmed", manager.shutdown(DAY)).await;
+    let other = server.manager();
+    let again = other.lock("boleto:large").once(DAY);
+    let again = again.run(async { Ok::<_, ()>(String::new()) }).await;
+    assert!(
+        matches!(again, Err(LockError::NoResult { .. })),
+        "{again:?}"
+    );
 }
 
 /// A backend that was written before there were marks.

@@ -88,6 +88,26 @@ async fn a_body_that_a_layer_has_wrapped_is_replayed_with_its_trailers() {
     }
 }
 
+/// The response is within its limit, but each of these bytes takes six in the storage. Redis closes the connection at such a value.
+#[tokio::test]
+async fn a_response_that_redis_does_not_take_counts_as_done() {
+    let server = RedisServer::start();
+    let limit = ["CONFIG", "SET", "proto-max-bulk-len", "1mb"];
+    server.raw().run::<()>(&limit);
+    let (locks, body) = (server.manager(), || Body::from(vec![1_u8; 200_000]));
+    tests::calls::connect(&locks).await;
+    let first = app(locks.clone(), body)().await;
+    assert_eq!(first.status(), 200);
+    first.into_body().collect().await.unwrap();
+    // it returns when the manager has nothing left to send
+    tests::timing::soon("the release is confirmed", locks.shutdown(DAY)).await;
+    let other = server.manager();
+    tests::calls::connect(&other).await;
+    let again = app(other, body)().await.into_body().collect().await;
+    let problem = again.unwrap().to_bytes();
+    assert!(String::from_utf8_lossy(&problem).contains(NO_RESULT));
+}
+
 #[tokio::test]
 async fn a_stream_reaches_its_client_while_it_is_recorded() {
     for framework in FRAMEWORKS {

@@ -42,6 +42,10 @@ pub(crate) enum Input {
     AlreadyDone {
         result: Arc<[u8]>,
     },
+    /// Another call of this manager has succeeded with this result, which the storage may not have yet.
+    OwnResult {
+        result: Arc<[u8]>,
+    },
     /// The ticket is no longer in the queue. It has the lock and the message was lost, or it has lost its place. On a quorum also: the
     /// lock is free, and it is this ticket's turn.
     NotQueued,
@@ -174,6 +178,8 @@ pub(crate) struct Effects {
     pub(crate) missed: bool,
     /// A result that the storage has, for all calls of this process that wait for it.
     pub(crate) result: Option<Arc<[u8]>>,
+    /// The acquisition has a result to store. Other calls for its key must find it there until then.
+    pub(crate) delivers: bool,
     /// The acquisition is finished.
     pub(crate) done: bool,
     pub(crate) request: Option<Request>,

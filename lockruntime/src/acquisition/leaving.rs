@@ -1,6 +1,7 @@
 //! Releases a lock or withdraws a ticket. The request is repeated until it is confirmed, or until the lease has ended anyway. A
 //! release that stores a result of `once` or removes a mark is repeated beyond the lease, for as long as that would be kept, and
 //! whatever the error is: somebody may restore a right or a password, and a result that is given up lets the function run again.
+//! [`Delivery`] has what else happens until a result is stored.
 //!
 //! ```text
 //!  +--> due ---> sent ---> confirmed ---> done
@@ -14,8 +15,10 @@
 
 use std::time::Duration;
 
+use super::delivery::Delivery;
 use super::effects::Request;
 use super::renewals::retry_pause;
+use crate::backend::Renewed;
 use crate::clock::Moment;
 use crate::error::BackendError;
 
@@ -101,6 +104,8 @@ pub(super) struct Leaving {
     pub(super) held: Duration,
     pub(super) dropped: bool,
     pub(super) outcome: Option<ReleaseOutcome>,
+    /// Set while the release has a result of `once` that the storage hasn't confirmed.
+    pub(super) delivery: Option<Delivery>,
 }
 
 impl Leaving {
@@ -121,6 +126,7 @@ impl Leaving {
             held: Duration::ZERO,
             dropped: true,
             outcome: None,
+            delivery: None,
         }
     }
 
@@ -137,7 +143,9 @@ impl Leaving {
             None if blocked => Moment::END,
             None => self.due.min(self.gives_up()),
         };
-        next.min(self.awaited_until.unwrap_or(Moment::END))
+        let delivery = self.delivery.as_ref().filter(|_| !blocked);
+        let renewal = delivery.map_or(Moment::END, Delivery::due);
+        (next.min(renewal)).min(self.awaited_until.unwrap_or(Moment::END))
     }
 
     fn gives_up(&self) -> Moment {
@@ -195,6 +203,7 @@ impl Leaving {
     pub(super) fn mark_kept(&mut self) {
         self.flight = None;
         self.kept = true;
+        self.delivery = None;
         self.needed_until = Moment::ZERO;
         self.tries = 0;
         // the release at the end may find that the server has already ended the lock
@@ -207,6 +216,7 @@ impl Leaving {
         self.flight = None;
         self.cleanup = Cleanup::Withdraw;
         self.keep_until = None;
+        self.delivery = None;
         self.reported = true;
         self.tries = 0;
         self.due = until;
@@ -222,6 +232,24 @@ impl Leaving {
     pub(super) fn hurry(&mut self, now: Moment) {
         if !self.keeps() {
             self.due = self.due.min(now);
+        }
+        if let Some(delivery) = &mut self.delivery {
+            delivery.reconnected(now);
+        }
+    }
+
+    /// The reply to a renewal that was sent at `sent`.
+    pub(super) fn renew_reply(&mut self, reply: Renewed, sent: Moment, lease: Duration) {
+        let Some(delivery) = &mut self.delivery else {
+            return;
+        };
+        match reply {
+            Renewed::Renewed => {
+                delivery.renewed(sent, lease);
+                // the calls that wait for this lock get the result even after its time
+                self.needed_until = self.needed_until.max(sent + lease);
+            }
+            Renewed::Lost => delivery.not_held(),
         }
     }
 }

@@ -54,6 +54,10 @@
 //! 10. **Marked before begun.** A function with `once` only begins after an acquire request has set its [mark](crate::backend#marks). So
 //!     for such a call a handoff only causes another acquire request. That request also finds the marks of earlier attempts, and a result.
 //!     Only the call's own release or withdrawal removes the mark, and only if the function returned or never began.
+//! 11. **Renewed until stored.** If a function with `once` has succeeded, its lock is renewed in `Leaving` until the storage has confirmed
+//!     the result, for ten leases at most. A release can wait behind thousands of others, and renewals don't wait there: `delivery.rs`.
+//! 12. **No call overtakes a result.** Until that confirmation, the manager's other calls with `once` for the key get the result from this
+//!     acquisition, even if the storage gives them the lock: `Table::own_result` in `watchdog/table.rs`.
 //!
 //! # Dropping
 //!
@@ -66,6 +70,7 @@
 //! | while the function runs | `Run` or `RunInBackground` in `call/run.rs` | the function's locals are dropped, then the guard |
 //! | a guard, or its release | `guard::LockGuard` | the release continues in the background |
 
+mod delivery;
 mod effects;
 mod lease;
 mod leaving;
@@ -281,6 +286,11 @@ impl Acquisition {
         lock(&self.state).waits()
     }
 
+    /// Whether the ticket waits in the storage's queue, as far as this process knows.
+    pub(crate) fn is_queued(&self) -> bool {
+        lock(&self.state).is_queued()
+    }
+
     /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.
     pub(crate) fn may_have_lock(&self) -> bool {
         lock(&self.state).may_have_lock()
@@ -295,9 +305,24 @@ impl Acquisition {
     /// The result of `once` for a release at `now`. The second release, after `min_hold`, has none: the first one has stored the result,
     /// and somebody may have deleted it on purpose since then.
     pub(crate) fn result_to_store(&self, now: Moment) -> Option<StoredResult> {
-        let result = self.spec.once.as_ref()?.result(now)?;
+        let once = self.spec.once.as_ref()?;
         let state = lock(&self.state);
-        (state.was_held() && !state.is_kept()).then_some(result)
+        if !state.was_held() || state.is_kept() {
+            None
+        } else if state.omits_value() {
+            once.result_without_value(now)
+        } else {
+            once.result(now)
+        }
+    }
+
+    /// The result that the storage hasn't confirmed yet, for a call that began at `since` (invariant 12). As in the storage, a call that
+    /// began before the function ended gets the result even after its time.
+    pub(crate) fn unconfirmed_result(&self, since: Moment) -> Option<Arc<[u8]>> {
+        let once = self.spec.once.as_ref()?;
+        let ended = lock(&self.state).delivers_since()?;
+        let result = once.result(ended)?;
+        (since < ended + result.keep).then_some(result.text)
     }
 
     /// For how long an acquire request sets the mark, if it sets one (invariant 10).

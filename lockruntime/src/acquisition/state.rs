@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use super::delivery::Delivery;
 use super::effects::PendingEvent;
 use super::leaving::{Cleanup, InDoubt, Leaving};
 use super::renewals::{Extensions, Renewals};
@@ -20,7 +21,7 @@ use crate::backoff::Backoff;
 use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
 use crate::options::Mode;
-use crate::stored::AttemptEnd;
+use crate::stored::{AttemptEnd, LARGE_RESULT};
 use crate::timing::Timing;
 use crate::token::FencingToken;
 
@@ -198,6 +199,10 @@ impl State {
         matches!(self.phase, Phase::Acquiring { .. } | Phase::Queued { .. })
     }
 
+    pub(super) fn is_queued(&self) -> bool {
+        matches!(self.phase, Phase::Queued { .. })
+    }
+
     pub(super) fn may_have_lock(&self) -> bool {
         self.stored
     }
@@ -223,6 +228,21 @@ impl State {
 
     pub(super) fn is_kept(&self) -> bool {
         matches!(&self.phase, Phase::Leaving(leaving) if leaving.keeps())
+    }
+
+    /// When the function ended, if the storage hasn't confirmed its result yet.
+    pub(super) fn delivers_since(&self) -> Option<Moment> {
+        let Phase::Leaving(leaving) = &self.phase else {
+            return None;
+        };
+        (leaving.delivery.as_ref()).map(|_| self.held_since + leaving.held)
+    }
+
+    /// Whether the release goes without the value, because the storage doesn't take it.
+    pub(super) fn omits_value(&self) -> bool {
+        let omits =
+            |leaving: &Leaving| leaving.delivery.as_ref().is_some_and(Delivery::omits_value);
+        matches!(&self.phase, Phase::Leaving(leaving) if omits(leaving))
     }
 
     pub(super) fn extensions(&self) -> Option<Extensions> {
@@ -301,6 +321,7 @@ impl<'a> Step<'a> {
                 lease,
             } => self.handoff(handoff, from, lease),
             Input::AlreadyDone { result } => self.already_done(result),
+            Input::OwnResult { result } => self.own_result(result),
             Input::NotQueued => {
                 if let Phase::Queued { .. } = self.state.phase {
                     self.state.phase = Phase::Acquiring { next: now };
@@ -563,6 +584,13 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// The function needn't run (invariant 12). The storage knows nothing of that, so what it has of this ticket is withdrawn.
+    fn own_result(&mut self, result: Arc<[u8]>) {
+        if self.state.waits() {
+            self.refuse(self.acquisition.spec.already_done(result));
+        }
+    }
+
     fn acquired(&mut self, token: FencingToken, sent: Moment, length: Duration) {
         let new = Lease {
             token,
@@ -807,6 +835,9 @@ impl<'a> Step<'a> {
     // --- holding
 
     fn renew_reply(&mut self, reply: Result<Renewed, BackendError>, sent: Moment) {
+        if let (Phase::Leaving(leaving), Ok(reply)) = (&mut self.state.phase, &reply) {
+            return leaving.renew_reply(*reply, sent, self.acquisition.spec.lease);
+        }
         let Phase::Held { renewals, stop } = &mut self.state.phase else {
             return;
         };
@@ -926,7 +957,7 @@ impl<'a> Step<'a> {
                 reason: LossReason::CapReached,
                 ..
             } => (Cleanup::Release, true),
-            // a result is stored even if the lease is over, unless somebody else has the lock by now
+            // a result is stored even if the lease is over
             Phase::Lost { .. } if spec.has_succeeded() => (Cleanup::Release, false),
             Phase::Lost { .. } => (Cleanup::Withdraw, false),
             Phase::Leaving(leaving) => {
@@ -945,8 +976,11 @@ impl<'a> Step<'a> {
         let keep_until = self.state.works_since + spec.min_hold;
         // a call that has refused to begin has done no work
         let may_keep = may_keep && spec.once.as_ref().is_none_or(|once| once.has_begun());
+        let delivery = self.delivery();
         self.clean_up(cleanup);
         if let Phase::Leaving(leaving) = &mut self.state.phase {
+            self.effects.delivers = delivery.is_some();
+            leaving.delivery = delivery;
             leaving.awaited_until = awaited_until;
             leaving.held = held;
             leaving.dropped = !awaited;
@@ -957,6 +991,23 @@ impl<'a> Step<'a> {
             if !awaited {
                 self.block_key(true);
             }
+        }
+    }
+
+    /// For a caller that leaves now: the delivery of its result, if it has one.
+    fn delivery(&self) -> Option<Delivery> {
+        let spec = &self.acquisition.spec;
+        spec.once.as_ref()?.result_size()?;
+        match &self.state.phase {
+            Phase::Held { renewals, .. } => {
+                Some(Delivery::held(renewals.lease, spec.lease, self.now))
+            }
+            Phase::Lost { token, .. } => Some(Delivery::lost(*token)),
+            Phase::Acquiring { .. }
+            | Phase::Queued { .. }
+            | Phase::Granted { .. }
+            | Phase::Leaving(_)
+            | Phase::Done(_) => None,
         }
     }
 
@@ -1041,7 +1092,19 @@ impl<'a> Step<'a> {
                     self.effects.changed = true;
                     self.state.release_error = Some(Box::new(error.again()));
                 }
-                if !std::mem::replace(&mut leaving.reported, true) {
+                let once = self.acquisition.spec.once.as_ref();
+                let large =
+                    (once.and_then(|once| once.result_size())).filter(|size| *size > LARGE_RESULT);
+                if let (Some(delivery), Some(size)) = (&mut leaving.delivery, large)
+                    && delivery.failed(&error)
+                {
+                    leaving.reported = true;
+                    let message = format!(
+                        "the storage doesn't take a result of {size} bytes, so the success is stored without its value: {error}"
+                    );
+                    let error = Box::new(BackendError::new(error.kind(), message));
+                    self.effects.event = Some(PendingEvent::ReleaseFailed(error));
+                } else if !std::mem::replace(&mut leaving.reported, true) {
                     self.effects.event = Some(PendingEvent::ReleaseFailed(Box::new(error)));
                 }
                 self.block_key(false);
@@ -1234,6 +1297,12 @@ impl<'a> Step<'a> {
                 };
                 if let Some(request) = leaving.request(now, until) {
                     self.effects.request = Some(request);
+                } else if let Some(delivery) = &mut leaving.delivery
+                    && delivery.renews(now, spec.lease)
+                {
+                    // invariant 11
+                    let (token, lease) = (delivery.token, spec.lease);
+                    self.effects.request = Some(Request::Renew { token, lease });
                 }
             }
             Phase::Done(_) => {}

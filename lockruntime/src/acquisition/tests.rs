@@ -893,7 +893,7 @@ fn a_release_with_a_result_is_repeated_while_that_would_last_whatever_the_error(
         while !bench.done {
             let error = BackendError::new(kind, "refused");
             bench.step(Input::ReleaseReply(Err(error)), now);
-            while !bench.done && bench.tick(now).is_none() {
+            while !bench.done && bench.tick(now) != RELEASE {
                 now += 100;
             }
             requests += 1;
@@ -901,6 +901,82 @@ fn a_release_with_a_result_is_repeated_while_that_would_last_whatever_the_error(
         assert!((HOUR..HOUR + 1_000).contains(&now), "{kind:?}: {now}");
         let most = if kind.is_transient() { 7_300 } else { 900 };
         assert!((700..most).contains(&requests), "{kind:?}: {requests}");
+    }
+}
+
+/// A function with `once` has returned a value of this size, and its release was sent at 3.
+fn delivering(size: usize, keep: u64) -> Bench {
+    let once = Arc::new(OnceCall::new(OnceOptions::new(ms(keep))));
+    let mut call = spec(Mode::Queue, None);
+    call.once = Some(Arc::clone(&once));
+    let mut bench = Bench::held(call);
+    once.begin(at(2));
+    once.succeed(Some(vec![b'1'; size]));
+    assert_eq!(bench.leave(3), RELEASE);
+    bench
+}
+
+/// Invariant 11.
+#[test]
+fn a_result_that_is_never_stored_has_its_lock_renewed_for_ten_leases() {
+    let mut bench = delivering(1, 3_600_000);
+    let mut renewals = Vec::new();
+    for now in (1_000..1_000_000).step_by(1_000) {
+        if bench.tick(now) == RENEW {
+            bench.renewed(Renewed::Renewed, now, now);
+            renewals.push(now);
+        }
+    }
+    assert_eq!(renewals, Vec::from_iter((10_000..=300_000).step_by(10_000)));
+}
+
+#[test]
+fn the_renewals_for_a_result_are_repeated_until_the_lock_is_gone() {
+    let mut bench = delivering(1, 3_600_000);
+    assert_eq!(bench.tick(10_000), RENEW);
+    assert_eq!(bench.tick(15_000), RENEW, "the first got no reply");
+    assert_eq!(bench.step(Input::Reconnected, 15_001), RENEW);
+    bench.renewed(Renewed::Lost, 15_001, 15_002);
+    assert_eq!(bench.tick(100_000), None);
+}
+
+/// Invariant 12.
+#[test]
+fn an_unconfirmed_result_is_for_the_calls_that_began_before_its_end() {
+    let has = |bench: &Bench, since| bench.acquisition.unconfirmed_result(at(since)).is_some();
+    let mut bench = delivering(1, 1_000);
+    assert!(has(&bench, 1_001) && !has(&bench, 1_002));
+    bench.released(Released::Free, 4);
+    assert!(!has(&bench, 0), "somebody may have forgotten it since");
+    let outlasted = delivering(1, 1);
+    assert!(has(&outlasted, 3) && !has(&outlasted, 4));
+}
+
+#[test]
+fn only_a_large_value_that_fails_at_a_working_storage_is_left_out() {
+    use BackendErrorKind::{OutOfMemory, Permission, Protocol, Timeout, Unreachable};
+    for (size, kind, works, failures) in [
+        (100_000, Protocol, false, Some(3)),
+        (100_000, Unreachable, true, Some(3)),
+        (100_000, Timeout, true, Some(9)),
+        (100_000, Unreachable, false, None),
+        (100_000, Timeout, false, None),
+        (100_000, Permission, true, None),
+        (100_000, OutOfMemory, true, None),
+        (1_000, Protocol, true, None),
+    ] {
+        let mut bench = delivering(size, 3_600_000);
+        let left_out = (1..100).find(|failures| {
+            let now = failures * 10;
+            let error = BackendError::new(kind, "failed");
+            bench.step(Input::ReleaseReply(Err(error)), now);
+            if works {
+                bench.step(Input::Reconnected, now);
+            }
+            let result = bench.acquisition.result_to_store(at(now)).unwrap();
+            result.text.len() < size
+        });
+        assert_eq!(left_out, failures, "{size} {kind:?} {works}");
     }
 }
 

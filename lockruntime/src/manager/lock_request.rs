@@ -109,7 +109,7 @@ impl<'a> LockRequest<'a> {
     }
 
     /// With `false` the lease isn't renewed. The end of the lease then limits how long the lock is held, like `max_hold`
-    /// ([`LockError::HoldCapReached`]).
+    /// ([`LockError::HoldCapReached`]). After a function with `once` has succeeded, the lease is still renewed until its result is stored.
     pub fn watchdog(mut self, renews: bool) -> Self {
         self.options.watchdog = renews;
         self

@@ -19,6 +19,8 @@ pub(crate) use function::Function;
 
 /// The largest value that is stored, in bytes of JSON.
 pub(crate) const LARGEST_VALUE: usize = 256 * 1_024;
+/// A result of more bytes than this is large. It can delay the requests behind it, and a storage may refuse it.
+pub(crate) const LARGE_RESULT: usize = 8 * 1_024;
 /// How many digits of its hash a fingerprint has.
 const FINGERPRINT: usize = 32;
 
@@ -220,6 +222,17 @@ impl OnceCall {
     /// The result for a release at `now`, if there is one.
     pub(crate) fn result(&self, now: Moment) -> Option<StoredResult> {
         Some(self.kept(self.result.get()?.clone()?, now))
+    }
+
+    /// The length of the result, if there is one.
+    pub(crate) fn result_size(&self) -> Option<usize> {
+        Some(self.result.get()?.as_ref()?.len())
+    }
+
+    /// The same as [`result`](Self::result), for a storage that doesn't take the value. A copy is left out as a whole, because it would
+    /// hide the value that the other storage has.
+    pub(crate) fn result_without_value(&self, now: Moment) -> Option<StoredResult> {
+        (self.copied_until.get().is_none()).then(|| self.kept(self.text(None), now))
     }
 
     /// This result, for the rest of its time.

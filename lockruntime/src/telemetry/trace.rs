@@ -83,7 +83,7 @@ pub(super) fn event(event: &Event<'_>) {
             log!(trace, lock, ?held, dropped, "lock released");
         }
         Event::ReleaseFailed { lock, error } => {
-            log!(info, lock, %error, "release not confirmed, trying again until the lease ends");
+            log!(info, lock, %error, "release not confirmed, trying again");
         }
         Event::NotOurs { lock } => {
             log!(

@@ -3,9 +3,10 @@
 //! It has one mutex. An uncontended call locks it twice: when it enters, and at its end. Never lock an acquisition's mutex while this one is
 //! locked.
 //!
-//! The table also keeps two rules that concern several acquisitions:
+//! The table also keeps three rules that concern several acquisitions:
 //!
 //! - A new call waits at a [`Gate`] while an earlier call releases the same key in the background (invariant 9 of `acquisition`).
+//! - A call with `once` finds a result that another call still has to store (invariant 12 of `acquisition`).
 //! - If a caller wasn't polled in time, its runtime counts as blocked until any of its callers is polled. Meanwhile its other callers have a
 //!   claim timeout of 50 ms. So a blocked runtime delays a queue by one full claim timeout, and not by one for each of its callers.
 
@@ -52,6 +53,8 @@ struct TableInner {
     /// When the watchdog's thread checks this table next. It begins with a check.
     next_check: Moment,
     gates: HashMap<Arc<str>, Gate>,
+    /// For each record, the last acquisition that has left with a result.
+    deliveries: HashMap<Arc<str>, Arc<Acquisition>>,
     /// Runtimes that haven't polled a caller in time.
     blocked: HashSet<Id>,
 }
@@ -248,6 +251,7 @@ impl Table {
             || effects.blocks_key.is_some()
             || effects.missed
             || effects.result.is_some()
+            || effects.delivers
             || effects.done;
         if !table_changes {
             return changed;
@@ -276,7 +280,18 @@ impl Table {
             inner.blocked.insert(runtime);
             self.any_blocked.store(true, Ordering::Relaxed);
         }
+        let record = &acquisition.spec.record;
+        // the effects of a later step may have ended the acquisition already
+        if effects.delivers && inner.acquisitions.contains_key(&acquisition.ticket) {
+            (inner.deliveries).insert(Arc::clone(record), Arc::clone(acquisition));
+        }
         if effects.done {
+            if acquisition.spec.once.is_some()
+                && let Entry::Occupied(last) = inner.deliveries.entry(Arc::clone(record))
+                && last.get().ticket == acquisition.ticket
+            {
+                last.remove();
+            }
             inner.acquisitions.remove(&acquisition.ticket);
             if inner.acquisitions.is_empty() {
                 inner.timers.clear();
@@ -289,6 +304,13 @@ impl Table {
             changed.wakes_thread |= inner.set_timer(due, acquisition.ticket);
         }
         changed
+    }
+
+    /// For a call with `once`: the result of its key, if another call of this manager still has to store it.
+    pub(super) fn own_result(&self, call: &Acquisition) -> Option<Arc<[u8]>> {
+        call.spec.once.as_ref()?;
+        let last = lock(&self.inner).deliveries.get(&call.spec.record).cloned();
+        last?.unconfirmed_result(call.since)
     }
 
     /// Whether the runtime of a caller counts as blocked.

@@ -6,18 +6,20 @@
 //! Requests get their permits in the order of their calls. A caller with a connection of its own bypasses the window, but only while the
 //! window has room. Otherwise new calls would overtake the waiting ones for as long as the server is busy.
 //!
+//! Large results also need room, in bytes. A full window of them would fill a slow network for seconds, and renewals would wait behind them.
+//!
 //! A request can be dropped at any point, because dropping a permit returns it to the window.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::coop::unconstrained;
 
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture};
 use crate::clock::{self, Moment};
-use crate::timing::SLOW_ROUND_TRIP;
+use crate::timing::{SLOW_ROUND_TRIP, transfer_time};
 
 const SMALLEST: usize = 32;
 /// The largest window on a fast network. It keeps the server busy. More requests would only delay the releases behind them, so that more
@@ -32,6 +34,8 @@ const PARTS: usize = 16;
 /// How many requests may bypass the window at the same time. They don't count in it, because the thread repeats them if they get no reply.
 /// There can be more than in the window, because they go to the server in groups.
 const DIRECT: usize = 512;
+/// How many bytes of large results may be on their way at once. A larger one goes alone.
+const ROOM: u32 = 512 * 1_024;
 
 /// A window for each part of the storage, so that a part that doesn't reply can't hold up the others.
 pub(super) struct Windows {
@@ -87,6 +91,7 @@ impl Drop for DirectPermit<'_> {
 
 pub(super) struct Window {
     permits: Semaphore,
+    room: Semaphore,
     size: AtomicUsize,
     largest: AtomicUsize,
     /// Counts the replies in time while the window is smaller than `largest`.
@@ -108,6 +113,7 @@ impl Window {
     fn new() -> Self {
         Self {
             permits: Semaphore::new(LARGEST),
+            room: Semaphore::new(ROOM as usize),
             size: AtomicUsize::new(LARGEST),
             largest: AtomicUsize::new(LARGEST),
             in_time: AtomicUsize::new(0),
@@ -169,6 +175,14 @@ impl Window {
             Ok(_permit) => (clock::now(), call().await),
             Err(error) => (due, Err(error)),
         }
+    }
+
+    /// Waits for room for a large result of this `size`. Also returns how long its transfer may take, with the results before it.
+    pub(super) async fn room_for(&self, size: usize) -> (Option<SemaphorePermit<'_>>, Duration) {
+        let size = u32::try_from(size).unwrap_or(u32::MAX);
+        // the semaphore is never closed
+        let room = self.room.acquire_many(size.min(ROOM)).await.ok();
+        (room, transfer_time(size.max(ROOM).into()))
     }
 
     fn permit(&self, late: Moment) -> WindowPermit<'_> {

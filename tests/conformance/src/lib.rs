@@ -7,6 +7,7 @@
 
 #[doc(hidden)]
 pub mod cases;
+mod obstacles;
 mod process;
 mod scene;
 mod storage;

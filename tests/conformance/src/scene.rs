@@ -21,6 +21,9 @@ pub const APP: &str = "tests";
 /// How late something may happen in virtual time. Timers count in milliseconds, and each request takes one.
 const ROUNDING: Duration = Duration::from_millis(20);
 
+/// Without a `wait`, a call gives up if a busy machine is slow to connect, or doesn't reply for a lease.
+const WAIT: Duration = Duration::from_secs(600);
+
 /// The clock of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Time {
@@ -117,8 +120,6 @@ fn builder(backend: Arc<dyn Backend>, environment: &str) -> LockManagerBuilder {
         .presence_timeout(LONG)
         .claim_timeout(LONG)
         .release_timeout(LONG)
-        // without a `wait`, a call gives up if a busy machine is slow to connect, or doesn't reply for a lease
-        .wait(LONG * 10)
 }
 
 impl Scene {
@@ -127,7 +128,7 @@ impl Scene {
         Self {
             id: "42".to_owned(),
             key: "boleto:42".to_owned(),
-            observer: build(time, builder(storage.backend(), &environment)),
+            observer: build(time, builder(storage.backend(), &environment).wait(WAIT)),
             environment,
             time,
             seen: Arc::default(),
@@ -151,10 +152,20 @@ impl Scene {
         backend: Arc<dyn Backend>,
         settings: fn(LockManagerBuilder) -> LockManagerBuilder,
     ) -> LockManager {
+        build(self.time, settings(self.builder(backend).wait(WAIT)))
+    }
+
+    /// A manager that has no `wait`, as by default. It is connected.
+    pub(crate) async fn manager_without_wait(&self, backend: Arc<dyn Backend>) -> LockManager {
+        let manager = build(self.time, self.builder(backend));
+        let first = manager.lock(&self.key).wait(WAIT).run(async {});
+        timing::soon("it connects", first).await.unwrap();
+        manager
+    }
+
+    fn builder(&self, backend: Arc<dyn Backend>) -> LockManagerBuilder {
         let seen = Arc::clone(&self.seen);
-        let builder = builder(backend, &self.environment)
-            .on_event(move |event| seen.lock().unwrap().add(event));
-        build(self.time, settings(builder))
+        builder(backend, &self.environment).on_event(move |event| seen.lock().unwrap().add(event))
     }
 
     /// A manager whose connection can be cut. Its leases, its presence and its wait for a release last [`timing::lease`].

@@ -76,7 +76,9 @@ macro_rules! cases {
         ] }
         $crate::module! { $attribute queueing Virtual [
             a_dropped_waiter_leaves_the_queue
+            without_a_wait_a_call_waits_until_it_has_the_lock
         ] [
+            without_a_wait_a_call_ends_after_an_outage_of_a_lease
             a_wait_ends_at_its_limit
             a_wait_of_zero_is_one_attempt
             dead_waiters_cost_one_presence_together
@@ -195,6 +197,13 @@ macro_rules! cases {
             once_needs_a_lock_of_its_own
             the_attribute_stores_a_result_for_its_own_function
             waiting_calls_get_a_value_that_has_expired
+        ] }
+        $crate::module! { $attribute delivery Virtual [
+            a_lock_is_renewed_while_its_result_is_on_the_way
+            a_call_never_overtakes_a_result_of_its_own_manager
+            a_success_is_stored_without_a_value_that_the_storage_refuses
+        ] [
+            large_results_take_turns
         ] }
         $crate::module! { $attribute once_requests Virtual [
             the_first_result_stays_as_it_was_stored

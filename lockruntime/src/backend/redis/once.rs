@@ -15,6 +15,9 @@ use crate::clock::millis_up;
 /// results is 4 MB.
 pub(super) const LARGE_AT_ONCE: u32 = 2 * 1_024 * 1_024;
 
+/// A slow network can take so long for a result of more bytes than this that the connection would count as silent.
+const SLOW_TO_SEND: usize = 64 * 1_024;
+
 /// How long a lock's result and its last mark of an interrupted attempt are still kept.
 pub(super) struct Left {
     pub(super) result: Option<Duration>,
@@ -88,6 +91,7 @@ impl RedisShared {
         let mut searched = 0;
         loop {
             let mut route = self.route(&request.record, request.timeout);
+            route.urgent = text.len() <= SLOW_TO_SEND;
             let write = |_: &Connection, command: &mut Cmd| {
                 arguments::release(request, command);
                 command.arg(ending).arg(text).arg(keep).arg(searched);

@@ -22,7 +22,11 @@ impl Payments {
         if once.refuses() {
             return false;
         }
-        assert!(!is_stored, "a function begins while a result is stored");
+        // a late result can arrive between the grant and this moment
+        assert!(
+            !is_stored || once.found_mark(),
+            "a function begins while a result is stored"
+        );
         self.unsettled.retain(|(_, until)| *until > now);
         if !self.unsettled.is_empty() {
             assert!(once.found_mark(), "a repeated run wasn't told");

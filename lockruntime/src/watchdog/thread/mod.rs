@@ -54,6 +54,12 @@ pub(super) enum Message {
     Notification(Notification),
     /// The reply to a request, and when the request was sent.
     Reply(Arc<Acquisition>, Input, Moment),
+    /// The end of an acquire request whose call gets a result that this manager still has to store.
+    OwnResult {
+        acquisition: Arc<Acquisition>,
+        result: Arc<[u8]>,
+        reply: Box<Input>,
+    },
     HeartbeatReply {
         record: Arc<str>,
         sent: Moment,
@@ -230,6 +236,15 @@ impl Thread {
                 self.shared.set_round_trip(time);
             }
             Message::Reply(acquisition, input, sent) => self.reply(&acquisition, input, sent),
+            Message::OwnResult {
+                acquisition,
+                result,
+                reply,
+            } => {
+                // first, so that the call doesn't begin with a lock that the reply gives it
+                self.step(&acquisition, Input::OwnResult { result });
+                self.step(&acquisition, *reply);
+            }
             Message::BackendFinished => self.backend_end = BackendEnd::Finished,
             Message::HeartbeatReply {
                 record,

@@ -7,10 +7,11 @@ use std::time::Duration;
 use super::{Message, Thread};
 use crate::acquisition::{Acquisition, Input, Request};
 use crate::backend::{
-    AcquireReply, Backend, BackendError, BackendErrorKind, BoxFuture, HeartbeatRequest,
+    AcquireReply, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture, HeartbeatRequest,
     RenewRequest, Replies,
 };
 use crate::clock::{self, Moment};
+use crate::stored::LARGE_RESULT;
 
 /// The largest batch of renewals or heartbeats, so that no batch keeps the server busy for long.
 const BATCH: usize = 500;
@@ -53,8 +54,11 @@ impl Thread {
                 } else {
                     Duration::ZERO
                 };
+                // Invariant 12 of `acquisition`. A ticket in the queue still asks, because it fetches a stored result for all that wait.
+                let own_result = shared.table.own_result(&acquisition);
+                let asks = own_result.is_none() || acquisition.is_queued();
                 let outcome = match permit {
-                    Ok(_permit) if acquisition.waits() => {
+                    Ok(_permit) if asks && acquisition.waits() => {
                         let request =
                             shared.acquire_request(&acquisition, &shared.timing(&acquisition));
                         let reply = backend.acquire(request).await;
@@ -72,6 +76,14 @@ impl Thread {
                 if reply.outcome.is_ok() {
                     shared.known.store(true, Ordering::Relaxed);
                 }
+                let own_result = match reply.outcome {
+                    Ok(Acquired::Done { .. }) => None,
+                    // the function may have ended while this request was under way
+                    Ok(Acquired::Held { .. }) => {
+                        own_result.or_else(|| shared.table.own_result(&acquisition))
+                    }
+                    Ok(_) | Err(_) => own_result,
+                };
                 let input = Input::AcquireReply {
                     reply,
                     step: sent,
@@ -79,13 +91,29 @@ impl Thread {
                     backlog,
                     known,
                 };
-                Some(Message::Reply(acquisition, input, sent))
+                Some(match own_result {
+                    Some(result) => Message::OwnResult {
+                        acquisition,
+                        result,
+                        reply: Box::new(input),
+                    },
+                    None => Message::Reply(acquisition, input, sent),
+                })
             }),
             Request::Release { keep } => Box::pin(async move {
                 let timing = shared.timing(&acquisition);
                 let window = shared.releasing.of(part);
-                let call = || backend.release(shared.release_request(&acquisition, keep, &timing));
-                let limits = (timing.request_timeout(lease), lease);
+                let result = acquisition.result_to_store(sent);
+                let (_room, transfer) = match result.map(|result| result.text.len()) {
+                    Some(size) if size > LARGE_RESULT => window.room_for(size).await,
+                    Some(_) | None => (None, Duration::ZERO),
+                };
+                let call = || {
+                    let mut request = shared.release_request(&acquisition, keep, &timing);
+                    request.timeout += transfer;
+                    backend.release(request)
+                };
+                let limits = (timing.request_timeout(lease) + transfer, lease);
                 let (begun, reply) = window.send(sent, limits, call).await;
                 Some(Message::Reply(
                     acquisition,
@@ -174,17 +202,17 @@ impl Thread {
         send: impl FnOnce(&dyn Backend, Replies<T>) -> BoxFuture<()>,
         message: impl Fn(&K, Result<T, BackendError>) -> Message + Send + Sync + 'static,
     ) {
-        // without handles there is nothing to renew, and nobody waits
-        let Some(outbox) = self.outbox.upgrade() else {
-            return;
-        };
+        // without handles, only the locks of results that are on their way are renewed, and those renewals need no reply
+        let outbox = self.outbox.upgrade();
         let pending = |subject| (subject, AtomicBool::new(true));
         let subjects: Arc<[_]> = subjects.into_iter().map(pending).collect();
         let all = Arc::clone(&subjects);
         let report = Arc::new(move |index: usize, reply| {
             if let Some((subject, pending)) = subjects.get(index) {
                 pending.store(false, Ordering::Relaxed);
-                drop(outbox.send(message(subject, reply)));
+                if let Some(outbox) = &outbox {
+                    drop(outbox.send(message(subject, reply)));
+                }
             }
         });
         let reported = Arc::clone(&report);

@@ -1,5 +1,6 @@
 //! The cases. `suite.rs` lists them, with the capabilities that they need.
 
+pub mod delivery;
 pub mod exits;
 pub mod fifo;
 pub mod handoff_requests;

@@ -58,6 +58,35 @@ pub async fn a_wait_of_zero_is_one_attempt(scene: Scene) {
     scene.end(0).await;
 }
 
+/// The default: the wait has no limit while the storage replies.
+pub async fn without_a_wait_a_call_waits_until_it_has_the_lock(scene: Scene) {
+    let unbounded = scene.manager_without_wait(scene.storage.backend()).await;
+    let guard = scene.manager().lock(&scene.key).acquire().await.unwrap();
+    let call = unbounded.lock(&scene.key).lease(timing::lease());
+    let release = async {
+        scene.until_waiting(1).await;
+        timing::pass(timing::lease() * 2).await;
+        guard.release().await.unwrap();
+    };
+    let both = async { tokio::join!(call.run(async {}), release) };
+    timing::soon("the call runs", both).await.0.unwrap();
+    scene.end(0).await;
+}
+
+pub async fn without_a_wait_a_call_ends_after_an_outage_of_a_lease(scene: Scene) {
+    let (backend, connection) = scene.storage.fragile();
+    let unbounded = scene.manager_without_wait(backend).await;
+    connection.cut();
+    let start = Instant::now();
+    let call = unbounded.lock(&scene.key).lease(timing::lease());
+    let ended = timing::soon("the call ends", call.run(async {})).await;
+    let (error, took) = (ended.unwrap_err(), start.elapsed());
+    assert!(error.is_retryable() && !error.is_busy(), "{error}");
+    assert!(took >= timing::lease(), "after {took:?}: {error}");
+    connection.heal();
+    scene.end(0).await;
+}
+
 /// A waiter that is dropped leaves the queue, and doesn't delay the next one.
 pub async fn a_dropped_waiter_leaves_the_queue(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());

@@ -22,13 +22,12 @@ use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::mutex::lock;
+use crate::timing::transfer_time;
 use crate::token::ProcessId;
 use session::Session;
 
 /// An idle connection is checked this often. That also keeps firewalls from forgetting it.
 pub(super) const IDLE_CHECKS: Duration = Duration::from_secs(20);
-/// The slowest network that large results still get through, in bytes per millisecond.
-const SLOWEST: u64 = 250;
 /// How long the requests of operators may take.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOCK: &str = "SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint AS now";
@@ -52,11 +51,6 @@ struct State {
     /// How many connections were lost so far, and how many of those the manager knows of.
     losses: u64,
     reported_losses: Option<u64>,
-}
-
-/// How long it may take to transfer this many bytes.
-pub(super) fn transfer_time(bytes: u64) -> Duration {
-    Duration::from_millis(bytes / SLOWEST)
 }
 
 impl Pool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio_postgres::types::{ToSql, Type};
 
-use super::{IDLE_CHECKS, Pool, transfer_time};
+use super::{IDLE_CHECKS, Pool};
 use crate::backend::Notifier;
 use crate::backend::postgres::connection::{Connection, show_warnings};
 use crate::backend::postgres::failure::Failure;
@@ -14,6 +14,7 @@ use crate::backend::postgres::value::{Row, Value};
 use crate::clock::{self, Moment};
 use crate::error::BackendErrorKind;
 use crate::mutex::lock;
+use crate::timing::transfer_time;
 
 /// How long a connection may stay silent after its requests have timed out.
 const SILENCE: Duration = Duration::from_secs(1);
