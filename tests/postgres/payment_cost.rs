@@ -1,4 +1,4 @@
-//! What a payment with `once` and `transaction` costs, compared with the table of keys that people write by hand.
+//! What a payment with `once` costs with `within` and with `transaction`, compared with the table of keys that people write by hand.
 //!
 //! ```text
 //! cargo run --release -p tests_postgres --bin payment_cost
@@ -12,7 +12,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use lockruntime::LockManager;
+use lockruntime::{Claimed, LockManager, distributed_lock};
 use rand::seq::SliceRandom;
 use sqlx::{PgConnection, PgPool};
 use tests::RedisServer;
@@ -41,8 +41,8 @@ struct Load {
     pool: u32,
     /// How long the function takes besides its `INSERT`.
     pause: Duration,
-    /// The worst ratios that pass, with locks in Redis and in PostgreSQL: a fifth below the published ones.
-    gates: [f64; 2],
+    /// The worst ratios that pass, in the order of the columns: a fifth below the published ones.
+    gates: [f64; 3],
 }
 
 /// The pool has more connections than there are tasks, because a connection takes a moment to return.
@@ -54,14 +54,14 @@ const STEADY: Load = Load {
     turns: 40,
     pool: 24,
     pause: Duration::ZERO,
-    gates: [0.26, 0.20],
+    gates: [0.68, 0.26, 0.20],
 };
 const LOADS: [Load; 3] = [
     STEADY,
     Load {
         name: "16 tasks, with flushes",
         fsync: "fsync=on",
-        gates: [0.29, 0.22],
+        gates: [0.68, 0.29, 0.22],
         ..STEADY
     },
     Load {
@@ -72,40 +72,67 @@ const LOADS: [Load; 3] = [
         turns: 2,
         pool: 10,
         pause: Duration::from_millis(50),
-        gates: [1.87, 1.19],
+        gates: [0.68, 1.87, 1.19],
     },
 ];
 
-/// One way to pay once. Without locks, it is the table of keys.
+/// One way to pay once.
 #[derive(Clone)]
 struct Rival {
-    locks: Option<LockManager>,
+    way: Way,
     db: PgPool,
+}
+
+#[derive(Clone)]
+enum Way {
+    TableOfKeys,
+    Within(LockManager),
+    Transaction(LockManager),
+}
+
+async fn work(tx: &mut PgConnection, key: &str, pause: Duration) -> Outcome<i64> {
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
+    Ok(sqlx::query_scalar(BOOK).bind(key).fetch_one(tx).await?)
+}
+
+#[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks)]
+async fn work_once(
+    locks: &LockManager,
+    tx: &mut PgConnection,
+    key: &str,
+    pause: Duration,
+) -> Outcome<i64> {
+    work(tx, key, pause).await
 }
 
 impl Rival {
     async fn pay(&self, key: &str, pause: Duration) -> Outcome<i64> {
-        let work = async |tx: &mut PgConnection| {
-            if !pause.is_zero() {
-                tokio::time::sleep(pause).await;
+        match &self.way {
+            Way::TableOfKeys => self.pay_by_hand(key, pause).await,
+            Way::Within(locks) => {
+                let mut tx = self.db.begin().await?;
+                let receipt = work_once(locks, &mut tx, key, pause).await?;
+                tx.commit().await?;
+                Ok(receipt)
             }
-            sqlx::query_scalar(BOOK).bind(key).fetch_one(tx).await
-        };
-        if let Some(locks) = &self.locks {
-            return Ok(locks
-                .lock(key)
-                .once(DAY)
-                .transaction(&self.db, work)
-                .await??
-                .value);
+            Way::Transaction(locks) => {
+                let once = locks.lock(key).once(DAY);
+                let call = once.transaction(&self.db, async |tx| work(tx, key, pause).await);
+                Ok(call.await??.value)
+            }
         }
+    }
+
+    async fn pay_by_hand(&self, key: &str, pause: Duration) -> Outcome<i64> {
         let mut tx = self.db.begin().await?;
         let claim = sqlx::query("INSERT INTO paid (key) VALUES ($1) ON CONFLICT DO NOTHING");
         if claim.bind(key).execute(&mut *tx).await?.rows_affected() == 0 {
             let stored = sqlx::query_scalar("SELECT receipt FROM paid WHERE key = $1");
             return Ok(stored.bind(key).fetch_one(&mut *tx).await?);
         }
-        let receipt: i64 = work(&mut tx).await?;
+        let receipt = work(&mut tx, key, pause).await?;
         let store = sqlx::query("UPDATE paid SET receipt = $2 WHERE key = $1");
         store.bind(key).bind(receipt).execute(&mut *tx).await?;
         tx.commit().await?;
@@ -144,22 +171,27 @@ async fn server(fsync: &str) -> Postgres {
     postgres
 }
 
-/// By hand, with locks in Redis, and with locks in PostgreSQL.
-fn rivals(redis: u16, postgres: u16, size: u32) -> Outcome<[Rival; 3]> {
+/// By hand, with `within`, and with `transaction` on locks in Redis and in PostgreSQL.
+fn rivals(redis: u16, postgres: u16, size: u32) -> Outcome<[Rival; 4]> {
     let url = format!("postgres://{ROLE}@127.0.0.1:{postgres}/bank");
     let in_redis = LockManager::from_url(&format!("redis://127.0.0.1:{redis}"))?;
-    let all = [None, Some(in_redis), Some(LockManager::from_url(&url)?)];
-    Ok(all.map(|locks| Rival {
-        locks,
+    let all = [
+        Way::TableOfKeys,
+        Way::Within(LockManager::without_storage("within", "prod")?),
+        Way::Transaction(in_redis),
+        Way::Transaction(LockManager::from_url(&url)?),
+    ];
+    Ok(all.map(|way| Rival {
+        way,
         db: pool(&url, size),
     }))
 }
 
-/// Returns whether both ratios pass their gates.
+/// Returns whether all ratios pass their gates.
 async fn print_speed(redis: &RedisServer, load: Load) -> Outcome<bool> {
     let postgres = server(load.fsync).await;
     let rivals = rivals(redis.port(), postgres.server.port(), load.pool)?;
-    let mut runs = [[Duration::ZERO; 3]; RUNS + 1];
+    let mut runs = [[Duration::ZERO; 4]; RUNS + 1];
     for run in &mut runs {
         let mut order: Vec<_> = run.iter_mut().zip(&rivals).collect();
         for _ in 0..WINDOWS {
@@ -171,7 +203,7 @@ async fn print_speed(redis: &RedisServer, load: Load) -> Outcome<bool> {
     }
     // the first run opens the connections
     let [_, runs @ ..] = runs;
-    let spread = |value: &dyn Fn([Duration; 3]) -> f64| {
+    let spread = |value: &dyn Fn([Duration; 4]) -> f64| {
         let mut values = runs.map(value);
         values.sort_by(f64::total_cmp);
         values
@@ -179,13 +211,14 @@ async fn print_speed(redis: &RedisServer, load: Load) -> Outcome<bool> {
     let payments = (WINDOWS * load.keys) as f64 * f64::from(load.turns);
     let [_, _, by_hand, _, _] = spread(&|[by_hand, ..]| payments / by_hand.as_secs_f64());
     let ratios = [
-        spread(&|[by_hand, ours, _]| by_hand.div_duration_f64(ours)),
-        spread(&|[by_hand, _, ours]| by_hand.div_duration_f64(ours)),
+        spread(&|[by_hand, ours, _, _]| by_hand.div_duration_f64(ours)),
+        spread(&|[by_hand, _, ours, _]| by_hand.div_duration_f64(ours)),
+        spread(&|[by_hand, _, _, ours]| by_hand.div_duration_f64(ours)),
     ];
-    let [in_redis, in_postgres] =
+    let [within, in_redis, in_postgres] =
         ratios.map(|[least, _, median, _, most]| format!("{median:.2} ({least:.2} to {most:.2})"));
     println!(
-        "| {} | {by_hand:.0} | {in_redis} | {in_postgres} |",
+        "| {} | {by_hand:.0} | {within} | {in_redis} | {in_postgres} |",
         load.name
     );
     let mut medians = ratios
@@ -223,18 +256,35 @@ async fn print_round_trips(redis: &RedisServer) -> Outcome<()> {
         // nobody waits for the ping with which sqlx takes a connection back
         let [new, repeated] = counts.map(|count| count - 1);
         with_sqlx += &format!(" {new}; {repeated} |");
-        let Some(locks) = &rival.locks else { continue };
-        let pay = async |key: &str| {
-            let once = locks.lock(key).once(DAY);
-            let call = once.transaction_in(&db, async |tx| {
-                Outcome::Ok(
-                    tx.query_one(&tx.prepare_cached(BOOK).await?, &[&key])
-                        .await?
-                        .get(0),
-                )
-            });
-            Ok(call.await??.value)
+        let book = async |tx: &deadpool_postgres::Transaction<'_>, key: &str| {
+            let row = tx
+                .query_one(&tx.prepare_cached(BOOK).await?, &[&key])
+                .await?;
+            Outcome::<i64>::Ok(row.get(0))
         };
+        let pay = async |key: &str| match &rival.way {
+            Way::TableOfKeys => unreachable!("it is only written for sqlx"),
+            Way::Within(locks) => {
+                let mut client = db.get().await?;
+                let tx = client.transaction().await?;
+                let receipt = match locks.lock(key).once(DAY).claim_within(&*tx).await? {
+                    Claimed::Stored(receipt) => receipt,
+                    Claimed::New(claim) => {
+                        let receipt = book(&tx, key).await?;
+                        claim.store(&*tx, &receipt).await.map(|()| receipt)?
+                    }
+                };
+                Ok(tx.commit().await.map(|()| receipt)?)
+            }
+            Way::Transaction(locks) => {
+                let once = locks.lock(key).once(DAY);
+                let call = once.transaction_in(&db, async |tx| book(tx, key).await);
+                Ok(call.await??.value)
+            }
+        };
+        if let Way::TableOfKeys = rival.way {
+            continue;
+        }
         let [new, repeated] = requests(&steps, pay).await?;
         with_tokio += &format!(" {new}; {repeated} |");
     }
@@ -247,9 +297,9 @@ async fn print_round_trips(redis: &RedisServer) -> Outcome<()> {
 async fn main() -> Outcome<()> {
     let redis = RedisServer::start();
     println!(
-        "| | by hand, payments a second | locks in Redis (range of {RUNS} runs) | locks in PostgreSQL |"
+        "| | by hand, payments a second | `within` (range of {RUNS} runs) | `transaction`, locks in Redis | `transaction`, locks in PostgreSQL |"
     );
-    println!("| --- | --- | --- | --- |");
+    println!("| --- | --- | --- | --- | --- |");
     let mut passes = true;
     for load in LOADS {
         passes &= print_speed(&redis, load).await?;
