@@ -98,6 +98,9 @@ impl Peer {
         assert_eq!(again["ran"], false, "{command}: {again}");
         if command.contains(" /large ") {
             assert_eq!(again["value"]["status"], 500, "{command}: {again}");
+        } else if command.starts_with("once ended ") {
+            // a function that ends its own transaction blocks its key
+            assert_eq!(again["value"], "no result", "{command}");
         } else {
             assert_eq!(again["value"], first["value"], "{command}");
         }

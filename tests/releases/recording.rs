@@ -41,7 +41,7 @@ struct Row {
 impl Recording {
     /// All releases, in all their storages.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        let in_redis = ["50c7129", "cfaa66f", "5d0f2e8"]
+        let in_redis = ["50c7129", "cfaa66f", "5d0f2e8", "e00d9c2"]
             .into_iter()
             .map(Self::in_redis);
         in_redis.chain(Self::in_postgres())
@@ -55,7 +55,7 @@ impl Recording {
 
     /// Each release on its own schema, and with today's migrations on top of its rows.
     pub(crate) fn in_postgres() -> impl Iterator<Item = Self> {
-        let folders = ["5d0f2e8/postgres"].into_iter();
+        let folders = ["5d0f2e8/postgres", "e00d9c2/postgres"].into_iter();
         let cases = folders.flat_map(|folder| [(folder, false), (folder, true)]);
         cases.map(|(folder, upgrades)| {
             let database = restore_rows(&read(folder, "rows.jsonl"));

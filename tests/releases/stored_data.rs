@@ -104,7 +104,10 @@ fn stored_results_and_responses_are_replayed() {
         }
         stored.len()
     });
-    assert_eq!(replayed.collect::<Vec<_>>(), [0, 16, 16, 18, 18]);
+    assert_eq!(
+        replayed.collect::<Vec<_>>(),
+        [0, 16, 16, 16, 18, 18, 19, 19]
+    );
 }
 
 #[test]
@@ -121,7 +124,7 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
         }
         begun.len()
     });
-    assert_eq!(found.collect::<Vec<_>>(), [0, 0, 2, 4, 4]);
+    assert_eq!(found.collect::<Vec<_>>(), [0, 0, 2, 2, 4, 4, 4, 4]);
 }
 
 #[test]

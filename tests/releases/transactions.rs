@@ -46,12 +46,12 @@ fn a_commit_of_each_version_fences_an_earlier_holder_of_the_other() {
 #[ignore = "needs the release, which tests/releases/run builds"]
 fn each_version_replays_the_commits_of_the_other_from_the_database_alone() {
     let ledgers = without_a_common_lock(|first, second| {
-        for api in ["closure", "transaction"] {
+        for api in ["closure", "ended", "transaction"] {
             let command = format!("once {api} {api} 100");
             second.assert_replays(&command, &first.ask(&command));
         }
     });
-    assert_eq!(ledgers, [["closure", "transaction"]; 2]);
+    assert_eq!(ledgers, [["closure", "ended", "transaction"]; 2]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 # Shared by the scripts in this folder, which source it in the repository's root.
 
 # The last release.
-release=5d0f2e8
+release=e00d9c2
 root=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 mkdir -p "$CARGO_TARGET_DIR/releases"
@@ -25,9 +25,9 @@ unpack() {
 # Prints the section [dependencies] of the package in a folder.
 dependencies() { sed -n '/^\[dependencies\]/,/^$/p' "$1/Cargo.toml"; }
 
-# Makes a workspace with today's packages and four more: `peer` against the given release, and the release's examples, `macro_pass` and
-# tests of `transaction` against today's crates. With today's packages in it, cargo selects the same features as for the tests, and builds no
-# dependency again.
+# Makes a workspace with today's packages and five more: `peer` against the given release, and the release's examples, `macro_pass`, driver
+# for diesel-async and tests of `transaction` against today's crates. With today's packages in it, cargo selects the same features as for the
+# tests, and builds no dependency again.
 make_workspace() {
   unpack "$1"
   local old=$folder/$1 name more=
@@ -36,7 +36,7 @@ make_workspace() {
   mkdir -p "$workspace/released/peer" "$workspace-crates"
   for name in lockmacro lockruntime examples tests README.md; do ln -s "$root/$name" "$workspace/$name"; done
   cp Cargo.lock "$workspace"
-  if [ "$1" = "$release" ]; then more='"released/examples", "released/tests", "released/tests/postgres", '; fi
+  if [ "$1" = "$release" ]; then more='"released/driver", "released/examples", "released/tests", "released/tests/postgres", '; fi
   sed 's|^members = \[|&"released/peer", '"$more"'|' Cargo.toml > "$workspace/Cargo.toml"
 
   # One lock file can't have two local packages with the same name and version.
@@ -62,8 +62,12 @@ END
   cp -Rp "$old/examples" "$workspace/released"
   sed -e 's/^name = "/&old_/' -e 's/^path = "web\/lib.rs"/name = "examples"\n&/' "$old/examples/Cargo.toml" > "$workspace/released/examples/Cargo.toml"
   mkdir -p "$workspace"/released/{tests,lockruntime/src}
-  # the release's test kit includes one of its pages
+  # the release's tests include code from its pages
   ln -s "$old/lockruntime/src/docs" "$workspace/released/lockruntime/src"
+  ln -s "$old/README.md" "$workspace/released"
+  # This driver is a crate of its own, so it uses `Driver` and `Connection` as anybody's driver does.
+  cp -Rp "$old/lockruntime/diesel-async" "$workspace/released/driver"
+  sed -e 's/^name = "/&old_/' -e 's|path = "\.\."|path = "../../lockruntime"|' "$old/lockruntime/diesel-async/Cargo.toml" > "$workspace/released/driver/Cargo.toml"
   cp -Rp "$old"/tests/{macro_pass,postgres,src} "$workspace/released/tests"
   cat > "$workspace/released/tests/Cargo.toml" << END
 package = { name = "old_tests", edition = "2024", autobins = false }
@@ -74,12 +78,13 @@ async-trait = "0.1"
 END
   sed -E '/^mod (backend|chaos|guide|lockctl);/d' "$old/tests/postgres/main.rs" > "$workspace/released/tests/postgres/main.rs"
   cat > "$workspace/released/tests/postgres/Cargo.toml" << END
-package = { name = "old_tests_postgres", edition = "2024", build = false }
+package = { name = "old_tests_postgres", edition = "2024" }
 lib = { name = "tests_postgres", path = "kit/lib.rs" }
 test = [{ name = "old_postgres", path = "main.rs" }]
 lints.rust.dead_code = "allow"
-$(dependencies "$old/tests/postgres" | sed -e 's/^examples = { /&package = "old_examples", /' -e '/^tests\./d')
+$(dependencies "$old/tests/postgres" | sed -e 's/^examples = { /&package = "old_examples", /' -e '/^tests\./d' -e '/^lockruntime-diesel-async /d')
 async-trait = "0.1"
+lockruntime-diesel-async = { package = "old_lockruntime-diesel-async", path = "../../driver", features = ["bb8", "deadpool"] }
 tests = { package = "old_tests", path = ".." }
 END
 }

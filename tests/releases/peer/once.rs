@@ -101,12 +101,26 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
             });
             done.await.and_then(|done| Ok(Some(done?.value)))
         }
+        #[cfg(feature = "postgres")]
+        "ended" => {
+            let key = format!("order:{id}");
+            let once = manager.lock(&key).once(DAY).fingerprint(amount);
+            let done = once.transaction(&*DB, async |tx| {
+                book(tx, id).await;
+                let commit = sqlx::query("COMMIT").execute(tx).await;
+                commit.expect("a connection");
+                Ok::<_, LockError>(charge(number))
+            });
+            done.await.and_then(|done| Ok(Some(done?.value)))
+        }
         _ => panic!("unknown API: {api}"),
     };
     let value = match receipt {
         Ok(receipt) => json!(receipt),
         Err(LockError::OtherRequest { .. }) => json!("other request"),
         Err(LockError::NoResult { .. }) => json!("no result"),
+        #[cfg(feature = "postgres")]
+        Err(LockError::CommitUnknown { .. }) => json!("commit unknown"),
         Err(error) => panic!("{error}"),
     };
     json!({ "ran": RAN.swap(false, Ordering::SeqCst), "value": value })
