@@ -12,7 +12,7 @@ local searched, kept, result, ending = table.remove(ARGV), table.remove(ARGV), t
 local record = redis.call('GET', L)
 local holds = record and is_ours(record) and owner_of(record) == ARGV[1]
 -- first, and without a change: a server without free memory refuses a script only if its first write needs memory
-if holds then redis.call('PEXPIRE', L, math.max(redis.call('PTTL', L), 1)) end
+if holds then redis.call('ZREM', M, '') end
 -- a queue lasts for longer than its waiters count as alive; negative if nobody waits
 local waiters_left = redis.call('PTTL', Q)
 
