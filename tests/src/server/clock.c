@@ -1,12 +1,48 @@
 /* Gives one process a wall clock of its own: the machine's plus the milliseconds that stand in the file named by SKEW_FILE, read
-   at every call. The monotonic clock stays as it is. */
+   at every call. The monotonic clock stays as it is. The file named by JUMP_FILE can set the clock back at one exact reading. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <time.h>
 #include <unistd.h>
+
+enum { OVER, AWAITS_FIRST_WORD, AWAITS_SECOND_WORD, COUNTS };
+
+/* When the server has received both words, it counts `readings` down, until it waits for more requests. At 0, the clock goes back by
+   `length_ms`. `clock.rs` has the offsets of these fields. */
+static volatile struct {
+  long long stage, readings, length_ms;
+  char words[2][256];
+  long long behind_ms;
+} unplanned, *jump = &unplanned;
+
+__attribute__((constructor)) static void map_jump(void) {
+  const char *path = getenv("JUMP_FILE");
+  int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
+  if (file < 0) return;
+  jump = mmap(0, sizeof *jump, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+  close(file);
+}
+
+ssize_t read(int file, void *bytes, size_t most) {
+  ssize_t length = syscall(SYS_read, file, bytes, most);
+  while (length > 0 && (jump->stage == AWAITS_FIRST_WORD || jump->stage == AWAITS_SECOND_WORD)) {
+    const char *word = (const char *)jump->words[jump->stage - AWAITS_FIRST_WORD];
+    if (!memmem(bytes, length, word, strlen(word))) break;
+    jump->stage++;
+  }
+  return length;
+}
+
+int epoll_wait(int file, struct epoll_event *events, int most, int timeout) {
+  if (jump->stage == COUNTS) jump->stage = OVER;
+  return epoll_pwait(file, events, most, timeout, 0);
+}
 
 static long long skew_ms(void) {
   static int file = -2;
@@ -25,7 +61,8 @@ static long long skew_ms(void) {
 int clock_gettime(clockid_t clock, struct timespec *time) {
   long result = syscall(SYS_clock_gettime, clock, time);
   if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
-    long long nanos = (long long)time->tv_sec * 1000000000LL + time->tv_nsec + skew_ms() * 1000000LL;
+    if (jump->stage == COUNTS && --jump->readings == 0) jump->behind_ms += jump->length_ms;
+    long long nanos = (long long)time->tv_sec * 1000000000LL + time->tv_nsec + (skew_ms() - jump->behind_ms) * 1000000LL;
     time->tv_sec = nanos / 1000000000LL;
     time->tv_nsec = nanos % 1000000000LL;
   }

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use lockruntime::{LockManager, LockManagerBuilder};
 
 use clock::Clock;
+pub use clock::Jump;
 pub use folder::Folder;
 pub use monitor::{Mark, Monitor, Seen, follow};
 pub use passwords::Passwords;
@@ -89,6 +90,19 @@ impl RedisServer {
             .as_ref()
             .expect("the server was started with Settings::own_clock")
             .set_ahead(ahead);
+    }
+
+    /// Sets the server's wall clock back by `length`, inside a request. That is the first request with the second word, once the server has
+    /// received the first word. The clock jumps when the server reads it for the `reading`th time in that request, counted from 1.
+    ///
+    /// # Panics
+    /// If the server doesn't have its own clock, see [`Settings::own_clock`].
+    #[must_use]
+    pub fn set_clock_back_in(&self, words: [&str; 2], reading: u64, length: Duration) -> Jump {
+        self.clock
+            .as_ref()
+            .expect("the server was started with Settings::own_clock")
+            .plan_jump(words, reading, length)
     }
 
     /// `127.0.0.1:port`.

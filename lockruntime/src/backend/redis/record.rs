@@ -156,7 +156,7 @@ mod tests {
     }
 
     fn as_the_scripts_write_it(owner: OwnerToken, token: FencingToken, rest: &str) -> String {
-        let text = literals(include_str!("scripts/prelude.lua"), "redis.call('SET', L,");
+        let text = literals(include_str!("scripts/prelude.lua"), "return store(L,");
         format!("{}{owner}{}{}{rest}", text[0], text[1], digits(token))
     }
 

@@ -3,8 +3,11 @@
 //! 1. Each request has its own outcome. If the call as a whole fails, each is repeated alone: by its caller if the script never began, or
 //!    else by the watchdog, as a request in doubt.
 //! 2. The reply names its group, so that no other group takes it for its own if a proxy has lost a message.
+//! 3. A group has at most one request for each lock. If the server's clock goes back during the script, a second request could delete the
+//!    record that the first one has written, and then get the lock too. `prelude.lua` explains why.
 
 use std::borrow::Cow;
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use redis::{Arg, Cmd, RedisError, Value};
@@ -28,6 +31,17 @@ pub(in crate::backend::redis) struct Member<'a> {
     /// Its keys, and then its arguments.
     pub(in crate::backend::redis) words: &'a Cmd,
     pub(in crate::backend::redis) keys: usize,
+}
+
+impl Member<'_> {
+    /// A hash of the lock's record, which is the first key. If two locks have the same hash, a group only ends early.
+    fn lock_hash(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        if let Some(Arg::Simple(record)) = self.words.args_iter().next() {
+            hasher.write(record);
+        }
+        hasher.finish()
+    }
 }
 
 /// What happened to one request of a group.
@@ -84,6 +98,8 @@ struct Requests {
 pub(super) struct OpenGroup {
     acquires: Requests,
     releases: Requests,
+    /// The [`Member::lock_hash`] of each request.
+    locks: Vec<u64>,
     script: Option<Arc<GroupScript>>,
     /// Whether the script's text was sent, and the server hasn't lost it since.
     pub(super) server_has_script: bool,
@@ -102,7 +118,13 @@ impl OpenGroup {
         self.len() >= (callers / 2).clamp(LEAST, MOST)
     }
 
+    /// Whether the group has a request for this lock (invariant 3).
+    pub(super) fn has(&self, member: &Member<'_>) -> bool {
+        self.locks.contains(&member.lock_hash())
+    }
+
     pub(super) fn add(&mut self, member: &Member<'_>, caller: oneshot::Sender<Outcome>) {
+        self.locks.push(member.lock_hash());
         self.script.get_or_insert_with(|| Arc::clone(member.script));
         let requests = if member.is_release {
             &mut self.releases
@@ -136,6 +158,7 @@ impl OpenGroup {
             false => ["EVAL", &*script.text],
         };
         self.name += 1;
+        self.locks.clear();
         let mut digits = itoa::Buffer::new();
         let append = |words: &mut Words, to: &mut Vec<u8>| {
             to.append(&mut words.bytes);

@@ -103,6 +103,9 @@ impl PlainConnection {
     pub(super) fn join(&self, member: &Member<'_>) -> impl Future<Output = Outcome> + use<> {
         let (reply, received) = oneshot::channel();
         self.add(|pipeline| {
+            if pipeline.group.has(member) {
+                pipeline.close_group();
+            }
             pipeline.group.add(member, reply);
             let is_full = pipeline.group.is_full(pipeline.callers);
             if is_full {

@@ -5,6 +5,7 @@
 -- Returns: {name, clock in microseconds, and for some requests: its place from 0 on, its reply}
 -- A request without a reply of its own has its lock with the clock as its token, or has freed its lock. The reply 'AGAIN' stands for an
 -- error: the caller repeats that request alone.
+-- A group has at most one request for each lock, so no request reads a key whose expiry another one has set: see prelude.lua.
 -- The acquire requests come first, because a server without free memory lets a script write whatever follows a DEL.
 local try, call, K, A = redis.pcall, redis.call, KEYS, ARGV
 local acquires = A[2] + 0
@@ -27,7 +28,7 @@ if acquires > 0 then
   for i = 1, acquires do
     local L, N, a = K[3 * i - 2], K[3 * i], 4 * i - 1
     if are_free and micros < A[a + 3] then
-      -- As acquire_fast.lua. If the group has a key twice, the second request finds the counter at `micros`. An error is an empty table.
+      -- As acquire_fast.lua. An error is an empty table.
       local last = try('SET', N, micros, 'KEEPTTL', 'GET')
       local behind = last and #last == 16 and last < micros
       local recent = behind and last > epoch

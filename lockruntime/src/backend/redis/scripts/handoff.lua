@@ -61,8 +61,8 @@ local function grant(name, arrival, entry, ends, by)
     put(ticket, number, rest, lease)
     return { 'HANDOFF_HERE', ticket, arrival, number }
   end
-  local store = put_shared or put
-  store(ticket, number, rest, math.min(lease, ends - now))
+  local put_holder = put_shared or put
+  put_holder(ticket, number, rest, math.min(lease, ends - now))
   local channel = string.sub(entry, space + 1, comma - 1)
   -- last, and with pcall: if the user may not publish, the handoff has still succeeded
   if channel ~= '' then redis.pcall('PUBLISH', channel, ticket .. ' ' .. arrival .. ' ' .. number) end

@@ -17,6 +17,6 @@ local function join(waits, left)
   enqueue(own_name, number, lease .. ' ' .. channel .. rest, queue_ends)
   -- a new ticket is the last one, and ZRANK would read a short queue from its beginning
   local rank = waits and redis.call('ZRANK', Q, own_name) or redis.call('ZCARD', Q) - 1
-  -- negative rank: the server's clock was set back just now, and the queue has expired; a heartbeat shows that, and the ticket joins again
+  -- negative rank: the server's clock jumped forward just now, and the queue has expired; a heartbeat shows that, and the ticket joins again
   return { 'WAIT', now, number, rank < 0 and 0 or rank, left < 0 and 0 or left, ticket }
 end

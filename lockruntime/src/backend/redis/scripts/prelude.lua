@@ -12,6 +12,10 @@
 --   prelude.lua  the clock, the counter, the record
 --   queue.lua    joining the queue, and staying in it
 --   handoff.lua  giving the lock to the next ticket
+--
+-- Inside a script, Redis 6.2 and 7.0 expire keys by the time at which the script began, but TIME, PX and PEXPIRE read the clock. If the clock
+-- was set back meanwhile, a new expiry can lie before the script's beginning, and the next command on that key deletes it. So a script either
+-- doesn't use a key again after it has set its expiry, or it doubles the key's life until the key is there: see `store`.
 local L, Q, W, N, P = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local ALL = '00000000000000000000000000000000' -- the owner in the record of a lock with several holders, see shared/prelude.lua
 local DROPS = 64 -- the largest number of dead tickets that one call removes
@@ -35,19 +39,27 @@ local function next_number()
   return behind and micros or string.format('%016.0f', last + 1)
 end
 
+-- Stores a string for at least `length` ms, so that the rest of the script can read it. Returns when it expires.
+local function store(key, value, length)
+  while true do
+    redis.call('SET', key, value, 'PXAT', now + length)
+    if redis.call('EXISTS', key) == 1 then return now + length end
+    length = length * 2
+  end
+end
+
 -- Stores the counter. Its expiry is renewed once in each epoch.
 local function keep_number(number)
   if recent then
     redis.call('SET', N, number, 'KEEPTTL')
   else
-    redis.call('SET', N, number, 'PX', COUNTER_LIFE) -- after that, the clock is greater than the counter
+    store(N, number, COUNTER_LIFE) -- after that, the clock is greater than the counter
   end
 end
 
--- Expiries are times and not lengths. If the server's clock was set back since the script began, a key that expires after a length could count
--- as expired for the rest of the script.
+-- Stores the record. Returns when it expires.
 local function put(ticket, number, rest, length)
-  redis.call('SET', L, '{"owner":"' .. ticket .. '","fencingToken":' .. number .. rest, 'PXAT', now + length)
+  return store(L, '{"owner":"' .. ticket .. '","fencingToken":' .. number .. rest, length)
 end
 
 local function is_ours(record)

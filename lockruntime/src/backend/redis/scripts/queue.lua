@@ -5,11 +5,15 @@
 -- A server without free memory refuses a script if its first write needs memory, but not if only later ones do. So if tickets wait, the first
 -- write is a PEXPIREAT, which needs none.
 local function extend_presence(process, presence, waits)
-  local ends = string.format('%.0f', now + math.max(redis.call('PTTL', Q), 2 * presence))
-  if waits then redis.call('PEXPIREAT', Q, ends) end
-  -- GT, so that a late request can't shorten the presence: a lock that was handed off may rely on it
-  redis.call('ZADD', P, 'GT', now + presence, process)
-  redis.call('PEXPIREAT', P, ends)
+  local length, ends = math.max(redis.call('PTTL', Q), 2 * presence), nil
+  -- as `store` in prelude.lua
+  repeat
+    ends, length = string.format('%.0f', now + length), length * 2
+    if waits then redis.call('PEXPIREAT', Q, ends) end
+    -- GT, so that a late request can't shorten the presence: a lock that was handed off may rely on it
+    redis.call('ZADD', P, 'GT', now + presence, process)
+    redis.call('PEXPIREAT', P, ends)
+  until redis.call('EXISTS', P) == 1
   if waits then
     redis.call('PEXPIREAT', W, ends)
     redis.call('ZREMRANGEBYSCORE', P, '-inf', now)

@@ -4,11 +4,10 @@
 local lease, replies = tonumber(ARGV[1]), {}
 for i, L in ipairs(KEYS) do
   local token = tonumber(string.sub(ARGV[i + 1], -16))
-  if redis.call('GETRANGE', L, '10', '74') ~= ARGV[i + 1] then
-    replies[i] = -token
-  else
-    if redis.call('PTTL', L) < lease then redis.call('PEXPIRE', L, ARGV[1]) end
-    replies[i] = token
-  end
+  replies[i] = redis.call('GETRANGE', L, '10', '74') == ARGV[i + 1] and token or -token
+end
+-- The writes come last, because a former holder of a lock may be in the same call. Its read must not follow the new expiry: see prelude.lua.
+for i, L in ipairs(KEYS) do
+  if replies[i] > 0 and redis.call('PTTL', L) < lease then redis.call('PEXPIRE', L, ARGV[1]) end
 end
 return replies

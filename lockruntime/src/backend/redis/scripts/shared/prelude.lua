@@ -8,14 +8,11 @@ local H, R = KEYS[#KEYS - 1], KEYS[#KEYS]
 
 local record, owner, limit -- L, its owner, and how many may hold the lock if the owner is ALL
 
--- Lets the keys expire at the end of the last lease, but not before `least`. Returns false if L has expired.
+-- Lets the keys expire at the end of the last lease, but not before `least`.
 local function expire(least)
   local last = redis.call('ZRANGE', H, -1, -1, 'WITHSCORES')[2]
   local ends = math.max(tonumber(last or 0), least)
-  for _, key in ipairs({ L, H, R }) do
-    if redis.call('PEXPIREAT', key, ends) == 0 and key == L then return false end
-  end
-  return true
+  for _, key in ipairs({ L, H, R }) do redis.call('PEXPIREAT', key, ends) end
 end
 
 -- Removes holders whose lease is over, up to a limit a call.
@@ -79,13 +76,9 @@ function put_shared(ticket, number, rest, length)
     redis.call('DEL', H, R)
   end
   owner, limit = ALL, own_limit
-  -- Keys expire by the time at which the script began. If the clock was set back between then and `now`, the lease must outlast that.
-  repeat
-    redis.call('ZADD', H, now + length, ticket)
-    redis.call('HSET', R, ticket, number .. rest)
-    put(ALL, number, rest, length)
-    length = length * 2
-  until expire(0)
+  redis.call('HSET', R, ticket, number .. rest)
+  redis.call('ZADD', H, put(ALL, number, rest, length), ticket)
+  expire(0)
 end
 
 -- Whether one more ticket may hold the lock. `own_limit` is its limit_of: nil if it wants an exclusive lock.
