@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lockruntime::{BackendErrorKind, LockError, LockManager, distributed_lock};
-use tests::calls::{connect, outlast_a_slower_network};
+use tests::calls::{connect, outlast_a_silent_drop_after_a_slow_period, outlast_a_slower_network};
 use tests::fault::Proxy;
 use tests::history::What;
 use tests::process::{Body, Setup};
@@ -161,4 +161,13 @@ async fn timeouts_follow_a_network_that_becomes_slower() {
     let proxy = Proxy::before(&server.address());
     let locks = server.manager_at(&proxy.address());
     outlast_a_slower_network(&locks, &[proxy]).await;
+}
+
+#[tokio::test]
+async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let locks = server.manager_at(&proxy.address());
+    connect(&locks).await;
+    outlast_a_silent_drop_after_a_slow_period(&locks, &[proxy]).await;
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use lockruntime::LockManager;
-use tests::calls::{outlast_a_slower_network, patient};
+use tests::calls::{outlast_a_silent_drop_after_a_slow_period, outlast_a_slower_network, patient};
 use tests::fault::Proxy;
 use tests::masters::Masters;
 use tests::server::manager_builder;
@@ -40,6 +40,14 @@ async fn timeouts_follow_a_network_that_becomes_slower() {
     let locks = masters.fragile_manager();
     masters.connect(&locks).await;
     outlast_a_slower_network(&locks, &masters.proxies).await;
+}
+
+#[tokio::test]
+async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
+    let masters = Masters::start(3);
+    let locks = masters.fragile_manager();
+    masters.connect(&locks).await;
+    outlast_a_silent_drop_after_a_slow_period(&locks, &masters.proxies).await;
 }
 
 /// The heartbeat of [`managers`]: far longer than a handoff takes on any machine.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lockruntime::{LockError, LockManager, LockManagerBuilder, distributed_lock};
 
-use crate::fault::Proxy;
+use crate::fault::{Close, Proxy};
 use crate::timing;
 
 /// Counts how often the function ran.
@@ -103,4 +103,34 @@ pub async fn outlast_a_slower_network(locks: &LockManager, proxies: &[Proxy]) {
         () = renewing => unreachable!(),
     };
     drop(outcome.expect("the call gets its lock"));
+}
+
+/// The manager adapts to a round trip of a fifth of the lease, so that two timeouts of a renewal would outlast the lease. Then the network
+/// recovers, a call gets a lock, and all connections are dropped silently. The manager must be connected.
+pub async fn outlast_a_silent_drop_after_a_slow_period(locks: &LockManager, proxies: &[Proxy]) {
+    let lease = timing::millis(3_000);
+    let acquire = async |lease| {
+        let lock = locks.lock("boleto:recovered").lease(lease);
+        let guard = lock.wait(timing::long_wait()).acquire().await;
+        guard.expect("the lock is free")
+    };
+    // a new connection measures the round trip
+    for proxy in proxies {
+        proxy.delay(lease / 10);
+        proxy.cut(Close::Reset);
+    }
+    let far = acquire(timing::long_lease()).await;
+    // The manager measures a slow network again after pauses of 1, 2 and 4 s. The slow period ends in the third pause.
+    timing::pass(Duration::from_secs(6)).await;
+    for proxy in proxies {
+        proxy.delay(Duration::ZERO);
+    }
+    far.release().await.expect("it is held");
+    let guard = acquire(lease).await;
+    for proxy in proxies {
+        proxy.forget(None);
+    }
+    timing::pass(lease).await;
+    assert!(guard.is_held(), "the lock is lost");
+    guard.release().await.expect("it is held");
 }

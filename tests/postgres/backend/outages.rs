@@ -51,6 +51,14 @@ async fn timeouts_follow_a_network_that_becomes_slower() {
     tests::calls::outlast_a_slower_network(&locks, &[proxy]).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
+    let proxy = Proxy::before(&SERVER.address());
+    let locks = manager(&url(&proxy.address(), DATABASE));
+    tests::calls::connect(&locks).await;
+    tests::calls::outlast_a_silent_drop_after_a_slow_period(&locks, &[proxy]).await;
+}
+
 async fn pay(locks: &LockManager, receipt: u32, meanwhile: impl FnOnce()) -> u32 {
     let call = locks.lock("boleto:42").once(LONG * 10).run(async {
         meanwhile();

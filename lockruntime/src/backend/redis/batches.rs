@@ -12,7 +12,7 @@ use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::Connection;
 use super::reply::{self, HeartbeatPart};
-use super::{RedisShared, keys, no_reply, record, server_error};
+use super::{RedisShared, keys, no_reply, record, renewal, server_error};
 use crate::backend::{
     BackendError, BackendErrorKind, HeartbeatReply, HeartbeatRequest, RenewRequest, Renewed,
     Replies,
@@ -211,7 +211,11 @@ impl RedisShared {
         };
         let script = &self.scripts.renew_many;
         let mut call = pin!(script.call(&connection, false, renewals.len(), write));
-        match connection.within(first.timeout, &mut call).await {
+        let urgent = renewal::is_urgent(first);
+        match connection
+            .within_urgent(urgent, first.timeout, &mut call)
+            .await
+        {
             Some(Ok(value)) => report(&connection, &value, renewals, replies),
             Some(Err(error)) => {
                 self.refuses_batches(server_error::kind_of(&error));

@@ -292,7 +292,11 @@ impl RedisShared {
                 Err(error) => return report(Err(error)),
             };
             let mut call = pin!(renewal.call(&connection, route.is_asking()));
-            match connection.within(route.time_left(), &mut call).await {
+            let urgent = renewal::is_urgent(request);
+            match connection
+                .within_urgent(urgent, route.time_left(), &mut call)
+                .await
+            {
                 Some(Ok(value)) => {
                     let renewed = read(&connection, &value);
                     // the replicas must have the renewal, or the lease would be shorter after a failover

@@ -46,8 +46,8 @@ pub(in crate::backend::redis) struct Connection {
     /// The shortest round trip since the network last became slower, in nanoseconds.
     round_trip: AtomicU64,
     slowdown: Slowdown,
-    /// Notified when the network has become slower.
-    slower: Notify,
+    /// Notified when the network has become slower, or much faster.
+    round_trip_changed: Notify,
     /// One bit for each script whose text was sent on this connection.
     scripts: AtomicU64,
     /// Whether handoff messages arrive. If not, waiters depend on heartbeats.
@@ -86,7 +86,7 @@ impl Connection {
             clock: ServerClock::default(),
             round_trip: AtomicU64::new(nanos(round_trip)),
             slowdown: Slowdown::default(),
-            slower: Notify::new(),
+            round_trip_changed: Notify::new(),
             scripts: AtomicU64::new(0),
             subscribed,
             refused: Arc::default(),
@@ -165,11 +165,17 @@ impl Connection {
     }
 
     pub(in crate::backend::redis) async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
+        let sent = self.is_slow().then(clock::now);
         let reply = match &self.transport {
             Transport::Multiplexed(inner) => inner.clone().send_packed_command(command).await,
             Transport::Plain(inner) => inner.send(command).await,
         };
-        self.check(reply.and_then(Value::extract_error))
+        let reply = self.check(reply.and_then(Value::extract_error));
+        // an error may come from a proxy on the way
+        if let (Some(sent), Ok(_)) = (sent, &reply) {
+            self.add_reply(clock::now().since(sent));
+        }
+        reply
     }
 
     /// Whether so many callers wait that the next request should [`join`](Self::join) a group.
@@ -328,17 +334,26 @@ impl Connection {
         self.round_trip()
     }
 
+    /// Adds the time that a request took on a slow network. If the network has recovered, the timeouts must not wait for the next
+    /// measurement: until then, they would find a dropped connection too late for a short lease.
+    fn add_reply(&self, took: Duration) {
+        if took < self.round_trip() / 2 {
+            self.add_round_trip(took);
+            self.round_trip_changed.notify_one();
+        }
+    }
+
     /// Adds the round trip of the check after a timeout.
     pub(super) fn add_check(&self, took: Duration) {
         if let Some(time) = self.slowdown.checked(took) {
             self.round_trip.fetch_max(nanos(time), Ordering::Relaxed);
-            self.slower.notify_one();
+            self.round_trip_changed.notify_one();
         }
     }
 
-    /// Completes when the network has become slower, with the new round trip.
-    pub(super) async fn became_slower(&self) -> Duration {
-        self.slower.notified().await;
+    /// Completes when the network has become slower or much faster, with the new round trip.
+    pub(super) async fn next_round_trip(&self) -> Duration {
+        self.round_trip_changed.notified().await;
         self.round_trip()
     }
 

@@ -27,8 +27,8 @@ impl Supervisor {
         loop {
             let measuring = self.measure_while_slow(connection, channel, notifier);
             let measuring = pin!(measuring.then(|()| future::pending()));
-            let slower = pin!(connection.became_slower());
-            let (round_trip, _) = future::select(slower, measuring).await.factor_first();
+            let changed = pin!(connection.next_round_trip());
+            let (round_trip, _) = future::select(changed, measuring).await.factor_first();
             self.report_round_trip(round_trip, notifier);
         }
     }
