@@ -1,19 +1,26 @@
 //! From the first lock to production.
 //!
-//! # Start
+//! # The path
 //!
-//! - [`payments`]: how not to pay twice.
-//! - [`idempotency`]: the header `Idempotency-Key`, and the order of layers.
+//! 1. [`payments`]: how not to pay twice.
+//! 2. [`within`]: paying once in your transaction.
+//! 3. [`idempotency`]: repeated HTTP requests, and the order of layers.
+//!
+//! All other pages are reference.
+//!
+//! # Calls
+//!
 //! - [`choosing`]: how to choose lease, wait, limits, mode and storage.
 //! - [`settings`]: all settings with their defaults, URLs, and Cargo features.
+//! - [`once`]: how to keep a repeated request or job from doing its work again.
+//! - [`transaction`]: how to let the library open the transaction.
+//! - [`transactions`]: `within` and `transaction` in detail.
+//! - [`database`]: the schema in PostgreSQL, its rights, and poolers.
 //!
 //! # Safety
 //!
 //! - [`guarantees`]: what is guaranteed, and what isn't.
-//! - [`failures`]: what happens when something fails, on each storage.
-//! - [`once`]: how to keep a repeated request or job from doing its work again.
-//! - [`within`]: how to lock inside a transaction that your code has opened.
-//! - [`transaction`]: how to let the library open that transaction.
+//! - [`failures`]: what happens when something fails.
 //! - [`fencing`]: how your database rejects late writes.
 //! - [`cancellation`]: what stops a function, and why it must not block.
 //!
@@ -76,6 +83,8 @@ pages! {
     once: "guide/once",
     within: "guide/within" if "sqlx-0_9",
     transaction: "guide/transaction" if "sqlx-0_9",
+    transactions: "transactions",
+    database: "database",
     fencing: "guide/fencing" if "sqlx-0_9",
     cancellation: "guide/cancellation",
     memory: "storage/memory",

@@ -32,6 +32,7 @@
 //! | to | read |
 //! | --- | --- |
 //! | keep a payment from happening twice | [`guide::payments`] |
+//! | lock inside a transaction that your code has opened | [`guide::within`] |
 //! | know what you can rely on | [`guide::guarantees`], [`guide::failures`] |
 //! | choose lease, `wait` and a storage | [`guide::choosing`] |
 //! | look up a setting, a URL or a Cargo feature | [`guide::settings`] |

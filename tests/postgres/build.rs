@@ -1,4 +1,4 @@
-//! Takes code from the pages: the README's service, for the program `readme_service`, and the examples with `transaction`.
+//! Takes code from the pages: the README's service, for the program `readme_service`, and the examples with `within` and `transaction`.
 
 use std::{env, fs, io};
 
@@ -9,11 +9,14 @@ fn main() -> io::Result<()> {
         return Err(io::Error::other("the README must have three Rust blocks"));
     };
     fs::write(format!("{folder}/readme.rs"), format!("{handler}{main}"))?;
-    fs::write(format!("{folder}/readme_transaction.rs"), exactly_once)?;
+    fs::write(format!("{folder}/readme_within.rs"), exactly_once)?;
     let guide = blocks("../../lockruntime/src/docs/guide/transaction.md")?;
     for (name, block) in ["sqlx", "deadpool", "diesel"].iter().zip(guide) {
         fs::write(format!("{folder}/guide_{name}.rs"), block)?;
     }
+    let guide = blocks("../../lockruntime/src/docs/guide/within.md")?;
+    let service = guide.into_iter().next().unwrap_or_default();
+    fs::write(format!("{folder}/guide_within.rs"), service)?;
     // The macros of sqlx take long to build, so the test makes the database itself.
     let testing = blocks("../../lockruntime/src/docs/testing.md")?;
     let test = testing

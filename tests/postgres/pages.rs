@@ -1,4 +1,4 @@
-//! What the README and the page on testing show of `transaction`, taken from their text.
+//! What the README, the guides and the page on testing show of `within` and `transaction`, taken from their text.
 
 use lockruntime::LockManager;
 use tests_postgres::{execute, pool};
@@ -47,15 +47,31 @@ async fn a_test_that_empties_its_table_pays_again_only_after_forgetting_the_resu
 mod readme {
     use lockruntime::{LockManager, distributed_lock};
 
-    include!(concat!(env!("OUT_DIR"), "/readme_transaction.rs"));
+    include!(concat!(env!("OUT_DIR"), "/readme_within.rs"));
 
     #[tokio::test]
     async fn its_function_books_once_even_if_the_storage_loses_its_data() {
         let (_, db) = super::database("readme").await;
         lockruntime::transaction::migrate(&db).await.unwrap();
         for _ in 0..2 {
-            let locks = LockManager::memory();
-            assert_eq!(locks.scope(book(&db, 42)).await.unwrap(), 1);
+            let (locks, mut tx) = (LockManager::memory(), db.begin().await.unwrap());
+            assert_eq!(locks.scope(book(&mut tx, 42)).await.unwrap(), 1);
+            tx.commit().await.unwrap();
+        }
+        assert_eq!(super::rows(&db).await, [1]);
+    }
+}
+
+mod guide_to_within {
+    include!(concat!(env!("OUT_DIR"), "/guide_within.rs"));
+
+    #[tokio::test]
+    async fn its_service_pays_once() {
+        let (_, db) = super::database("guide_to_within").await;
+        lockruntime::transaction::migrate(&db).await.unwrap();
+        let locks = lockruntime::LockManager::without_storage("billing", "prod").unwrap();
+        for _ in 0..2 {
+            assert_eq!(locks.scope(handle(&db, 42)).await.unwrap(), 1);
         }
         assert_eq!(super::rows(&db).await, [1]);
     }

@@ -1,18 +1,9 @@
 //! The library's tables and functions in PostgreSQL, as numbered migrations.
 //!
-//! The library never changes your database by itself. Apply the migrations in one of these ways:
+//! The [guide](crate::guide::database) says how to apply them, and what each is needed for. To use your own tool for migrations, copy each of
+//! [`MIGRATIONS`] into it.
 //!
-//! - Call `backend::postgres::migrate` (feature `postgres`) or `transaction::migrate` (with a driver) when your service starts.
-//! - Run `lockctl schema | psql -v ON_ERROR_STOP=1 "$DATABASE_URL"`.
-//! - Copy each of [`MIGRATIONS`] into your own migrations. `lockctl schema 1` prints the first.
-//!
-//! The first two ways skip what is applied, and you can use them beside a running service.
-//!
-//! `transaction` needs migration 1, and the storage `postgres://` also migration 2. Both work without migration 3, but lack its repairs,
-//! and warn once. Without migration 4, the storage warns too, and drops a result of `once` that arrives while another call holds the key.
-//!
-//! Everything is in the schema `lockruntime`. A migration only adds, or gives a function a body that older versions work with. So an older
-//! version of your service runs on a newer schema. If you apply a migration a second time, also repeat those after it.
+//! Everything is in the schema `lockruntime`. A migration only adds, or gives a function a body that older versions work with.
 
 #[cfg(feature = "transaction")]
 pub(crate) mod row;
