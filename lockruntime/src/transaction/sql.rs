@@ -32,7 +32,7 @@ pub(super) const NO_TRANSACTION: &str = "25P01";
 pub(super) const OTHER_TRANSACTION: &str = "2D000";
 /// The SQLSTATE with which a leaked savepoint is reported.
 pub(super) const OPEN_SAVEPOINT: &str = "3B001";
-/// The SQLSTATE of `SET TRANSACTION READ WRITE` in a read-only transaction.
+/// The SQLSTATE of an attempt to make a read-only transaction writable.
 const READ_ONLY: &str = "25001";
 
 // --- finding a transaction on the server
@@ -284,15 +284,17 @@ impl CommitRows {
         connection: &mut dyn Connection,
         id: TxId,
     ) -> Result<bool, DriverError> {
-        // A write in a read-only transaction would abort it, with all of the function's work. So the savepoint first tries something that
+        // A write in a read-only transaction would abort it, with all of the function's work. So a savepoint first tries something that
         // fails in the same case. It writes nothing, and so takes no transaction id.
-        const PROBE: &str =
-            "SAVEPOINT lockruntime; SET TRANSACTION READ WRITE; RELEASE lockruntime";
+        let before = format!(
+            "SAVEPOINT lockruntime; SELECT set_config('transaction_read_only', 'off', true), {}; RELEASE lockruntime",
+            self.settings(&id.is_current())
+        );
         // Before version 16, PostgreSQL lets a reset end the read-only mode. Deferred triggers can then write too.
         const RESET: &str = "ROLLBACK TO lockruntime; RELEASE lockruntime; \
             SELECT set_config('transaction_read_only', NULL, true) WHERE current_setting('server_version_num')::integer < 160000";
         for _ in 0..2 {
-            match self.finish(connection, PROBE, &id.is_current()).await {
+            match self.finish(connection, &before).await {
                 Err(error) if error.code() == READ_ONLY => connection.run(RESET).await?,
                 written => return written.map(|()| true),
             }
@@ -305,24 +307,30 @@ impl CommitRows {
         &self,
         connection: &mut dyn Connection,
     ) -> Result<(), DriverError> {
-        let first = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = '2s'; \
-                     SET LOCAL idle_in_transaction_session_timeout = '5s'";
-        self.finish(connection, first, "true").await?;
+        let before = format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = '2s'; \
+             SET LOCAL idle_in_transaction_session_timeout = '5s'; SELECT {}",
+            self.settings("true")
+        );
+        self.finish(connection, &before).await?;
         connection.run("COMMIT").await
+    }
+
+    /// The columns of a `SELECT` that lets [`FINISH`](Self::FINISH) succeed if the condition is true.
+    fn settings(&self, condition: &str) -> String {
+        let Self { uuid, role, .. } = self;
+        format!(
+            "set_config('lockruntime.attempt', CASE WHEN {condition} THEN '{uuid}' ELSE '' END, true){role}"
+        )
     }
 
     async fn finish(
         &self,
         connection: &mut dyn Connection,
-        first: &str,
-        condition: &str,
+        before: &str,
     ) -> Result<(), DriverError> {
-        let Self { uuid, role, .. } = self;
-        let before = format!(
-            "{first}; SELECT set_config('lockruntime.attempt', CASE WHEN {condition} THEN '{uuid}' ELSE '' END, true){role}"
-        );
         let result = self.result.as_ref().map(|result| &*result.text);
-        (connection.execute(&before, Self::FINISH, &self.arguments, result)).await
+        (connection.execute(before, Self::FINISH, &self.arguments, result)).await
     }
 }
 
