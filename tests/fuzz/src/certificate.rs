@@ -1,7 +1,8 @@
 //! A certificate in DER, as any server may send it before it is verified.
 #![no_main]
+#![allow(unexpected_cfgs, reason = "the file names a feature of the library")]
 
-#[allow(dead_code, unexpected_cfgs, unfulfilled_lint_expectations, reason = "the file is written for the library and its features")]
+#[allow(dead_code, unfulfilled_lint_expectations, reason = "the library uses other parts of the file")]
 #[path = "../../../lockruntime/src/tls/certificate.rs"]
 mod certificate;
 
