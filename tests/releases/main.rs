@@ -7,3 +7,4 @@ mod side_by_side;
 mod storage;
 mod stored_data;
 mod transactions;
+mod within;

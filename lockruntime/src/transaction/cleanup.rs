@@ -43,7 +43,7 @@ pub(super) struct TxInfo {
     pub(super) server: String,
     /// Set when the function begins.
     pub(super) id: Option<TxId>,
-    /// With `once`, the rows for step 3.
+    /// With `once`, the rows for step 3. They have a result without a value, and name the key, the function and its fingerprint.
     pub(super) claim: Option<CommitRows>,
     /// All requests have the replies that were expected, and the transaction is over. Only then may the connection return to the pool.
     pub(super) is_fit: bool,

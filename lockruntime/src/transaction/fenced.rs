@@ -125,7 +125,7 @@ impl<D: Driver> FencedTransaction<'_, D> {
 
             // Step 3: run.
             let rows_with = |result| attempt.rows(session.as_ref(), result);
-            let claim = (self.once).map(|once| Some(attempt.claim(id, once.options.keep)));
+            let claim = (self.once).map(|once| Some(once.kept(once.text(None), clock::now())));
             let output = tx.run(id, claim.map(rows_with), function).await;
 
             // Step 4: end the transaction.

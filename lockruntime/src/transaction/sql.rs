@@ -207,12 +207,6 @@ impl<'a> Attempt<'a> {
         Ok((entry, SessionInfo::read(session)))
     }
 
-    /// The claim that [`enter`](Self::enter) has written in the transaction `id`.
-    pub(super) fn claim(&self, id: TxId, keep: Duration) -> StoredResult {
-        let text = format!("claim-{}-{}\n", id.number, self.uuid);
-        StoredResult::new(text.as_bytes(), keep)
-    }
-
     /// The rows of this attempt, with this result.
     pub(super) fn rows(
         &self,
