@@ -314,6 +314,10 @@ on_each_driver! {
         assert!(matches!(call("decline").await, Err(Failure::Declined)));
         assert!(matches!(call("SELECT 1 / 0").await, Err(Failure::Lock(error)) if error.is_rolled_back()));
         assert!(matches!(call("ROLLBACK").await, Err(Failure::Lock(LockError::CommitUnknown { .. }))));
+        let refuses = "CREATE TEMPORARY TABLE late (); CREATE FUNCTION pg_temp.no() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no'; END $$;
+            CREATE CONSTRAINT TRIGGER no AFTER INSERT ON late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pg_temp.no();
+            INSERT INTO late DEFAULT VALUES";
+        assert!(matches!(call(refuses).await, Err(Failure::Lock(error)) if error.is_rolled_back()));
         assert_eq!(bank.receipts().await, receipts);
         let with_key = || bank.locks.scope(optional(&bank.db, &bank.key, &bank.key, "SELECT"));
         assert_eq!(with_key().await.unwrap(), with_key().await.unwrap());

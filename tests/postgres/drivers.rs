@@ -186,3 +186,146 @@ from_the_guide!(on_sqlx_0_9, Sqlx09, "sqlx");
 from_the_guide!(on_sqlx_0_8, Sqlx08, "sqlx", use sqlx_0_8 as sqlx;);
 from_the_guide!(on_tokio_postgres, TokioPostgres, "deadpool");
 from_the_guide!(on_diesel, DieselDeadpool, "diesel");
+
+/// A driver with only the methods of the first release of the traits. It lets the server infer the types of the parameters.
+mod first_release {
+    use deadpool_postgres::{Object, Pool};
+    use lockruntime::transaction::{Connection, Database, Driver, DriverError, Reply};
+
+    use crate::bank::{Bank, DAY};
+
+    enum Bare {}
+    struct Link<C>(C);
+
+    fn failed(error: deadpool_postgres::tokio_postgres::Error) -> DriverError {
+        let error = error.as_db_error().unwrap();
+        DriverError::of_server(error.code().code(), error.message())
+    }
+
+    impl<C: std::borrow::Borrow<Object> + Send> Connection for Link<C> {
+        fn run<'a>(&'a mut self, statements: &'a str) -> Reply<'a, ()> {
+            let client = self.0.borrow();
+            Box::pin(async move { client.batch_execute(statements).await.map_err(failed) })
+        }
+
+        fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>> {
+            Box::pin(async move {
+                self.run(before).await?;
+                let row = self
+                    .0
+                    .borrow()
+                    .query_opt(query, &[])
+                    .await
+                    .map_err(failed)?;
+                Ok(row.and_then(|row| row.get("reply")))
+            })
+        }
+
+        fn execute<'a>(
+            &'a mut self,
+            before: &'a str,
+            statement: &'a str,
+            keys: &'a [String],
+            result: Option<&'a [u8]>,
+        ) -> Reply<'a, ()> {
+            Box::pin(async move {
+                self.run(before).await?;
+                let done = self.0.borrow().execute(statement, &[&keys, &result]).await;
+                done.map(drop).map_err(failed)
+            })
+        }
+    }
+
+    /// The transaction, and the statement that ends it. As in sqlx, that only ends a savepoint if one is open.
+    struct Open<'c>(Link<&'c Object>, Option<&'static str>);
+
+    impl Connection for Open<'_> {
+        fn run<'a>(&'a mut self, statements: &'a str) -> Reply<'a, ()> {
+            self.0.run(statements)
+        }
+
+        fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>> {
+            self.0.fetch(before, query)
+        }
+
+        fn execute<'a>(
+            &'a mut self,
+            before: &'a str,
+            statement: &'a str,
+            keys: &'a [String],
+            result: Option<&'a [u8]>,
+        ) -> Reply<'a, ()> {
+            self.0.execute(before, statement, keys, result)
+        }
+    }
+
+    impl Driver for Bare {
+        type Pool = Pool;
+        type Pooled = Link<Object>;
+        type Open<'c> = Open<'c>;
+        type Tx<'c> = Open<'c>;
+
+        fn acquire(pool: &Pool) -> Reply<'_, Link<Object>> {
+            Box::pin(async { Ok(Link(pool.get().await.unwrap())) })
+        }
+
+        fn connect(_: &Pool) -> Reply<'_, Box<dyn Connection>> {
+            Box::pin(std::future::pending())
+        }
+
+        fn close(pooled: Link<Object>) {
+            drop(Object::take(pooled.0));
+        }
+
+        fn begin(pooled: &mut Link<Object>) -> Reply<'_, Open<'_>> {
+            Box::pin(async {
+                pooled
+                    .run("BEGIN")
+                    .await
+                    .map(|()| Open(Link(&pooled.0), None))
+            })
+        }
+
+        fn tx<'a, 'c>(open: &'a mut Self::Open<'c>) -> &'a mut Self::Tx<'c> {
+            open
+        }
+
+        fn commit<'a, 'c: 'a>(mut open: Self::Open<'c>) -> Reply<'a, ()> {
+            Box::pin(async move { open.0.run(open.1.unwrap_or("COMMIT")).await })
+        }
+
+        fn roll_back<'a, 'c: 'a>(mut open: Self::Open<'c>) -> Reply<'a, ()> {
+            Box::pin(async move { open.0.run(open.1.unwrap_or("ROLLBACK")).await })
+        }
+    }
+
+    #[tokio::test]
+    async fn it_pays_once_and_a_leaked_savepoint_is_no_commit() {
+        let bank = Bank::on(tests_postgres::Kind::TokioPostgres, "read_committed", false);
+        let tests_postgres::Pool::TokioPostgres(pool) = bank.db.clone() else {
+            unreachable!()
+        };
+        let db = Database::<Bare>::with_pool(pool);
+        let book = format!("INSERT INTO ledger (payment) VALUES ('{}')", bank.key);
+        let call = async |leaks: bool, succeeds: bool| {
+            let once = bank.locks.lock(&bank.key).once(DAY);
+            let call = once.transaction_in(&db, async |tx| {
+                if leaks {
+                    tx.run("SAVEPOINT leaked").await.unwrap();
+                    tx.1 = Some("RELEASE leaked");
+                }
+                tx.run(&book).await.unwrap();
+                succeeds.then_some(()).ok_or(())
+            });
+            let ended = call.await;
+            bank.assert_closed().await;
+            ended
+        };
+        assert!(call(true, true).await.unwrap_err().is_rolled_back());
+        assert_eq!(call(true, false).await.unwrap(), Err(()));
+        for replayed in [false, true] {
+            assert_eq!(call(false, true).await.unwrap().unwrap().replayed, replayed);
+        }
+        assert_eq!(bank.receipts().await.len(), 1);
+    }
+}

@@ -164,6 +164,17 @@ on_each_driver! {
         assert_eq!(bank.receipts().await, [done.value]);
     }
 
+    /// sqlx 0.8 queues a `ROLLBACK` here too, which must not hide the function's own.
+    async fn a_savepoint_that_cannot_begin_after_a_rollback_is_no_ordinary_err(bank: Bank) {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            tx.run("ROLLBACK").await?;
+            tx.book(&bank.key).await?;
+            tx.in_savepoint("SELECT").await.map(|()| 0)
+        });
+        assert_ended(&call.await.unwrap_err(), "it has rolled back");
+        assert_blocked(&bank, "it has rolled back").await;
+    }
+
     /// The function has charged, and the restart of the server is why it fails.
     async fn an_err_whose_rollback_is_not_confirmed_leaves_the_mark(bank: Bank) {
         let once = bank.locks.lock(&bank.key).once(DAY).on_interrupted(OnInterrupted::Refuse);

@@ -76,7 +76,7 @@ impl<D: Driver> BorrowedConnection<D> {
         mut ended: Result<(), StepError>,
     ) -> Option<StepError> {
         let (progress, mut limit) = (self.info.progress.clone(), self.limit);
-        let is_commit_sent = progress.is_commit_sent();
+        let is_commit_sent = progress.may_have_committed();
         if self.info.is_fit {
             // If the function has leaked a savepoint, the driver has ended only that savepoint, and reports a success.
             let (connection, info) = self.without_transaction();
@@ -93,8 +93,8 @@ impl<D: Driver> BorrowedConnection<D> {
             Err(failed) if failed.step == Step::RefusedCommit => {
                 progress.set(TxOutcome::RolledBack)
             }
-            // a connection that was silent for the whole limit isn't waited for a second time
-            Err(failed) if failed.error.code().is_empty() => limit = BRIEFLY,
+            // The connection is broken, or was silent for the whole limit. The call doesn't wait that long again.
+            Err(failed) if !failed.error.is_from_server() => limit = BRIEFLY,
             Ok(()) | Err(_) => {}
         }
         // The cleanup confirms the outcome, and frees the gate for the next holder.
@@ -151,6 +151,9 @@ impl<'c, D: Driver> OpenTransaction<'c, D> {
     /// Rolls the function's writes back. If anything is unusual, this leaves the rest to the cleanup.
     pub(super) async fn roll_back(mut self) {
         let connection = self.open.as_mut().expect("it is there until the end");
+        if connection.has_unsent_rollback() {
+            return;
+        }
         let asks = cleanup::ask(connection, self.info);
         let is_as_expected = clock::within(QUICK_ROLLBACK, asks).await == Some(true);
         if is_as_expected && self.info.progress.outcome() == TxOutcome::RolledBack {

@@ -47,8 +47,8 @@ pub(super) struct TxInfo {
     pub(super) claim: Option<CommitRows>,
     /// All requests have the replies that were expected, and the transaction is over. Only then may the connection return to the pool.
     pub(super) is_fit: bool,
-    /// A `ROLLBACK` that isn't the function's is on its way, so a later transaction on this connection proves nothing against the function.
-    has_own_rollback: AtomicBool,
+    /// The library or the driver is about to send `ROLLBACK`, or has sent it. The end of the transaction then isn't the function's doing.
+    library_rolls_back: AtomicBool,
     is_claim_written: AtomicBool,
 }
 
@@ -61,7 +61,7 @@ impl TxInfo {
             id: None,
             claim: None,
             is_fit: false,
-            has_own_rollback: AtomicBool::new(false),
+            library_rolls_back: AtomicBool::new(false),
             is_claim_written: AtomicBool::new(false),
         }
     }
@@ -70,7 +70,7 @@ impl TxInfo {
     async fn write_claim_if_ended(&self, connection: &mut dyn Connection) {
         let is_due = self.progress.outcome() == TxOutcome::EndedByFunction
             && !self.is_claim_written.load(Ordering::SeqCst);
-        // This fails if a later holder has committed, and then that holder's result counts.
+        // This fails if a holder with a greater token has committed, and then that holder's result counts.
         if let (true, Some(claim)) = (is_due, &self.claim)
             && claim.commit_alone(connection).await.is_ok()
         {
@@ -92,28 +92,36 @@ impl<D: Driver> Drop for CloseOnDrop<D> {
 /// Starts the task.
 pub(super) fn start<D: Driver>(runtime: &Handle, pool: D::Pool, pooled: D::Pooled, info: TxInfo) {
     // read now, because the call may go on to settle its commit, or to try again on another connection
-    let may_cancel = !info.progress.is_commit_sent();
+    let is_before_commit = !info.progress.may_have_committed();
     info.progress.cleanup_begins();
     let mut closing = CloseOnDrop::<D>(Some(pooled), info.progress.clone());
     drop(runtime.spawn(async move {
         let Some(connection) = &mut closing.0 else {
             return;
         };
+        // sqlx may have queued a `ROLLBACK` of its own, which the next request would send. It looks like one of the function afterwards.
+        // So the extra connection first checks that the function hasn't ended the transaction before.
+        if connection.has_unsent_rollback()
+            && let Some(Activity::Busy | Activity::Idle | Activity::Gone) =
+                look::<D>(&pool, &info, is_before_commit).await
+        {
+            info.library_rolls_back.store(true, Ordering::SeqCst);
+        }
         let replies = async {
-            if info.id.is_some() && may_cancel {
+            if info.id.is_some() && is_before_commit {
                 end_function(connection, &info).await;
             } else {
                 // any reply shows that the earlier statements are over
                 drop(connection.run(sql::PING).await);
             }
         };
-        let looks = look_until_silent::<D>(&pool, &info, may_cancel);
+        let looks = look_until_silent::<D>(&pool, &info, is_before_commit);
         let was_silent = matches!(select(pin!(replies), pin!(looks)).await, Either::Right(_));
         drop(closing);
-        if was_silent && may_cancel {
+        if was_silent && is_before_commit {
             // A pooler may have had no server for the extra connection until now, so the statement may still run.
             let tries = async {
-                while look::<D>(&pool, &info, may_cancel).await.is_none() {
+                while look::<D>(&pool, &info, is_before_commit).await.is_none() {
                     clock::sleep(Duration::from_secs(1)).await;
                 }
             };
@@ -135,22 +143,13 @@ async fn end_function(connection: &mut dyn Connection, info: &TxInfo) {
 /// Step 1: asks whether the function has ended its transaction, and records the answer. Returns whether all replies were the expected ones.
 pub(super) async fn ask(connection: &mut dyn Connection, info: &TxInfo) -> bool {
     let Some(id) = info.id else { return false };
-    // sqlx may have queued a `ROLLBACK` of its own. Once that is sent, the transaction is over, and the function isn't to blame.
-    if connection.has_unsent_rollback() {
-        info.has_own_rollback.store(true, Ordering::SeqCst);
-    }
-    let mut is_as_expected = !info.has_own_rollback.load(Ordering::SeqCst);
     // An empty request can't fail by itself. So an error here belongs to something that the function has left unfinished, such as a `COPY`
     // or the unlock of a guard. The pool would close the connection for that error, but it no longer gets to see it.
-    match connection.run(sql::PING).await {
-        Ok(()) => {}
-        Err(error) if error.code().is_empty() => return false,
-        Err(_) => is_as_expected = false,
-    }
+    let mut is_as_expected = connection.run(sql::PING).await.is_ok();
     // A question may get the reply of an earlier request, or be hit by the cancellation. It is then asked again.
     for _ in 0..8 {
-        let has_own_rollback = info.has_own_rollback.load(Ordering::SeqCst);
-        let answer = match has_own_rollback {
+        let library_rolls_back = info.library_rolls_back.load(Ordering::SeqCst);
+        let answer = match library_rolls_back {
             false => sql::ask_open_transaction(connection, id).await,
             true => sql::ask_after_rollback(connection, id).await,
         };
@@ -159,10 +158,10 @@ pub(super) async fn ask(connection: &mut dyn Connection, info: &TxInfo) -> bool 
                 info.progress.confirm(outcome);
                 return is_as_expected;
             }
-            Err(error) if error.code().is_empty() => break,
+            Err(error) if !error.is_from_server() => break,
             // A statement of the function has failed, and the server answers nothing until the transaction is rolled back.
-            Err(error) if error.code() == sql::ABORTED && !has_own_rollback => {
-                info.has_own_rollback.store(true, Ordering::SeqCst);
+            Err(error) if error.code() == sql::ABORTED && !library_rolls_back => {
+                info.library_rolls_back.store(true, Ordering::SeqCst);
             }
             Ok(None) | Err(_) => is_as_expected = false,
         }
@@ -171,13 +170,13 @@ pub(super) async fn ask(connection: &mut dyn Connection, info: &TxInfo) -> bool 
 }
 
 /// Step 2. Returns when the connection counts as silent.
-async fn look_until_silent<D: Driver>(pool: &D::Pool, info: &TxInfo, may_cancel: bool) {
+async fn look_until_silent<D: Driver>(pool: &D::Pool, info: &TxInfo, is_before_commit: bool) {
     let (mut pauses, mut last_seen) = (PAUSES, clock::now());
     loop {
         let rest = SILENCE.saturating_sub(clock::now().since(last_seen));
         let next = async {
             clock::sleep(pauses.advance()).await;
-            look::<D>(pool, info, may_cancel).await
+            look::<D>(pool, info, is_before_commit).await
         };
         match clock::within(rest, next).await {
             None => return,
@@ -185,23 +184,27 @@ async fn look_until_silent<D: Driver>(pool: &D::Pool, info: &TxInfo, may_cancel:
                 last_seen = clock::now();
             }
             // The `COMMIT` doesn't run any more, and the call may need this place in the pool to settle it.
-            Some(Some(_)) if !may_cancel => return,
+            Some(Some(_)) if !is_before_commit => return,
             Some(_) => {}
         }
     }
 }
 
 /// What the extra connection sees of the transaction. `None` if it gets no answer.
-async fn look<D: Driver>(pool: &D::Pool, info: &TxInfo, may_cancel: bool) -> Option<Activity> {
+async fn look<D: Driver>(
+    pool: &D::Pool,
+    info: &TxInfo,
+    is_before_commit: bool,
+) -> Option<Activity> {
     let extra = extra_of(&info.server);
     let _turn = extra.lock().await;
     let asks = async {
         let mut connection = D::connect(pool).await?;
-        let id = info.id.filter(|_| may_cancel);
-        let activity = sql::look(&mut *connection, info.tag, id, may_cancel).await?;
+        let id = info.id.filter(|_| is_before_commit);
+        let activity = sql::look(&mut *connection, info.tag, id, is_before_commit).await?;
         // Step 1 can't answer while the function's connection waits for a statement that it has begun after its own `COMMIT`.
         if let Activity::MovedOn { .. } = activity {
-            if !info.has_own_rollback.load(Ordering::SeqCst) {
+            if !info.library_rolls_back.load(Ordering::SeqCst) {
                 info.progress.confirm(TxOutcome::EndedByFunction);
             }
             info.write_claim_if_ended(&mut *connection).await;

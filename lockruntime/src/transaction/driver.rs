@@ -82,7 +82,8 @@ pub trait Driver: Sized + 'static {
 
 /// A connection of a [`Driver`], whose contract applies. All SQL is ASCII, and has no value of a user.
 pub trait Connection: Send {
-    /// Runs statements as one simple query. The text may be empty.
+    /// Runs statements as one simple query. The text may be empty. If that is an error for your client, the library closes the connection after each
+    /// rollback.
     fn run<'a>(&'a mut self, statements: &'a str) -> Reply<'a, ()>;
 
     /// Runs the statements `before`, and then `query`, which returns at most one row with one column of text, named `reply`. `None`
@@ -165,6 +166,11 @@ impl DriverError {
             Cause::Server(code) => code,
             Cause::Client(_) => "",
         }
+    }
+
+    /// Otherwise the connection has broken, the reply is missing, or the client library has failed.
+    pub(crate) fn is_from_server(&self) -> bool {
+        !self.code().is_empty()
     }
 
     /// The error for the user. `context` says what has failed. `judge` gives an error of the server its kind, and advice, which may be empty.

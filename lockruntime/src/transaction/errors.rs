@@ -95,10 +95,14 @@ impl StepError {
         Self { step, error }
     }
 
-    /// Some errors of `COMMIT` show that nothing was committed. Class 23 has the deferred constraints. Any other error leaves that open.
+    /// Some errors of `COMMIT` show that nothing was committed. Deferred constraints and triggers raise the classes 22, 23 and P0.
+    /// Any other error leaves that open.
     pub(super) fn of_commit(error: DriverError) -> Self {
         let code = error.code();
-        match is_conflict(&error) || code.starts_with("23") || code == sql::OPEN_SAVEPOINT {
+        match is_conflict(&error)
+            || matches!(code.get(..2), Some("22" | "23" | "P0"))
+            || code == sql::OPEN_SAVEPOINT
+        {
             true => Self::new(Step::RefusedCommit, error),
             false => Self::new(Step::Commit, error),
         }

@@ -13,7 +13,7 @@ use super::gate::{GateWait, check_held};
 use super::limits::{in_time, reply_limit};
 use super::outcome::{Progress, TxOutcome};
 use super::settle::settle;
-use super::sql::{Attempt, CommitRows, Entry, SessionInfo, TxId};
+use super::sql::{CommitRows, Entry, SessionInfo, Statements};
 use super::turns::{self, Turns};
 use super::{Database, request, sweep, warnings};
 use crate::acquisition::{Acquisition, CallSpec};
@@ -75,7 +75,7 @@ impl<D: Driver> FencedTransaction<'_, D> {
     ) -> Result<T, LockError> {
         let mut lost = pin!(self.lock.lost().fuse());
         poll_fn(|context| {
-            if !self.progress.is_commit_sent() {
+            if !self.progress.may_have_committed() {
                 // This only registers the task. The deadline decides, because after a pause the watchdog may be late.
                 let _woken = lost.as_mut().poll(context);
                 if let Err(error) = check_held(self.lock) {
@@ -96,16 +96,16 @@ impl<D: Driver> FencedTransaction<'_, D> {
         let _tells_callers = self.progress.tell_callers_at_end();
         let _turns = Turns::wait(self.lock).await;
         let (pool, limit) = (&self.database.pool, reply_limit(self.lock));
-        let attempt = Attempt::new(self.lock);
+        let statements = Statements::new(self.lock);
         let mut gate = GateWait::new(self.lock, self.database);
         loop {
-            // Steps 1 and 2: enter, and claim.
+            // Steps 1 and 2: enter, and write first.
             let connection = BorrowedConnection::<D>::acquire(pool, self.progress, limit).await;
             let mut connection =
                 connection.map_err(|error| self.failed_at(Step::Connect, error))?;
             let tx = connection.begin().await;
             let mut tx = tx.map_err(|error| self.failed_at(Step::Enter, error))?;
-            let (id, session) = match self.enter(&attempt, &mut tx).await {
+            let (id, session) = match self.enter(&statements, &mut tx).await {
                 Ok((Entry::Run(id), session)) => (id, session),
                 entered => {
                     let entered = entered.map(|(entry, _)| entry);
@@ -124,19 +124,30 @@ impl<D: Driver> FencedTransaction<'_, D> {
             }
 
             // Step 3: run.
-            let rows_with = |result| attempt.rows(session.as_ref(), result);
+            let rows_with = |result| statements.rows(session.as_ref(), result);
             let claim = (self.once).map(|once| Some(once.kept(once.text(None), clock::now())));
             let output = tx.run(id, claim.map(rows_with), function).await;
 
             // Step 4: end the transaction.
-            let mut unwritten = None;
-            let ended = match decide(&output) {
+            let (ended, unwritten) = match decide(&output) {
                 Decision::RollBack => {
                     tx.roll_back().await;
-                    Ok(())
+                    (Ok(()), None)
                 }
                 Decision::Commit(result) => {
-                    (self.commit(tx, id, rows_with(result), &mut unwritten)).await?
+                    // the function may have blocked its thread for longer than the lease
+                    check_held(self.lock)?;
+                    let rows = rows_with(result);
+                    match tx.write(id, &rows).await {
+                        Ok(is_written) => {
+                            self.check_lock_before_commit()?;
+                            (tx.commit().await, (!is_written).then_some(rows))
+                        }
+                        Err(failed) => {
+                            drop(tx);
+                            (Err(failed), None)
+                        }
+                    }
                 }
             };
             // before settling, because the pool may have no other connection
@@ -147,7 +158,7 @@ impl<D: Driver> FencedTransaction<'_, D> {
                 && let Some(result) = settle(
                     self.lock,
                     self.database,
-                    &attempt,
+                    &statements,
                     self.progress,
                     self.once.is_some(),
                 )
@@ -167,12 +178,12 @@ impl<D: Driver> FencedTransaction<'_, D> {
 
     async fn enter(
         &self,
-        attempt: &Attempt<'_>,
+        statements: &Statements<'_>,
         tx: &mut OpenTransaction<'_, D>,
     ) -> Result<(Entry, Option<SessionInfo>), DriverError> {
         let waited = clock::now().since(self.first().since);
         let (once, tag) = (self.once.map(|it| (waited, it.options.keep)), tx.info.tag);
-        let enters = attempt.enter(tx.connection(), tag, once);
+        let enters = statements.enter(tx.connection(), tag, once);
         let (entry, session) = in_time(reply_limit(self.lock), enters).await?;
         tx.info.server = sweep::server::<D>(&self.database.pool, session.as_ref());
         warnings::check(self.spec(), session.as_ref(), &tx.info.server);
@@ -204,29 +215,16 @@ impl<D: Driver> FencedTransaction<'_, D> {
         Ok(None)
     }
 
-    /// Writes the rows, and sends `COMMIT`. The outer error is the end of the lock. A transaction that the function has made read-only
-    /// commits with its claim, and leaves its rows in `unwritten`.
-    async fn commit(
-        &self,
-        mut tx: OpenTransaction<'_, D>,
-        id: TxId,
-        rows: CommitRows,
-        unwritten: &mut Option<CommitRows>,
-    ) -> Result<Result<(), StepError>, LockError> {
-        // the function may have blocked its thread for longer than the lease
-        check_held(self.lock)?;
-        match tx.write(id, &rows).await {
-            Ok(true) => {}
-            Ok(false) => *unwritten = Some(rows),
-            Err(failed) => return Ok(Err(failed)),
-        }
+    /// Checks the lock for the last time, right before `COMMIT`. From here on, its end doesn't stop the call (invariant 5).
+    fn check_lock_before_commit(&self) -> Result<(), LockError> {
         check_held(self.lock)?;
         if self.is_whole_call {
             nesting::never_stop();
         }
-        Ok(tx.commit().await)
+        Ok(())
     }
 
+    /// `unwritten` has the rows if the function has made its transaction read-only. That transaction has committed with its claim.
     async fn after_commit(&self, session: Option<&SessionInfo>, unwritten: Option<CommitRows>) {
         let pool = &self.database.pool;
         if let Some(rows) = unwritten {
@@ -282,7 +280,7 @@ async fn leave<D: Driver>(tx: OpenTransaction<'_, D>, error: Option<&DriverError
     const READ_ONLY: &str = "25006";
     // A read-only connection is closed because its host name may lead to the primary again. It stays in its transaction until then, or a
     // pooler would keep the connection to the replica.
-    if error.is_none_or(|error| !matches!(error.code(), "" | READ_ONLY)) {
+    if error.is_none_or(|error| error.is_from_server() && error.code() != READ_ONLY) {
         tx.leave().await;
     }
 }

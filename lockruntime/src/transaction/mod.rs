@@ -9,12 +9,12 @@
 //! 1. **Enter.** The call takes the gates without waiting, and reads the rows. It ends here if a result is stored, or if a greater token has
 //!    committed. If another transaction has a gate, the call rolls back and tries again. After a third of the lease it *evicts* that
 //!    transaction: it ends its connection (`gate.rs`).
-//! 2. **Claim.** The same request writes the call's tokens into the rows, with a random id of the attempt. With `once`, it also writes a
-//!    *claim*: a result without a value. So whatever commits from now on, commits with the token and blocks a second run.
+//! 2. **Write first.** The same request writes the call's tokens into the rows, with a random UUID. With `once`, it also writes a *claim*:
+//!    a result without a value. So whatever commits from now on, commits with the token and blocks a second run.
 //! 3. **Run** the function, at the top level of the transaction.
 //! 4. **End** the transaction (`borrowed.rs`). After `Ok`, the call replaces the claim by the result, and sends `COMMIT`. After `Err`, it
 //!    sends `ROLLBACK`. Before either, it checks by the transaction's id that the function hasn't ended the transaction itself.
-//! 5. **Settle**, if `COMMIT` has no reply: the call looks for the attempt's id from another connection (`settle.rs`).
+//! 5. **Settle**, if `COMMIT` has no reply: the call looks for the UUID from another connection (`settle.rs`).
 //!
 //! `TxOutcome` in `outcome.rs` records what is known after each step. All SQL is in `sql.rs`, and goes through a [`Driver`].
 //!
@@ -25,7 +25,7 @@
 //! 3. **Committed tokens never go down.** If the clock of the lock's server goes back, new holders are fenced until it has caught up.
 //! 4. **An eviction is always safe.** It only decides sooner whether a transaction commits.
 //! 5. **A lost lock doesn't stop a `COMMIT` that has begun.** The gate still excludes the next holder, and the caller learns the outcome.
-//! 6. **Transactions of one holder take turns**, until they are settled. So they don't evict each other, and an id that step 5 looks for
+//! 6. **Transactions of one holder take turns**, until they are settled. So they don't evict each other, and a UUID that step 5 looks for
 //!    is only overwritten by a greater token.
 //! 7. **A process that pauses outside of the function's transaction blocks nobody.** Settling, evicting and sweeping are one request
 //!    each. Work that needs several requests gives its transaction a time limit. Only `migrate` has none.

@@ -55,7 +55,8 @@ impl Progress {
         self.outcome() != TxOutcome::NotRun
     }
 
-    pub(super) fn is_commit_sent(&self) -> bool {
+    /// Whether the call has sent `COMMIT`, and that hasn't turned out to have failed.
+    pub(super) fn may_have_committed(&self) -> bool {
         matches!(self.outcome(), TxOutcome::InDoubt | TxOutcome::Committed)
     }
 

@@ -38,7 +38,7 @@ pub(super) async fn commit_rows<D: Driver>(
     Ok(())
 }
 
-/// A connection for a request that commits by itself. If its caller is dropped, the cleanup doesn't cancel it.
+/// A connection for a request that has its own `COMMIT`. So its outcome is in doubt from the start, and the cleanup doesn't cancel it.
 async fn committing<D: Driver>(pool: &D::Pool) -> Result<BorrowedConnection<D>, DriverError> {
     let progress = Progress::default();
     progress.set(TxOutcome::InDoubt);

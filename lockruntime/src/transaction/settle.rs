@@ -1,13 +1,13 @@
 //! Finds out on another connection what became of a `COMMIT` without a reply.
 //!
-//! The keys' rows tell. If one has the attempt's UUID, the transaction has committed. If none has it and the gate is free, the transaction
+//! The keys' rows tell. If one has the transaction's UUID, the transaction has committed. If none has it and the gate is free, the transaction
 //! has rolled back. If later holders have overwritten all rows, nobody can tell any more.
 
 use super::driver::Driver;
 use super::gate::GateWait;
 use super::limits::reply_limit;
 use super::outcome::{Progress, TxOutcome};
-use super::sql::Attempt;
+use super::sql::Statements;
 use super::{Database, request};
 use crate::clock;
 use crate::guard::HeldLock;
@@ -18,7 +18,7 @@ use crate::stored::StoredResult;
 pub(super) async fn settle<D: Driver>(
     lock: &HeldLock,
     database: &Database<D>,
-    attempt: &Attempt<'_>,
+    statements: &Statements<'_>,
     progress: &Progress,
     has_once: bool,
 ) -> Option<StoredResult> {
@@ -26,7 +26,7 @@ pub(super) async fn settle<D: Driver>(
     let mut gate = GateWait::new(lock, database);
     let asks = async {
         loop {
-            let reply = request::send::<D, String>(&database.pool, attempt.settle()).await;
+            let reply = request::send::<D, String>(&database.pool, statements.settle()).await;
             match reply.ok().flatten().as_deref() {
                 Some("committed") => return TxOutcome::Committed,
                 Some("rolled back") => return TxOutcome::RolledBack,

@@ -33,7 +33,7 @@ pub(super) const OTHER_TRANSACTION: &str = "2D000";
 /// The SQLSTATE with which a leaked savepoint is reported.
 pub(super) const OPEN_SAVEPOINT: &str = "3B001";
 /// The SQLSTATE of an attempt to make a read-only transaction writable.
-const READ_ONLY: &str = "25001";
+const CANNOT_MAKE_WRITABLE: &str = "25001";
 
 // --- finding a transaction on the server
 
@@ -89,7 +89,7 @@ fn holds(number: &str) -> String {
 
 // --- entering
 
-/// The reply to [`Attempt::enter`]. A number is the place of a key in its lock.
+/// The reply to [`Statements::enter`]. A number is the place of a key in its lock.
 pub(super) enum Entry {
     /// The call has all gates, and has written its claim.
     Run(TxId),
@@ -125,17 +125,17 @@ impl SessionInfo {
     }
 }
 
-/// One attempt to commit under a lock: the arguments that all functions of the schema take.
-pub(super) struct Attempt<'a> {
+/// The statements of one fenced transaction, with the arguments that they share.
+pub(super) struct Statements<'a> {
     lock: &'a HeldLock,
     /// The ids of the keys' rows, and the keys' tokens, as the text of two arrays.
     ids: String,
     tokens: String,
-    /// A random UUID. The rows get it, so that [`settle`](Self::settle) can recognize this attempt's commit.
+    /// A random UUID. The rows get it, so that [`settle`](Self::settle) can recognize this transaction's commit.
     uuid: String,
 }
 
-impl<'a> Attempt<'a> {
+impl<'a> Statements<'a> {
     pub(super) fn new(lock: &'a HeldLock) -> Self {
         let records = lock.keys().map(|key| &key.acquisition.spec.record);
         let ids = records.map(|record| format!(r"\\x{}", const_hex::encode(RowId::of(record))));
@@ -181,7 +181,8 @@ impl<'a> Attempt<'a> {
                 ),
             ),
         };
-        // This request has no parameters, so the rows get the names of their keys later.
+        // `lockruntime.finish` writes the rows, here with the claim as their result. This request has no parameters, so the rows get the
+        // names of their keys later.
         let no_names = Vec::from_iter(self.lock.keys().map(|_| "\"\"")).join(",");
         let query = format!(
             "SELECT concat(outcome, ' ', place, ' ', kept_ms, ' ', encode(stored, 'hex'), ' ', \
@@ -207,7 +208,7 @@ impl<'a> Attempt<'a> {
         Ok((entry, SessionInfo::read(session)))
     }
 
-    /// The rows of this attempt, with this result.
+    /// The rows of this transaction, with this result.
     pub(super) fn rows(
         &self,
         session: Option<&SessionInfo>,
@@ -237,7 +238,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Asks whether this attempt has committed.
+    /// Asks whether this transaction has committed.
     pub(super) fn settle(&self) -> Request {
         let (ids, Self { tokens, uuid, .. }) = (self.quoted_ids(), self);
         Request::new(format!(
@@ -258,7 +259,7 @@ pub(super) async fn identify(
 
 // --- committing
 
-/// What a commit writes into the rows of its keys: the tokens, the attempt's UUID, the keys' names, and the result.
+/// What a commit writes into the rows of its keys: the tokens, the transaction's UUID, the keys' names, and the result.
 pub(super) struct CommitRows {
     uuid: String,
     /// The end of a `SELECT` that sets the role.
@@ -269,8 +270,10 @@ pub(super) struct CommitRows {
 }
 
 impl CommitRows {
-    /// Its text never changes, so a driver can prepare it. It fails unless the setting `lockruntime.attempt` has the attempt's UUID.
-    const FINISH: &str = "SELECT lockruntime.finish($1[1]::bytea[], $1[5:], $1[2]::bigint[], $1[3]::uuid, $2, $1[4]::interval)";
+    /// Its text never changes, so a driver can prepare it. The first cast is for drivers that let the server infer types.
+    ///
+    /// It fails unless the setting `lockruntime.attempt` has the transaction's UUID.
+    const FINISH: &str = "SELECT lockruntime.finish(($1::text[])[1]::bytea[], $1[5:], $1[2]::bigint[], $1[3]::uuid, $2, $1[4]::interval)";
 
     /// Writes the rows in the transaction `id`, and fails in any other. Returns `false` if the function has made it read-only for good.
     pub(super) async fn write(
@@ -284,12 +287,15 @@ impl CommitRows {
             "SAVEPOINT lockruntime; SELECT set_config('transaction_read_only', 'off', true), {}; RELEASE lockruntime",
             self.settings(&id.is_current())
         );
-        // Before version 16, PostgreSQL lets a reset end the read-only mode. Deferred triggers can then write too.
-        const RESET: &str = "ROLLBACK TO lockruntime; RELEASE lockruntime; \
+        // Before version 16, PostgreSQL ends the read-only mode if the setting is set to NULL. Deferred triggers can then write too.
+        const END_READ_ONLY: &str = "ROLLBACK TO lockruntime; RELEASE lockruntime; \
             SELECT set_config('transaction_read_only', NULL, true) WHERE current_setting('server_version_num')::integer < 160000";
+        // the second round shows whether that has worked
         for _ in 0..2 {
             match self.finish(connection, &before).await {
-                Err(error) if error.code() == READ_ONLY => connection.run(RESET).await?,
+                Err(error) if error.code() == CANNOT_MAKE_WRITABLE => {
+                    connection.run(END_READ_ONLY).await?
+                }
                 written => return written.map(|()| true),
             }
         }
@@ -334,10 +340,9 @@ pub(super) async fn check_before_commit(
     id: TxId,
 ) -> Result<(), DriverError> {
     let is_current = id.is_current();
-    let query = format!(
-        "SELECT CASE WHEN {is_current} THEN 'open' ELSE 'ended' END AS reply, {DURABLE} AS durable"
-    );
-    let reply = connection.fetch("SAVEPOINT lockruntime", &query).await?;
+    let before = format!("SAVEPOINT lockruntime; SELECT {DURABLE}");
+    let query = format!("SELECT CASE WHEN {is_current} THEN 'open' ELSE 'ended' END AS reply");
+    let reply = connection.fetch(&before, &query).await?;
     match reply.as_deref() {
         Some("open") => Ok(()),
         Some("ended") => Err(DriverError::of_server(OTHER_TRANSACTION, "it has ended")),
@@ -412,7 +417,7 @@ pub(super) enum Activity {
     Busy,
     /// The transaction is open, and the server waits for the client.
     Idle,
-    /// The transaction has committed, or its server process is in a later one. `waits`: that process waits for a lock.
+    /// The transaction is over, and its server process lives on: idle, or in a later transaction. `waits`: that process waits for a lock.
     MovedOn { waits: bool },
     /// The transaction has failed, its process has ended, or it hasn't begun.
     Gone,
@@ -437,7 +442,8 @@ pub(super) async fn look(
         format!(
             "SELECT CASE WHEN wait_event_type = 'Lock' THEN 'moved on, waits' ELSE 'moved on' END FROM pg_stat_get_activity({process}) \
              WHERE CASE WHEN date_part('epoch', backend_start) * 1000000 <= {began} \
-                        THEN (date_part('epoch', xact_start) * 1000000)::bigint > {began} OR txid_status({number}) = 'committed' END"
+                        THEN (date_part('epoch', xact_start) * 1000000)::bigint > {began} OR state = 'idle' \
+                             OR txid_status({number}) = 'committed' END"
         )
     });
     let query = format!("SELECT coalesce(({by_tag}), ({by_id})) AS reply");

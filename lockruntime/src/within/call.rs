@@ -18,6 +18,8 @@ use crate::telemetry::{self, CallSpan, Event, Subject};
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::Watchdog;
 
+const NO_TRANSACTION: &str = "`within` got a connection that is in no transaction, so the lock would end at once; call your driver's `begin` first";
+
 /// One call. The attribute's code and the manager's requests drive it: [`enter`](Self::enter), the function, and with `once` [`end`](Self::end).
 #[doc(hidden)]
 #[expect(missing_debug_implementations, reason = "users never see it")]
@@ -89,33 +91,29 @@ impl WithinCall {
 
     async fn lock_keys<M>(&self, tx: &mut dyn TransactionClient<M>) -> Result<(), LockError> {
         if !tx.is_transaction_open() {
-            return Err(self.misused(
-                "`within` got a connection that is in no transaction, so the lock would end at once; call your driver's `begin` first",
-            ));
+            return Err(self.misused(NO_TRANSACTION));
         }
         // The usual case takes one statement: a single key that is free.
-        if let [only] = &self.specs[..] {
-            if self.write_row(tx, only).await? {
-                return Ok(());
-            }
-            if only.request_mode() != Mode::Queue {
-                return Err(self.busy());
-            }
+        if let [only] = &self.specs[..]
+            && self.write_row(tx, only).await?
+        {
+            return Ok(());
         }
         if !self.take_gates(tx).await? {
             return Err(self.busy());
         }
         for spec in &self.specs {
             if !self.write_row(tx, spec).await? {
-                return Err(self.misused(
-                    "`within` has lost a key between two statements, so its connection is in no transaction; call your driver's `begin` first",
-                ));
+                return Err(self.misused(match spec.once {
+                    Some(_) => "a call with `once` and this key has begun in this transaction, and hasn't ended: it is around this one, or it was dropped",
+                    None => NO_TRANSACTION,
+                }));
             }
         }
         Ok(())
     }
 
-    /// Takes the key's gate if it is free or the transaction's own, and writes its row. Returns `false` if the gate is busy.
+    /// Takes the key's gate if it is free or the transaction's own, and writes its row. Returns `false` if it hasn't.
     async fn write_row<M>(
         &self,
         tx: &mut dyn TransactionClient<M>,
@@ -136,9 +134,6 @@ impl WithinCall {
         match reply.map_err(|error| self.not_locked(error))?.as_deref() {
             None => Ok(false),
             Some(sql::OK) => Ok(true),
-            Some(sql::UNFINISHED) => Err(spec.not_once(
-                "a call in this transaction has begun and not ended: it is around this one, or it was dropped",
-            )),
             Some(result) => Err(spec.already_done(Arc::from(result))),
         }
     }
@@ -189,7 +184,7 @@ impl WithinCall {
             Ok(_) => DriverError::of_client(BackendErrorKind::Protocol, "the reply is unexpected"),
             Err(error) => error,
         };
-        let (is_gone, has_aborted) = (error.code() == sql::CLAIM_IS_GONE, !error.code().is_empty());
+        let (is_gone, has_aborted) = (error.code() == sql::CLAIM_IS_GONE, error.is_from_server());
         let source = explained("the result wasn't stored", Task::Use, error);
         Err(self.report(match (is_gone, has_aborted) {
             // what the function has written before its own COMMIT, or after its own ROLLBACK, has committed

@@ -5,10 +5,9 @@
 //! A key's row is written with `ON CONFLICT`, which finds the newest version of the row whatever the statement's snapshot is. Unlike a
 //! `WHERE`, it also takes no predicate lock, so serializable transactions of different keys don't conflict here.
 
-/// The reply of [`LOCK`] and [`CLAIM`] if the function may run, and of the other statements if they succeed.
+/// The reply of [`LOCK`] and [`CLAIM`] if the function may run, and of the other statements if they succeed. No result looks like this,
+/// because each has a line break.
 pub(super) const OK: &[u8] = b"ok";
-/// The reply of [`CLAIM`] if an unfinished call of the same transaction has the claim. A result can't look like this: it has a line break.
-pub(super) const UNFINISHED: &[u8] = b"unfinished";
 /// The SQLSTATE of [`STORE`] if the claim is gone.
 pub(super) const CLAIM_IS_GONE: &str = "2D000";
 
@@ -20,7 +19,8 @@ ON CONFLICT (id) DO UPDATE SET key = excluded.key, expires = greatest(c.expires,
 RETURNING 'ok'::bytea AS reply";
 
 /// Like [`LOCK`], but it returns the stored result, or else writes the claim. A result counts if it was valid at any time since the call
-/// began. Further parameters: the call's random text, how long a result is kept, and how long the call has waited.
+/// began. There is also no row if an unfinished call of this transaction has the claim.
+/// Further parameters: the call's random text, how long a result is kept, and how long the call has waited.
 pub(super) const CLAIM: &str = "\
 INSERT INTO lockruntime.commits AS c (id, key, token, result, result_until, expires)
 SELECT $1, lockruntime.key_text($2), 0, lockruntime.claim($3), statement_timestamp() + lockruntime.duration($4),
@@ -31,8 +31,8 @@ ON CONFLICT (id) DO UPDATE SET key = excluded.key,
     result_until = CASE WHEN c.result_until > statement_timestamp() - lockruntime.duration($5) THEN c.result_until ELSE excluded.result_until END,
     expires = CASE WHEN c.result_until > statement_timestamp() - lockruntime.duration($5) THEN c.expires
                    ELSE greatest(c.expires, excluded.expires) END
-RETURNING CASE WHEN result = lockruntime.claim($3) THEN 'ok'
-               WHEN position(lockruntime.claim('') IN result) = 1 THEN 'unfinished' ELSE result END AS reply";
+WHERE c.result IS NULL OR position(lockruntime.claim('') IN c.result) <> 1
+RETURNING CASE WHEN result = lockruntime.claim($3) THEN 'ok' ELSE result END AS reply";
 
 /// Takes all gates in their order, or none (invariant 5). No row if the wait is over first. Parameters: the rows' ids one after the other,
 /// and the longest wait in milliseconds, which is empty for no limit.
@@ -43,7 +43,7 @@ SELECT 'ok'::bytea AS reply WHERE lockruntime.take_gates($1, nullif(encode($2, '
 /// longer than a result is kept. Parameters: the row's id, the call's random text, the result.
 pub(super) const STORE: &str = "\
 INSERT INTO lockruntime.commits AS c (id, key, token, expires) VALUES ($1, '', 0, '-infinity')
-ON CONFLICT (id) DO UPDATE SET result = CASE WHEN c.result = lockruntime.claim($2) THEN $3 END,
+ON CONFLICT (id) DO UPDATE SET result = CASE WHEN c.result = lockruntime.claim($2) THEN $3::bytea END,
     result_until = greatest(c.result_until, clock_timestamp())
 RETURNING CASE WHEN result IS NULL THEN lockruntime.claim_is_gone() ELSE 'ok' END AS reply";
 

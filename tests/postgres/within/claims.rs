@@ -298,3 +298,18 @@ async fn a_value_that_is_too_large_is_returned_once_and_not_paid_again() {
         format!("{row} AND expires > result_until AND result_until > now() + '364 days'");
     assert_eq!(bank.count(&outlasts).await, 1);
 }
+
+#[tokio::test]
+async fn a_call_inside_itself_is_also_refused_after_the_time_of_once() {
+    let bank = Bank::new();
+    let locks = bank.without_storage();
+    let briefly = || locks.lock(&bank.key).once(Duration::from_millis(1));
+    begin!(tx, &bank.db);
+    let _outer = briefly().claim_within::<(), _>(&mut tx).await.unwrap();
+    tx.run("SELECT pg_sleep(0.01)").await.unwrap();
+    let inner = briefly().try_claim_within::<(), _>(&mut tx).await;
+    assert!(
+        matches!(inner, Err(LockError::InvalidKey { .. })),
+        "{inner:?}"
+    );
+}

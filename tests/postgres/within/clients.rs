@@ -1,10 +1,11 @@
 //! Each client with its own types, as its users write it. The calls are spawned, so their futures are `Send`.
 
 use diesel_async::{AsyncConnection, AsyncPgConnection};
-use lockruntime::{LockError, distributed_lock};
+use lockruntime::within::{LockStatement, Reply, TransactionClient};
+use lockruntime::{Claimed, LockError, distributed_lock};
 use tests_postgres::{Kind, Pool, ROLE};
 
-use crate::bank::Bank;
+use crate::bank::{Bank, DAY};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -127,4 +128,44 @@ async fn diesel_takes_its_own_types_also_in_a_test_transaction() {
         pay(&mut connection, &format!("{key} in a test")).await
     })
     .await;
+}
+
+/// A client of a user's own, which lets the server infer the types of the parameters.
+struct Untyped<'a>(&'a deadpool_postgres::tokio_postgres::Client);
+
+impl TransactionClient for Untyped<'_> {
+    fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
+        Box::pin(async move {
+            let parameters = Vec::from_iter(statement.parameters.iter().map(|it| it as _));
+            let row = self.0.query_opt(statement.sql, &parameters).await.unwrap();
+            Ok(row.map(|row| row.get(0)))
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_client_need_not_name_the_types_of_the_parameters() {
+    let bank = Bank::on(Kind::TokioPostgres, "read_committed", false);
+    let Pool::TokioPostgres(db) = &bank.db else {
+        unreachable!()
+    };
+    let (locks, mut client) = (bank.without_storage(), db.get().await.unwrap());
+    let tx = client.transaction().await.unwrap();
+    let untyped = || Untyped(tx.client());
+    let both = locks.lock_all([&*bank.key, "untyped"]);
+    both.acquire_within(untyped()).await.unwrap();
+    for stores in [false, true] {
+        match locks
+            .lock(&bank.key)
+            .once(DAY)
+            .claim_within(untyped())
+            .await
+            .unwrap()
+        {
+            Claimed::New(claim) if stores => claim.store(untyped(), &7).await.unwrap(),
+            Claimed::New(claim) => claim.remove(untyped()).await,
+            Claimed::Stored(_) => panic!("it is stored"),
+        }
+    }
+    lockruntime::within::sweep(untyped(), 0).await.unwrap();
 }

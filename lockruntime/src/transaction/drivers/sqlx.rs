@@ -1,4 +1,5 @@
-//! sqlx 0.8 and 0.9. They differ in how they take SQL that isn't a literal, for which each module has its `sql`.
+//! sqlx 0.8 and 0.9. They differ in how they take SQL that isn't a literal, for which each module has its `sql`, and in what
+//! they keep prepared.
 
 macro_rules! driver {
     ($(#[$doc:meta])* $name:ident, $sqlx:ident) => {
@@ -106,7 +107,8 @@ macro_rules! driver {
                     }
                     // A named statement saves a round trip, but some poolers lack them. If the function has just left one in the session,
                     // they work here. sqlx then uses ours for as long as this connection has it.
-                    let is_named = self.cached_at_begin.is_some_and(|before| self.inner.cached_statements_size() > before);
+                    let has_grown = self.cached_at_begin.is_some_and(|before| self.inner.cached_statements_size() > before);
+                    let is_named = has_grown && CACHES_ONLY_WHEN_ASKED;
                     let query = $sqlx::query(sql(statement)).bind(keys).bind(result);
                     self.inner.execute(query.persistent(is_named)).await.map(drop).map_err(failed)
                 })
@@ -142,6 +144,9 @@ macro_rules! driver {
 pub(crate) mod v0_8 {
     use std::convert::identity as sql;
 
+    /// sqlx 0.8 looks custom types up with named statements of its own, so its cache doesn't show what the function has asked for.
+    const CACHES_ONLY_WHEN_ASKED: bool = false;
+
     driver! {
         /// The driver of a `PgPool` of sqlx 0.8. `tx` is a `&mut PgConnection`.
         Sqlx0_8, sqlx_0_8
@@ -151,6 +156,8 @@ pub(crate) mod v0_8 {
 #[cfg(feature = "sqlx-0_9")]
 pub(crate) mod v0_9 {
     use sqlx::AssertSqlSafe as sql;
+
+    const CACHES_ONLY_WHEN_ASKED: bool = true;
 
     driver! {
         /// The driver of a `PgPool` of sqlx 0.9. `tx` is a `&mut PgConnection`.
