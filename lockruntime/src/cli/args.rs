@@ -12,6 +12,7 @@ Examples:
   lockctl --app payments --env prod ls             the locks of this system
   lockctl release boleto:42 --owner 5f0c…          take it from a dead or stuck holder
   lockctl doctor                                   check whether this server is fit for locks
+  lockctl sweep --database postgres://host/shop    delete the expired rows of `within`
   lockctl ls --json | jq '.locks[] | select(.waiting > 0)'
 
 Exit codes:
@@ -49,7 +50,7 @@ pub(super) struct Arguments {
 pub(super) struct StorageArguments {
     /// The storage: redis://user:password@host:6379/0, rediss://…,
     /// redis+sentinel://host,host/master, redis+cluster://host,host, redlock://host,host,host,
-    /// postgres://user:password@host:5432/database
+    /// postgres://user:password@host:5432/database, or none:// for a service that only uses `within`
     #[arg(long, env = "LOCK_URL", hide_env_values = true, global = true)]
     pub(super) url: Option<String>,
     /// The system that the locks belong to [default: the URL's ?app=, or LOCK_APP, or `app`]
@@ -115,7 +116,7 @@ Example:
         #[command(flatten)]
         database: DatabaseArguments,
     },
-    /// Print the SQL that `transaction` and postgres:// need. You can apply it more than once
+    /// Print the SQL that `within`, `transaction` and postgres:// need. You can apply it more than once
     #[command(after_help = "\
 Examples:
   lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"
@@ -125,8 +126,19 @@ Examples:
         number: Option<u16>,
     },
     /// Check whether the storage is fit for locks: version, memory, persistence, replicas, clock, rights, expiry, round trip
-    #[command(after_help = "Exit code 4: there is a problem, or something couldn't be checked.")]
-    Doctor,
+    #[command(after_help = "\
+With --database, it also checks that this database has all migrations, and that somebody sweeps it.
+
+Exit code 4: there is a problem, or something couldn't be checked.")]
+    Doctor {
+        #[command(flatten)]
+        database: DatabaseArguments,
+    },
+    /// Delete the expired rows of `within` and `transaction`, of all apps and environments. Needs no --url
+    Sweep {
+        #[command(flatten)]
+        database: DatabaseArguments,
+    },
     /// Measure how fast locks are on this storage. Uses its own locks, lockctl-bench:…
     Bench {
         /// How many locks to acquire and release
@@ -143,10 +155,24 @@ Examples:
     },
 }
 
-/// Where functions with `transaction` store their results.
+impl Command {
+    /// The URL of `--database`, if the command takes one and has got one.
+    pub(super) fn database(&self) -> Option<&str> {
+        let (Self::Show { database, .. }
+        | Self::Forget { database, .. }
+        | Self::Doctor { database }
+        | Self::Sweep { database }) = self
+        else {
+            return None;
+        };
+        database.url()
+    }
+}
+
+/// Where functions with `within` or `transaction` store their results.
 #[derive(Args, Debug)]
 pub(super) struct DatabaseArguments {
-    /// For a function with `transaction`, its PostgreSQL: postgres://user:password@host:5432/database
+    /// For functions with `within` or `transaction`, their PostgreSQL: postgres://user:password@host:5432/database
     #[arg(
         long,
         env = "LOCK_DATABASE_URL",

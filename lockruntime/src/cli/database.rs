@@ -1,41 +1,127 @@
-//! `--database`: the results that functions with `transaction` have stored in PostgreSQL.
+//! `--database`: the PostgreSQL in which functions with `within` or `transaction` store their results.
 
-use std::time::Duration;
-
-use super::{Stop, USAGE_ERROR};
-use crate::manager::LockManager;
-
-/// For how long the database at `url` still keeps the key's result. With `forget`, deletes the result.
+#[cfg(not(feature = "sqlx-0_9"))]
+pub(super) use missing::{check, result, sweep};
 #[cfg(feature = "sqlx-0_9")]
-pub(super) async fn result(
-    locks: &LockManager,
-    url: &str,
-    key: &str,
-    forget: bool,
-) -> Result<Option<Duration>, Stop> {
-    // sqlx accepts every scheme, and its errors may quote the URL with its password
-    let is_postgres = url.starts_with("postgres://") || url.starts_with("postgresql://");
-    let Some(Ok(login)) = is_postgres.then(|| url.parse::<sqlx::postgres::PgConnectOptions>())
-    else {
-        let message = "--database or LOCK_DATABASE_URL must look like postgres://user:password@host:5432/database";
-        return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
-    };
-    let options = sqlx::postgres::PgPoolOptions::new().acquire_timeout(Duration::from_secs(5));
-    // PgBouncer refuses this parameter by default
-    let pool = options.connect_lazy_with(login.extra_float_digits(None));
-    let database = crate::transaction::Database::new(pool.clone());
-    let result = (locks.result_in(database, locks.key_as_listed(key)?, forget)).await?;
-    pool.close().await;
-    Ok(result)
+pub(super) use with_sqlx::{check, result, sweep};
+
+#[cfg(feature = "sqlx-0_9")]
+mod with_sqlx {
+    use std::time::Duration;
+
+    use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
+
+    use crate::backend::{Check, CheckState, ServerInfo};
+    use crate::cli::{Stop, USAGE_ERROR};
+    use crate::error::BackendError;
+    use crate::manager::LockManager;
+    use crate::schema::checks;
+    use crate::transaction::Database;
+
+    fn pool(url: &str) -> Result<PgPool, Stop> {
+        // sqlx accepts every scheme, and its errors may quote the URL with its password
+        let is_postgres = url.starts_with("postgres://") || url.starts_with("postgresql://");
+        let Some(Ok(login)) = is_postgres.then(|| url.parse::<PgConnectOptions>()) else {
+            let message = "--database or LOCK_DATABASE_URL must look like postgres://user:password@host:5432/database";
+            return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
+        };
+        let options = PgPoolOptions::new().acquire_timeout(Duration::from_secs(5));
+        // PgBouncer refuses this parameter by default
+        Ok(options.connect_lazy_with(login.extra_float_digits(None)))
+    }
+
+    /// For how long the database at `url` still keeps the key's result. With `forget`, deletes the result.
+    pub(in crate::cli) async fn result(
+        locks: &LockManager,
+        url: &str,
+        key: &str,
+        forget: bool,
+    ) -> Result<Option<Duration>, Stop> {
+        let pool = pool(url)?;
+        let database = Database::new(pool.clone());
+        let result = (locks.result_in(database, locks.key_as_listed(key)?, forget)).await?;
+        pool.close().await;
+        Ok(result)
+    }
+
+    /// Deletes all expired rows, and returns their number.
+    pub(in crate::cli) async fn sweep(url: &str) -> Result<u64, Stop> {
+        let pool = pool(url)?;
+        let count = Database::new(pool.clone()).sweep().await?;
+        pool.close().await;
+        Ok(count)
+    }
+
+    /// Checks whether the database has all migrations, and whether somebody sweeps it.
+    pub(in crate::cli) async fn check(url: &str) -> Result<ServerInfo, Stop> {
+        let pool = pool(url)?;
+        let login = pool.connect_options();
+        let address = format!("{}:{} (--database)", login.get_host(), login.get_port());
+        let checks = match checks_of(&pool).await {
+            Ok(checks) => {
+                pool.close().await;
+                checks
+            }
+            Err(error) => vec![Check::new("connection", CheckState::Bad, error.to_string())],
+        };
+        Ok(ServerInfo { address, checks })
+    }
+
+    async fn checks_of(pool: &PgPool) -> Result<Vec<Check>, BackendError> {
+        const HAS_SCHEMA: &str = "SELECT to_regclass('lockruntime.migrations')::text AS reply";
+        const APPLIED: &str =
+            "SELECT string_agg(number::text, ' ') AS reply FROM lockruntime.migrations";
+        let database = Database::new(pool.clone());
+        let (mut applied, mut sweep) = (Vec::new(), None);
+        if !database.ask(HAS_SCHEMA).await?.is_empty() {
+            applied.extend(
+                database
+                    .ask(APPLIED)
+                    .await?
+                    .split(' ')
+                    .flat_map(str::parse::<i32>),
+            );
+            let days = database.ask(checks::UNSWEPT_DAYS).await?.parse().ok();
+            sweep = days.map(|days| ("sweep", checks::sweep(days)));
+        }
+        let schema = ("schema", checks::migrations(&checks::missing(&applied)));
+        let all = std::iter::once(schema)
+            .chain(sweep)
+            .map(|(topic, verdict)| match verdict {
+                Ok(text) => Check::new(topic, CheckState::Good, text),
+                Err(finding) => Check::new(topic, CheckState::Warning, finding.to_string()),
+            });
+        Ok(all.collect())
+    }
 }
 
 #[cfg(not(feature = "sqlx-0_9"))]
-pub(super) async fn result(
-    _: &LockManager,
-    _: &str,
-    _: &str,
-    _: bool,
-) -> Result<Option<Duration>, Stop> {
-    let message = "--database and LOCK_DATABASE_URL need a lockctl that was built with the features cli,sqlx-0_9";
-    Err(Stop::Failed(message.to_owned(), USAGE_ERROR))
+mod missing {
+    use std::time::Duration;
+
+    use crate::backend::ServerInfo;
+    use crate::cli::{Stop, USAGE_ERROR};
+    use crate::manager::LockManager;
+
+    fn refused<T>() -> Result<T, Stop> {
+        let message = "--database and LOCK_DATABASE_URL need a lockctl that was built with the features cli,sqlx-0_9";
+        Err(Stop::Failed(message.to_owned(), USAGE_ERROR))
+    }
+
+    pub(in crate::cli) async fn result(
+        _: &LockManager,
+        _: &str,
+        _: &str,
+        _: bool,
+    ) -> Result<Option<Duration>, Stop> {
+        refused()
+    }
+
+    pub(in crate::cli) async fn sweep(_: &str) -> Result<u64, Stop> {
+        refused()
+    }
+
+    pub(in crate::cli) async fn check(_: &str) -> Result<ServerInfo, Stop> {
+        refused()
+    }
 }

@@ -7,8 +7,15 @@ use crate::manager::LockManager;
 use crate::report;
 
 /// `lockctl doctor`.
-pub(super) async fn doctor(locks: &LockManager, screen: &mut Screen<'_>) -> Outcome {
-    let servers = locks.server_info().await?;
+pub(super) async fn doctor(
+    locks: &LockManager,
+    database: Option<&str>,
+    screen: &mut Screen<'_>,
+) -> Outcome {
+    let mut servers = locks.server_info().await?;
+    if let Some(url) = database {
+        servers.push(super::database::check(url).await?);
+    }
     let states = || {
         servers
             .iter()

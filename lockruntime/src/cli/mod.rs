@@ -13,6 +13,7 @@ mod render;
 mod schema;
 mod serve;
 mod show;
+mod sweep;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -35,6 +36,10 @@ pub const USAGE_ERROR: u8 = 2;
 pub const NOT_HELD: u8 = 3;
 /// `doctor` found a problem.
 pub const PROBLEM: u8 = 4;
+
+/// What a command that needs a storage says on `none://`.
+const NO_STORAGE: &str = "none:// has no storage: the locks of `within` are advisory locks in PostgreSQL, which pg_locks lists, and each ends \
+                          with its transaction; only show, forget, doctor and sweep work, with --database URL or LOCK_DATABASE_URL";
 
 /// The program's output.
 pub struct Screen<'a> {
@@ -154,7 +159,13 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         .enable_all()
         .build()?;
     let code = runtime.block_on(async {
+        if let Command::Sweep { database } = &line.command {
+            return sweep::sweep(database.url(), screen).await;
+        }
         let locks = manager(&line.storage)?;
+        if !locks.has_storage() && line.command.database().is_none() {
+            return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
+        }
         screen.advice = Advice::new(&line.storage, locks.system());
         match line.command {
             Command::Ls { pattern } => locks::list(&locks, all_if_empty(&pattern), screen).await,
@@ -170,12 +181,14 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             Command::Forget { key, database } => {
                 release::forget(&locks, &key, database.url(), screen).await
             }
-            Command::Doctor => doctor::doctor(&locks, screen).await,
+            Command::Doctor { database } => doctor::doctor(&locks, database.url(), screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await
             }
             Command::Serve(page) => serve::serve(locks, page, screen).await,
-            Command::Completions { .. } | Command::Schema { .. } => Ok(SUCCESS),
+            Command::Completions { .. } | Command::Schema { .. } | Command::Sweep { .. } => {
+                Ok(SUCCESS)
+            }
         }
     })?;
     screen.out.flush()?;

@@ -96,8 +96,7 @@ pub(super) async fn forget(
         )?;
     }
     if database.is_none() && !screen.json {
-        let hint =
-            "if its function has `transaction`, the result is in PostgreSQL: add --database URL";
+        let hint = "if its function has `within` or `transaction`, the result is in PostgreSQL: add --database URL";
         writeln!(screen.complaints, "lockctl: {hint}")?;
     }
     Ok(if forgotten { SUCCESS } else { NOT_HELD })

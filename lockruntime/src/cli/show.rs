@@ -52,6 +52,9 @@ pub(super) async fn show(
         .command("forget", key, &advice::database(database));
     if screen.json {
         let mut value = report::snapshot(key, &snapshot);
+        if let Some(state) = value.get_mut("state").filter(|_| !locks.has_storage()) {
+            *state = "unknown".into();
+        }
         for (name, left) in [("resultKeptMs", result), ("interruptedMarkMs", mark)] {
             if let (Some(left), Some(fields)) = (left, value.as_object_mut()) {
                 fields.insert(name.to_owned(), report::millis(left).into());
@@ -61,6 +64,7 @@ pub(super) async fn show(
         return Ok(code);
     }
     let (state, tone) = match (&snapshot.held, code) {
+        _ if !locks.has_storage() => ("only PostgreSQL's pg_locks shows who holds it", Tone::Faint),
         (Some(_), _) => ("held", Tone::Warning),
         (None, NOT_HELD) => ("free, and nobody waits", Tone::Good),
         (None, _) => ("free, but others wait", Tone::Warning),
@@ -83,6 +87,8 @@ pub(super) async fn show(
             "\nAn attempt of its function was interrupted, and may have done its work. For another {}, calls with `once` are told so, or refused.\nAfter you have checked what was done: {forget}",
             time(left),
         )?;
+    } else if !locks.has_storage() {
+        writeln!(screen.out, "\nIt has no stored result.")?;
     } else if code == NOT_HELD {
         hint(locks, key, "show", screen).await?;
     }

@@ -274,6 +274,8 @@ impl LockManagerBuilder {
         })?;
         Ok(LockManager {
             inner: Arc::new(Inner {
+                #[cfg(feature = "cli")]
+                has_storage,
                 watchdog,
                 defaults,
                 naming,

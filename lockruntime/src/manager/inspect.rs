@@ -257,6 +257,12 @@ impl LockManager {
         Ok(Released::NotHeld)
     }
 
+    /// `false` for `none://`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn has_storage(&self) -> bool {
+        self.inner.has_storage
+    }
+
     /// This manager's `app` and `environment`.
     #[cfg(feature = "cli")]
     pub(crate) fn system(&self) -> (&str, &str) {

@@ -95,6 +95,8 @@ struct Inner {
     defaults: Defaults,
     naming: Naming,
     capabilities: Capabilities,
+    #[cfg(feature = "cli")]
+    has_storage: bool,
     redact: Redact,
 }
 

@@ -5,6 +5,8 @@
 //!
 //! Everything is in the schema `lockruntime`. A migration only adds, or gives a function a body that older versions work with.
 
+#[cfg(feature = "postgres-no-provider")]
+pub(crate) mod checks;
 #[cfg(feature = "transaction")]
 pub(crate) mod row;
 pub(crate) mod script;

@@ -48,6 +48,11 @@ pub(super) enum Step {
     RefusedCommit,
     Migrate,
     Result,
+    #[cfg_attr(
+        not(all(feature = "cli", feature = "sqlx-0_9")),
+        expect(dead_code, reason = "only lockctl sends such requests")
+    )]
+    Upkeep,
 }
 
 impl Step {
@@ -61,6 +66,7 @@ impl Step {
             Self::RefusedCommit => "COMMIT was refused",
             Self::Migrate => "the schema wasn't migrated",
             Self::Result => "the result wasn't reached",
+            Self::Upkeep => "a request has failed",
         }
     }
 
@@ -72,7 +78,7 @@ impl Step {
             Self::Finish | Self::Commit | Self::RefusedCommit => {
                 matches!(error.class(), "55" | "XX")
             }
-            Self::Enter | Self::Evict | Self::Migrate | Self::Result => !matches!(
+            Self::Enter | Self::Evict | Self::Migrate | Self::Result | Self::Upkeep => !matches!(
                 error.class(),
                 "0A" | "22" | "23" | "25" | "2D" | "42" | "P0"
             ),
@@ -127,7 +133,8 @@ fn judge(step: Step, error: &ServerError<'_>, role: &str) -> (Kind, String) {
         | Step::Finish
         | Step::Commit
         | Step::RefusedCommit
-        | Step::Result => Task::Use,
+        | Step::Result
+        | Step::Upkeep => Task::Use,
     };
     let unknown = if step.may_pass(error) {
         Kind::NotReady

@@ -60,6 +60,8 @@ mod settle;
 mod sql;
 mod sweep;
 mod turns;
+#[cfg(all(feature = "cli", feature = "sqlx-0_9"))]
+mod upkeep;
 mod warnings;
 
 pub use database::{AsDatabase, Database};

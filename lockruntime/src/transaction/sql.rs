@@ -468,7 +468,7 @@ pub(super) struct Request {
 }
 
 impl Request {
-    fn new(query: String) -> Self {
+    pub(super) fn new(query: String) -> Self {
         let before = String::new();
         Self { before, query }
     }

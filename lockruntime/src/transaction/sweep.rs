@@ -13,7 +13,7 @@ use crate::mutex::lock;
 /// The shortest time between two sweeps of a database.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How many rows one statement deletes.
-const BATCH: u32 = 1_000;
+pub(super) const BATCH: u32 = 1_000;
 
 /// When the next sweep of each database is due.
 static DUE: Mutex<BTreeMap<String, Moment>> = Mutex::new(BTreeMap::new());

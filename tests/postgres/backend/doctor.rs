@@ -11,6 +11,8 @@ use super::{
     POOLER, SERVER, assert_says, assert_works, builder, database, imitate, manager, refusal, waiter,
 };
 
+const NONE: &str = "none://?app=shop&env=test";
+
 /// The state and the text of one check.
 fn check(url: &str, topic: &str) -> String {
     let report = lockctl(url, &["doctor", "--json"]).json();
@@ -124,6 +126,62 @@ async fn without_the_later_migrations_a_manager_works_and_warns_once() {
     sql.run(MIGRATIONS[3].sql);
     assert_check(&direct, "schema", "good ");
     assert_eq!(warnings(), 1);
+}
+
+/// The exit code and the text of `doctor --database`.
+fn doctor_beside(lock_url: &str, database: &str) -> (u8, String) {
+    let output = lockctl(lock_url, &["doctor", "--database", database]);
+    (output.code, output.out)
+}
+
+#[test]
+fn doctor_notices_that_nobody_sweeps_and_its_advice_helps() {
+    let (storage, mut sql) = database("unswept");
+    let database = format!("postgres://app@{}/unswept", SERVER.address());
+    let mut insert = |token: u8, days: u8| {
+        sql.run(&format!(
+            "INSERT INTO lockruntime.commits (id, key, token, expires) VALUES ('{days}', '', {token}, now() - interval '{days} days 2 hours')"
+        ));
+    };
+    // a sweep may be late, and an idle service with `transaction` keeps its last rows
+    insert(0, 2);
+    insert(7, 30);
+    assert_check(&storage, "sweep", "good ");
+    assert_eq!(doctor_beside(NONE, &database).0, 0);
+
+    insert(0, 9);
+    assert!(assert_check(&storage, "sweep", "warning ").contains("9 days ago"));
+    for lock_url in [NONE, "memory://"] {
+        let (code, text) = doctor_beside(lock_url, &database);
+        assert!(code == 4 && text.contains("lockctl sweep"), "{text}");
+    }
+
+    assert_eq!(lockctl("", &["sweep", "--database", &database]).code, 0);
+    assert_check(&storage, "sweep", "good ");
+    assert_eq!(doctor_beside(NONE, &database).0, 0);
+}
+
+#[test]
+fn doctor_names_what_the_database_of_within_lacks() {
+    SERVER.sql("postgres").run("CREATE DATABASE lacking");
+    let mut sql = SERVER.sql("lacking");
+    let database = format!("postgres://app:secret@{}/lacking", SERVER.address());
+    let assert_finds = |words: &str| {
+        let (code, text) = doctor_beside(NONE, &database);
+        assert!(
+            code == 4 && text.contains(words) && !text.contains("secret"),
+            "{text}"
+        );
+    };
+    assert_finds("the migrations 1, 2, 3, 4");
+    for migration in &MIGRATIONS[..3] {
+        sql.run(migration.sql);
+    }
+    assert_finds("GRANT USAGE ON SCHEMA lockruntime TO \"app\"");
+    sql.run("GRANT USAGE ON SCHEMA lockruntime TO app; GRANT SELECT ON ALL TABLES IN SCHEMA lockruntime TO app");
+    assert_finds("lacks migration 4");
+    sql.run(MIGRATIONS[3].sql);
+    assert_eq!(doctor_beside(NONE, &database).0, 0);
 }
 
 #[tokio::test]

@@ -70,6 +70,7 @@ pub(super) async fn checks(pool: &Pool, listener: &Listener) -> ServerInfo {
             outcome("connections", server::connections(pool).await)?,
             outcome("pooler", server::pooler(pool).await)?,
         ]);
+        all.extend(schema::sweep(pool).await?.map(|verdict| ("sweep", verdict)));
         Ok(all.into_iter().map(check).collect())
     };
     let failed =

@@ -1,31 +1,32 @@
-//! Whether the database has all migrations.
+//! Whether the database has all migrations, and whether somebody deletes the expired rows of `within`.
 
-use super::{Verdict, problem};
+use super::Verdict;
 use crate::backend::postgres::pool::Pool;
-use crate::error::{BackendError, BackendErrorKind};
-use crate::schema::MIGRATIONS;
-use crate::schema::sqlstate::APPLY;
+use crate::error::{BackendError, BackendErrorKind as Kind};
+use crate::schema::checks;
 
 const APPLIED: &str = "SELECT ARRAY(SELECT number FROM lockruntime.migrations) AS applied";
 
 /// The numbers of the migrations that the database lacks.
 pub(super) async fn missing(pool: &Pool) -> Result<Vec<u16>, BackendError> {
     let applied: Vec<i32> = match pool.row(APPLIED, Vec::new()).await {
-        Err(error) if error.kind() == BackendErrorKind::Unsupported => Vec::new(),
+        Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
         row => row?.get("applied")?,
     };
-    let all = MIGRATIONS.iter().map(|migration| migration.number);
-    Ok((all.filter(|number| !applied.contains(&(*number).into()))).collect())
+    Ok(checks::missing(&applied))
 }
 
 pub(in crate::backend::postgres) async fn check(pool: &Pool) -> Result<Verdict, BackendError> {
-    let missing = Vec::from_iter(missing(pool).await?.iter().map(u16::to_string));
-    let migrations = match &*missing {
-        [] => return Ok(Ok("all migrations are applied".to_owned())),
-        [one] => format!("migration {one}"),
-        several => format!("the migrations {}", several.join(", ")),
+    Ok(checks::migrations(&missing(pool).await?))
+}
+
+/// `None` if the table is missing or the role may not read it. The storage doesn't need that table.
+pub(super) async fn sweep(pool: &Pool) -> Result<Option<Verdict>, BackendError> {
+    let row = match pool.row(checks::UNSWEPT_DAYS, Vec::new()).await {
+        Err(error) if matches!(error.kind(), Kind::Unsupported | Kind::Permission) => {
+            return Ok(None);
+        }
+        row => row?,
     };
-    Ok(problem(format!(
-        "the database lacks {migrations}; as its owner, run `{APPLY}`"
-    )))
+    Ok(row.get::<&str>("reply")?.parse().ok().map(checks::sweep))
 }

@@ -1,0 +1,46 @@
+//! What `lockctl doctor` asks about the schema, of the storage `postgres://` and of `--database`.
+
+use super::MIGRATIONS;
+use super::sqlstate::APPLY;
+use crate::health::Finding;
+
+/// For how many whole days the oldest row of `within` has been expired. Those rows have token 0. The others don't count, because
+/// `transaction` sweeps after a commit, so an idle service keeps its last rows.
+pub(crate) const UNSWEPT_DAYS: &str = "\
+SELECT floor(date_part('epoch', now() - least(min(expires), now())) / 86400)::integer::text AS reply \
+FROM lockruntime.commits WHERE token = 0 AND expires < now()";
+
+/// A daily sweep may fail once or twice before `doctor` warns.
+const MOST_DAYS: u32 = 3;
+
+/// Judges the reply to [`UNSWEPT_DAYS`].
+pub(crate) fn sweep(days: u32) -> Result<String, Finding> {
+    if days < MOST_DAYS {
+        return Ok(format!(
+            "no row of `within` expired more than {MOST_DAYS} days ago"
+        ));
+    }
+    Err(Finding::other(format!(
+        "nobody deletes the expired rows of `within`, so lockruntime.commits grows: the oldest expired {days} days ago; run \
+         `lockctl sweep --database URL` every day"
+    )))
+}
+
+/// The numbers of the migrations that aren't among these.
+pub(crate) fn missing(applied: &[i32]) -> Vec<u16> {
+    let all = MIGRATIONS.iter().map(|migration| migration.number);
+    (all.filter(|number| !applied.contains(&(*number).into()))).collect()
+}
+
+/// Judges the result of [`missing`].
+pub(crate) fn migrations(missing: &[u16]) -> Result<String, Finding> {
+    let missing = Vec::from_iter(missing.iter().map(u16::to_string));
+    let migrations = match &*missing {
+        [] => return Ok("all migrations are applied".to_owned()),
+        [one] => format!("migration {one}"),
+        several => format!("the migrations {}", several.join(", ")),
+    };
+    Err(Finding::other(format!(
+        "the database lacks {migrations}; as its owner, run `{APPLY}`"
+    )))
+}
