@@ -48,6 +48,11 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         (None, Mode::Skip) => ErrorReturn::Skipped,
         (None, Mode::Queue | Mode::Reject) => ErrorReturn::Refused,
     };
+    if args.within.is_some() && function.never_returns() {
+        let message = "with `within`, the caller commits after the call, so the function must return; write `-> Result<T, E>`";
+        errors.push(Error::new_spanned(&function.signature.output, message));
+        return None;
+    }
     function.check(error_return, errors);
     if args.keys.is_empty() || args.keys_are_unknown {
         if !args.has("key") {

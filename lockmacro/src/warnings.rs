@@ -19,19 +19,15 @@ pub(crate) fn of(args: &Args, signature: &Signature, body: TokenStream) -> Token
         .filter(|_| args.within.is_none())
     {
         let name = match &*parameter.pat {
-            Pat::Ident(pattern) => pattern.ident.to_string(),
-            _ => "tx".to_owned(),
+            Pat::Ident(pattern) => pattern.ident.clone(),
+            other => Ident::new("tx", other.span()),
         };
         let note = format!(
             "this function takes its caller's transaction, but its lock ends before the caller commits: the next holder reads old rows, and \
              a result of `once` outlasts a rollback. Write `within = {name}`, so that the lock ends with the transaction. If the lock \
              has nothing to do with this transaction, add `#[allow(deprecated)]`"
         );
-        warnings.extend(warning(
-            "LOCK_ENDS_BEFORE_THE_COMMIT",
-            &note,
-            parameter.ty.span(),
-        ));
+        warnings.extend(warning("LOCK_ENDS_BEFORE_THE_COMMIT", &note, name.span()));
     }
     if let Some(name) = &args.transaction
         && !mentions(body, &|word| word == name)

@@ -19,6 +19,8 @@ const OWNED: [&str; 3] = ["Transaction", "PgTransaction", "DatabaseTransaction"]
 pub(crate) struct Within {
     expression: TokenStream,
     span: Span,
+    /// The expression is the name of an argument whose type is a reference.
+    is_reference: bool,
     /// The named arguments whose type is `&mut`, and a statement for each that borrows it again. The body could otherwise consume it by
     /// accident, as `query.execute(tx)` does.
     references: Vec<(Ident, TokenStream)>,
@@ -32,6 +34,7 @@ impl Within {
         let mut within = Self {
             expression: expression.to_token_stream(),
             span: expression.span(),
+            is_reference: false,
             references: Vec::new(),
             outside: TokenStream::new(),
         };
@@ -39,9 +42,12 @@ impl Within {
             if let FnArg::Typed(typed) = input
                 && let (Pat::Ident(pattern), Type::Reference(ty)) =
                     (&*typed.pat, ungrouped(&typed.ty))
-                && ty.mutability.is_some()
                 && within.names(&pattern.ident)
             {
+                within.is_reference |= matches!(expression, Expr::Path(_));
+                if ty.mutability.is_none() {
+                    continue;
+                }
                 let (mutability, name) = (&pattern.mutability, &pattern.ident);
                 let again = quote_spanned! {Span::mixed_site()=>
                     #[allow(clippy::shadow_reuse, clippy::shadow_same, clippy::shadow_unrelated)]
@@ -75,10 +81,6 @@ impl Within {
         } else if let Some(owned) = typed.find(is_owned) {
             let message = "this function owns the transaction, but the caller must commit it after the call; take a `&mut` of it";
             Some(Error::new_spanned(&owned.ty, message))
-        } else if function.never_returns() {
-            let message =
-                "with `within`, the caller commits after the call, so the function must return";
-            Some(Error::new_spanned(&function.signature.output, message))
         } else if !cfg!(feature = "transaction") {
             let message = "`within` needs a client; in Cargo.toml, add lockruntime's feature `sqlx-0_9`, `sqlx-0_8` or `tokio-postgres-0_7`, \
                            or the crate `lockruntime-diesel-async`. For a client of your own, add the feature `transaction`";
@@ -149,8 +151,10 @@ impl Within {
     /// The future of the call. Its output is a `Result` of the function's output and a `LockError`.
     pub(crate) fn call(&self, body: &TokenStream, once: bool) -> TokenStream {
         let (mixed, expression, outside) = (Span::mixed_site(), &self.expression, &self.outside);
+        // The compiler only prints the message of `TransactionClient` for a receiver without a lifetime, so not for a reference.
+        let deref = self.is_reference.then(|| quote_spanned!(self.span=> *));
         // the same span as the expression, so that an error shows all of it
-        let lent = quote_spanned!(self.span=> (#expression).lend_to_lock());
+        let lent = quote_spanned!(self.span=> (#deref #expression).within_needs_a_transaction_of_an_enabled_client());
         let with_client = |call: TokenStream| {
             quote_spanned! {mixed=>
                 #[allow(unused_parens)]

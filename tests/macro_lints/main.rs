@@ -1,4 +1,5 @@
-//! No lint comes from generated code: clippy reads a small crate of annotated functions that denies every warning.
+//! No lint comes from generated code: clippy reads a small crate of annotated functions that denies every warning. That crate has the
+//! feature `transaction`, so it also has the mistakes that `macro_ui` can't show.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,12 +7,38 @@ use std::{env, fs};
 
 #[test]
 fn a_crate_that_denies_every_warning_has_none() {
+    let (is_fine, printed) = clippy("lib");
+    assert!(is_fine && printed.is_empty(), "{printed}");
+}
+
+#[test]
+fn a_misuse_of_a_transaction_is_reported_at_the_users_code() {
+    let (_, printed) = clippy("misuses");
+    let mut reported = 0;
+    for (number, line) in (1..).zip(include_str!("crate/src/misuses.rs").lines()) {
+        if let Some((_, words)) = line.split_once(" //~ ") {
+            let place = format!("src/lib.rs:{number}:");
+            let is_it = |error: &str| error.starts_with(&place) && error.contains(words);
+            assert!(printed.lines().any(is_it), "{line}\n{printed}");
+            reported += 1;
+        }
+    }
+    assert_eq!(
+        printed.matches("src/lib.rs:").count(),
+        reported,
+        "{printed}"
+    );
+    assert!(!printed.contains("__lockruntime"), "{printed}");
+}
+
+/// Whether clippy accepts the crate with this file as its root, and what it prints.
+fn clippy(file: &str) -> (bool, String) {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let crate_here = here.join("macro_lints/crate");
     // where and as `macro_ui` builds, so that the two share the procedural macros and their parser
     let target = here.join("../target/tests/trybuild");
     // a copy: the lockfile and what cargo writes don't belong into the sources
-    let copy = here.join("../target/tests/lints");
+    let copy = here.join("../target/tests/lints").join(file);
     fs::create_dir_all(copy.join("src")).expect("a folder");
     let manifest = fs::read_to_string(crate_here.join("Cargo.toml")).expect("a manifest");
     let runtime = here
@@ -22,8 +49,14 @@ fn a_crate_that_denies_every_warning_has_none() {
         "../../../lockruntime",
         runtime.to_str().expect("a path in UTF-8"),
     );
+    // cargo would take two packages of one name for the same
+    let manifest = manifest.replace("lint_free", &format!("lints_{file}"));
     fs::write(copy.join("Cargo.toml"), manifest).expect("a copy");
-    fs::copy(crate_here.join("src/lib.rs"), copy.join("src/lib.rs")).expect("a copy");
+    fs::copy(
+        crate_here.join(format!("src/{file}.rs")),
+        copy.join("src/lib.rs"),
+    )
+    .expect("a copy");
     fs::copy(here.join("../Cargo.lock"), copy.join("Cargo.lock")).expect("a copy");
 
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
@@ -50,5 +83,5 @@ fn a_crate_that_denies_every_warning_has_none() {
         !printed.contains("no such command"),
         "clippy is missing; install it: rustup component add clippy"
     );
-    assert!(clippy.status.success() && printed.is_empty(), "{printed}");
+    (clippy.status.success(), printed.into_owned())
 }

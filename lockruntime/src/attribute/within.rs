@@ -11,8 +11,8 @@ use crate::within::{TransactionClient, WithinCall};
 
 /// Has a method, so that the compiler borrows and dereferences the argument `within` until it finds a client.
 pub trait Lend<Marker>: Sized {
-    /// The client.
-    fn lend_to_lock(self) -> Self {
+    /// The client. For a type with a lifetime, the compiler's error has this name and not the message of [`TransactionClient`].
+    fn within_needs_a_transaction_of_an_enabled_client(self) -> Self {
         self
     }
 }

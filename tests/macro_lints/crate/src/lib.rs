@@ -65,6 +65,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lockruntime::within::{LockStatement, Reply, TransactionClient};
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tracing::instrument;
 
@@ -248,4 +249,105 @@ impl Pay for Service {
     async fn pay(&self, id: u64, text: &str) -> Answer<usize> {
         return work(text).await;
     }
+}
+
+/// A transaction without a server.
+#[derive(Debug)]
+pub struct Transaction<'db>(&'db str);
+
+impl TransactionClient for &mut Transaction<'_> {
+    fn fetch_reply<'a>(&'a mut self, _: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
+        return Box::pin(ready(Ok(None)));
+    }
+}
+
+/// Work in a transaction.
+async fn book(tx: &mut Transaction<'_>) -> Answer<usize> {
+    tx.0 = "booked";
+    return work(tx.0).await;
+}
+
+/// Within a transaction.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "within:<id>", within = tx)]
+pub async fn within(tx: &mut Transaction<'_>, id: u64) -> Answer<usize> {
+    return book(tx).await;
+}
+
+/// With a result, and an optional key.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "within:<id>", once = "1h", fingerprint = "<text>", within = tx, when = id > 0)]
+pub async fn within_once(tx: &mut Transaction<'_>, id: u64, text: String) -> Answer<usize> {
+    let _length: usize = work(&text).await?;
+    return book(tx).await;
+}
+
+/// The body doesn't use the transaction.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "within", mode = "skip", within = tx)]
+pub async fn within_unused(tx: &mut Transaction<'_>) -> Answer<Option<usize>> {
+    return work("").await.map(Some);
+}
+
+/// A wrapper of the user's.
+#[derive(Debug)]
+pub struct Unit<'tx, 'db> {
+    /// The caller's transaction.
+    tx: &'tx mut Transaction<'db>,
+}
+
+/// An owned wrapper.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "unit", once = "1h", within = unit.tx)]
+pub async fn within_owned(unit: Unit<'_, '_>) -> Answer<usize> {
+    unit.tx.0 = "";
+    return book(unit.tx).await;
+}
+
+impl Unit<'_, '_> {
+    /// A method.
+    ///
+    /// # Errors
+    /// When the lock isn't to be had.
+    #[distributed_lock(key = "unit", once = "1h", within = self.tx)]
+    pub async fn within(&mut self) -> Answer<usize> {
+        return book(self.tx).await;
+    }
+}
+
+/// Boxed methods with a transaction.
+#[async_trait]
+pub trait Book {
+    /// Books.
+    ///
+    /// # Errors
+    /// When the lock isn't to be had.
+    async fn book(&self, tx: &mut Transaction<'_>, id: u64) -> Answer<usize>;
+}
+
+#[async_trait]
+impl Book for Service {
+    #[expect(clippy::implicit_return, reason = "it is the code of `async_trait`")]
+    #[distributed_lock(key = "book:<id>", once = "1h", within = tx)]
+    async fn book(&self, tx: &mut Transaction<'_>, id: u64) -> Answer<usize> {
+        return book(tx).await;
+    }
+}
+
+/// A warning that is expected causes no other.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[expect(deprecated, reason = "the lock has nothing to do with the transaction")]
+#[distributed_lock(key = "outside")]
+pub async fn outside(tx: &mut Transaction<'_>) -> Answer<usize> {
+    return book(tx).await;
 }

@@ -1,0 +1,81 @@
+//! Mistakes that only show with the feature `transaction`, which `macro_ui` lacks. A line with the mark `//~` must get an error with those
+//! words, and no other line may get one.
+#![deny(deprecated)]
+#![allow(unused, clippy::all)]
+
+use lockruntime::transaction::{Database, Driver};
+use lockruntime::within::{LockStatement, Reply, TransactionClient};
+use lockruntime::{LockError, distributed_lock};
+
+struct Pool;
+
+struct Open(String);
+
+impl TransactionClient for &mut Open {
+    fn fetch_reply<'a>(&'a mut self, _: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
+        unimplemented!()
+    }
+}
+
+/// The transaction of a client that isn't enabled.
+struct Transaction<'a>(&'a str);
+
+struct Unit {
+    tx: Open,
+}
+
+#[distributed_lock(key = "a", once = "1h", within = pool)] //~ must be an open transaction of a client that is enabled, and this is a `Pool`
+async fn no_client(pool: &Pool) -> Result<u8, LockError> {
+    Ok(1)
+}
+
+#[distributed_lock(key = "a", within = tx)] //~ within_needs_a_transaction_of_an_enabled_client
+async fn not_enabled(tx: &mut Transaction<'_>) -> Result<u8, LockError> {
+    Ok(1)
+}
+
+#[distributed_lock(key = "a", once = "1h", within = tx)] //~ as mutable
+async fn shared(tx: &Open) -> Result<u8, LockError> {
+    Ok(1)
+}
+
+#[distributed_lock(key = "a", once = "1h", within = unit.tx)] //~ moved value: `unit`
+async fn consumes(mut unit: Unit) -> Result<u8, LockError> {
+    drop(unit);
+    Ok(1)
+}
+
+#[distributed_lock(key = "a", once = "1h", within = tx)] //~ cannot borrow
+async fn returns_a_borrow(tx: &mut Open) -> Result<u8, Failure<'_>> {
+    Err(Failure(&tx.0))
+}
+
+struct Failure<'a>(&'a str);
+
+impl From<LockError> for Failure<'_> {
+    fn from(_: LockError) -> Self {
+        Self("")
+    }
+}
+
+#[distributed_lock(key = "a", once = "1h", within = unit.tx)] //~ `unit` is not declared as mutable
+async fn not_mutable(unit: Unit) -> Result<u8, LockError> {
+    Ok(1)
+}
+
+#[distributed_lock(key = "a", transaction = tx, pool = db)] //~ the function never uses `tx`
+async fn never_uses<D: Driver>(db: &Database<D>) -> Result<u8, LockError> {
+    Ok(1)
+}
+
+#[allow(deprecated)]
+#[distributed_lock(key = "a", transaction = tx, pool = db)]
+async fn allowed<D: Driver>(db: &Database<D>) -> Result<u8, LockError> {
+    Ok(1)
+}
+
+#[distributed_lock(key = "a", transaction = tx, pool = db)]
+async fn uses<D: Driver>(db: &Database<D>) -> Result<u8, LockError> {
+    drop(tx);
+    Ok(1)
+}
