@@ -171,6 +171,15 @@ impl Kind {
         )
     }
 
+    /// Whether a worker can renew again as soon as it is over. Such a fault costs a lease only if it is long enough, like a stall.
+    #[must_use]
+    pub fn only_delays(self) -> bool {
+        matches!(
+            self,
+            Self::WorkerPausedShort | Self::Latency | Self::OneReplyLost | Self::OneRequestLost
+        )
+    }
+
     /// Whether it can hold up a request for more than one more round trip.
     #[must_use]
     pub fn delays_requests(self) -> bool {

@@ -2,7 +2,7 @@
 
 use super::excuses::{Excuse, Stalls};
 use super::{SECOND, Verdict};
-use crate::chaos::evidence::Evidence;
+use crate::chaos::evidence::{Evidence, Fault, Stall};
 use crate::chaos::payments::{Entry, Step};
 use crate::chaos::plan::Kind;
 
@@ -200,22 +200,30 @@ fn for_a_lost_lock(
     to: u64,
 ) -> Option<Excuse> {
     // reconnecting takes up to a second after a fault
-    let fault = evidence.faults.iter().find(|fault| {
+    let faults = evidence.faults.iter().filter(|fault| {
         fault.concerns(worker)
             && fault.kind.costs_places()
             && fault.touches(from.saturating_sub(SECOND), to)
     });
-    fault.map(|fault| Excuse::Fault(fault.kind)).or_else(|| {
-        let stalls = evidence.stalls.iter();
-        let stalls = Stalls::new(stalls.filter(|stall| stall.worker.is_none_or(|of| of == worker)));
-        stalls.exhaust(lease, from, to).then_some(Excuse::Stall)
-    })
+    let (delays, outages): (Vec<&Fault>, Vec<_>) =
+        faults.partition(|fault| fault.kind.only_delays());
+    if let Some(outage) = outages.first() {
+        return Some(Excuse::Fault(outage.kind));
+    }
+    let as_stalls = Vec::from_iter(delays.iter().map(|fault| Stall {
+        worker: fault.worker,
+        from: fault.from,
+        to: fault.to,
+    }));
+    let stalls = evidence.stalls.iter().chain(&as_stalls);
+    let stalls = Stalls::new(stalls.filter(|stall| stall.worker.is_none_or(|of| of == worker)));
+    let excuse = delays.first().map(|fault| Excuse::Fault(fault.kind));
+    (stalls.exhaust(lease, from, to)).then(|| excuse.unwrap_or(Excuse::Stall))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::Fault;
 
     fn begin(token: u64, told: bool, refuses: bool) -> Step {
         let called = token * SECOND;
@@ -259,12 +267,21 @@ mod tests {
 
     #[test]
     fn only_a_lost_lock_excuses_a_run_after_a_success() {
-        let succeeded = Step::Succeeded {
-            token: 1,
-            worker: 0,
-            lease: SECOND,
+        let with_lease = |lease| {
+            let (token, worker) = (1, 0);
+            let succeeded = Step::Succeeded {
+                token,
+                worker,
+                lease,
+            };
+            [begin(1, false, false), succeeded, begin(3, true, false)]
         };
-        let steps = [begin(1, false, false), succeeded, begin(3, true, false)];
+        // the fault lasts for a second
+        let (steps, longer) = (with_lease(SECOND), with_lease(3 * SECOND));
+        for fault in [Kind::WorkerPausedShort, Kind::OneReplyLost] {
+            assert_eq!(broken(&steps, Some(fault)), [""; 0], "{fault:?}");
+            assert_eq!(broken(&longer, Some(fault)), ["R13"], "{fault:?}");
+        }
         for fault in [None, Some(Kind::Cut), Some(Kind::AnnouncementsLost)] {
             assert_eq!(broken(&steps, fault), ["R13"], "{fault:?}");
         }
