@@ -49,7 +49,8 @@ RETURNING CASE WHEN result IS NULL THEN lockruntime.claim_is_gone() ELSE 'ok' EN
 
 /// Removes the call's own claim. The row stays (invariants 4 and 6). Parameters: the row's id, the call's random text.
 pub(super) const REMOVE: &str = "\
-UPDATE lockruntime.commits SET result = NULL, result_until = NULL WHERE id = $1 AND result = lockruntime.claim($2)
+INSERT INTO lockruntime.commits AS c (id, key, token, expires) SELECT $1, '', 0, '-infinity' WHERE pg_try_advisory_xact_lock(lockruntime.gate($1))
+ON CONFLICT (id) DO UPDATE SET result = NULL, result_until = NULL WHERE c.result = lockruntime.claim($2)
 RETURNING 'ok'::bytea AS reply";
 
 /// Deletes expired rows, and returns their number. Parameter: how many at most.

@@ -14,11 +14,9 @@ use crate::bank::{Bank, DAY, Failure};
 
 #[distributed_lock(key = "<account>", within = tx, manager = locks)]
 async fn deposit(locks: &LockManager, tx: &mut Tx<'_>, account: &str) -> Result<(), Failure> {
-    let row = format!("WHERE name = '{account}'");
-    let balance = tx
-        .value(&format!("SELECT balance FROM accounts {row}"))
-        .await?;
-    let write = format!("UPDATE accounts SET balance = {balance} + 1 {row}");
+    let read = format!(r#"SELECT balance FROM "{account}""#);
+    let balance = tx.value(&read).await?;
+    let write = format!(r#"UPDATE "{account}" SET balance = {balance} + 1"#);
     Ok(tx.run(&write).await?)
 }
 
@@ -35,15 +33,16 @@ async fn assert_no_result(bank: &Bank, case: &str) {
 everywhere! {
     /// At the strict levels, a call whose snapshot is too old is refused before its function runs, and is repeated.
     async fn no_deposit_is_lost_between_the_call_and_its_commit(bank: Bank) {
-        bank.sql(&format!("INSERT INTO accounts VALUES ('{}', 0)", bank.key)).await;
+        // a table of its own, because serializable transactions of other tests conflict with all that read a shared one
+        let account = format!(r#""{}""#, bank.key);
+        bank.sql(&format!("CREATE TABLE {account} AS SELECT 0 AS balance; GRANT ALL ON {account} TO PUBLIC")).await;
         let (locks, db) = (bank.without_storage(), bank.kind.pool(&bank.url(ROLE), 3));
         let deposits = async || loop {
             begin!(tx, &db);
             match deposit(&locks, &mut tx, &bank.key).await {
-                Ok(()) => tx.book(&bank.key).await.map(drop).unwrap_or_default(),
+                Ok(()) => drop(tx.book(&bank.key).await.unwrap()),
                 Err(Failure::Lock(error)) => assert!(error.is_retryable() && bank.database != "read_committed", "{error}"),
-                // other tests write this table too
-                Err(_) => assert_eq!(bank.database, "serializable"),
+                Err(error) => panic!("{error:?}"),
             }
             let is_open = tx.run("SELECT").await.is_ok();
             if Any::commit(tx).await.is_ok() && is_open {
@@ -51,7 +50,7 @@ everywhere! {
             }
         };
         join_all((0..12).map(|_| deposits())).await;
-        assert_eq!(bank.count(&format!("accounts WHERE name = '{}' AND balance = 12", bank.key)).await, 1);
+        assert_eq!(bank.count(&format!("{account} WHERE balance = 12")).await, 1);
     }
 
     async fn a_payment_commits_with_its_result_and_is_replayed(bank: Bank) {

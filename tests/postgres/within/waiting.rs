@@ -63,7 +63,8 @@ everywhere! {
         });
         let paid = paid.unwrap();
         assert_eq!(tx.value("current_setting('lock_timeout')").await.unwrap(), "1h");
-        assert_eq!(tx.value(&format!("SELECT age(xmin) FROM ledger WHERE receipt = {paid}")).await.unwrap(), "0");
+        let write = "INSERT INTO ledger (payment) VALUES ('other') RETURNING age(xmin)::text AS reply";
+        assert_eq!(tx.fetch("", write).await.unwrap().as_deref(), Some("0"), "a savepoint is left");
         commit(tx).await;
         assert_eq!(bank.receipts().await, [earlier, paid]);
     }
