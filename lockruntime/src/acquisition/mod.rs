@@ -310,7 +310,7 @@ impl Acquisition {
         if !state.was_held() || state.is_kept() {
             None
         } else if state.omits_value() {
-            once.result_without_value(now)
+            Some(once.result_without_value(now))
         } else {
             once.result(now)
         }

@@ -229,10 +229,9 @@ impl OnceCall {
         Some(self.result.get()?.as_ref()?.len())
     }
 
-    /// The same as [`result`](Self::result), for a storage that doesn't take the value. A copy is left out as a whole, because it would
-    /// hide the value that the other storage has.
-    pub(crate) fn result_without_value(&self, now: Moment) -> Option<StoredResult> {
-        (self.copied_until.get().is_none()).then(|| self.kept(self.text(None), now))
+    /// The same as [`result`](Self::result), for a storage that doesn't take the value.
+    pub(crate) fn result_without_value(&self, now: Moment) -> StoredResult {
+        self.kept(self.text(None), now)
     }
 
     /// This result, for the rest of its time.

@@ -7,7 +7,12 @@ for i, L in ipairs(KEYS) do
   replies[i] = redis.call('GETRANGE', L, '10', '74') == ARGV[i + 1] and token or -token
 end
 -- The writes come last, because a former holder of a lock may be in the same call. Its read must not follow the new expiry: see prelude.lua.
+-- For the same reason, a lock that is named twice is renewed once.
+local renewed = {}
 for i, L in ipairs(KEYS) do
-  if replies[i] > 0 and redis.call('PTTL', L) < lease then redis.call('PEXPIRE', L, ARGV[1]) end
+  if replies[i] > 0 and not renewed[L] then
+    renewed[L] = true
+    if redis.call('PTTL', L) < lease then redis.call('PEXPIRE', L, ARGV[1]) end
+  end
 end
 return replies
