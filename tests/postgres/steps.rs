@@ -1,54 +1,80 @@
 //! One payment that breaks at every step, and is then repeated.
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use lockruntime::{LockError, LockManager};
 use tests::{RedisServer, timing};
 use tests_postgres::{Break, Pool, Steps};
 
 use crate::bank::{Bank, DAY, url};
 
-/// A service whose requests to Redis and PostgreSQL all pass the proxies.
-struct Service {
-    bank: Bank,
-    steps: Steps,
+/// How a request for a payment has ended.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    Paid(i64),
+    /// The call has returned the function's own error.
+    Failed,
+    /// The call has returned an error of the library.
+    Refused(LockError),
+    /// The caller couldn't begin its own transaction.
+    NotBegun,
+    /// The caller's own `COMMIT` has no reply.
+    InDoubt,
+}
+
+/// Requests the payment of a key. With a fault that holds a step, it drops its call at that step, and returns `None`.
+pub(crate) type Payment =
+    for<'a> fn(&'a Service, &'a str, Option<Break>) -> BoxFuture<'a, Option<Outcome>>;
+
+/// A service whose requests all pass the proxies.
+pub(crate) struct Service {
+    pub(crate) bank: Bank,
+    pub(crate) steps: Steps,
+    pub(crate) locks: LockManager,
+    pub(crate) db: Pool,
     role: String,
-    locks: LockManager,
-    db: Pool,
-    _redis: RedisServer,
+    payment: Payment,
 }
 
 impl Service {
-    async fn start(bank: Bank) -> Self {
-        let (steps, redis, role) = (Steps::default(), RedisServer::start(), bank.role(&[]).await);
-        let locks = bank.manager(&format!(
-            "redis://127.0.0.1:{}",
-            steps.before(redis.port()).await
-        ));
-        let db = bank
-            .kind
-            .pool(&url(&role, steps.before(bank.port).await, bank.database), 1);
+    pub(crate) async fn start(
+        bank: Bank,
+        steps: Steps,
+        locks: LockManager,
+        payment: Payment,
+    ) -> Self {
+        let (role, port) = (bank.role(&[]).await, steps.before(bank.port).await);
+        let db = bank.kind.pool(&url(&role, port, bank.database), 1);
         Self {
             bank,
             steps,
-            role,
             locks,
             db,
-            _redis: redis,
+            role,
+            payment,
         }
     }
 
-    async fn pay(&self, key: &str) -> Result<i64, LockError> {
-        let once = self.locks.lock(key).lease(timing::lease()).once(DAY);
-        let call = once.transaction_in(&self.db, async |tx| {
-            let receipt = tx.book(key).await?;
-            tx.in_savepoint("SELECT").await.map(|()| receipt)
-        });
-        // the function's own error says that nothing is booked, like a rollback
-        Ok(call.await?.map_or(0, |done| done.value))
+    /// Drops `work` as soon as this fault holds a step.
+    pub(crate) async fn unless_held<T>(
+        &self,
+        fault: Option<Break>,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        tokio::select! {
+            output = work => Some(output),
+            () = self.steps.struck(), if matches!(fault, Some(Break::RequestHeld | Break::ReplyHeld)) => None,
+        }
+    }
+
+    async fn pay(&self, key: &str) -> Outcome {
+        (self.payment)(self, key, None).await.unwrap()
     }
 
     /// Opens the connections, so that the steps are those of a payment.
     async fn warm_up(&self, key: &str) {
-        assert_ne!(self.pay(&format!("{key}:warm")).await.unwrap(), 0);
+        let outcome = self.pay(&format!("{key}:warm")).await;
+        assert!(matches!(outcome, Outcome::Paid(_)), "{outcome:?}");
         self.assert_nothing_is_left().await;
     }
 
@@ -62,17 +88,16 @@ impl Service {
     }
 
     /// Returns how many steps it has broken.
-    async fn break_each_step(&self, fault: Break) -> usize {
+    pub(crate) async fn break_each_step(&self, fault: Break) -> usize {
         for step in 1.. {
-            let key = format!("{}:{step}", self.bank.key);
+            // without a colon, which the attribute would escape
+            let key = format!("{}-{step}", self.bank.key);
             let rows = format!("ledger WHERE payment = '{key}'");
             self.warm_up(&key).await;
             self.steps.plan(Some((step, fault)));
-            let first = tokio::select! {
-                reply = self.pay(&key) => Some(reply),
-                () = self.steps.struck(), if matches!(fault, Break::RequestHeld | Break::ReplyHeld) => None,
-            };
-            let has_struck = self.steps.go_on();
+            let first = (self.payment)(self, &key, Some(fault)).await;
+            // a caller that has dropped its call may have let the step go on already
+            let has_struck = self.steps.go_on() || first.is_none();
             let booked = self.bank.count(&rows).await;
             let receipt = self.pay_until_it_works(&key).await;
             let case = format!("{fault:?} at step {step}: {first:?}");
@@ -85,11 +110,11 @@ impl Service {
                 "{case}"
             );
             match &first {
-                None => {}
-                Some(Ok(0)) => assert_eq!(booked, 0, "{case}"),
-                Some(Ok(first)) => assert_eq!((*first, booked), (receipt, 1), "{case}"),
+                None | Some(Outcome::InDoubt) => {}
+                Some(Outcome::Failed | Outcome::NotBegun) => assert_eq!(booked, 0, "{case}"),
+                Some(Outcome::Paid(first)) => assert_eq!((*first, booked), (receipt, 1), "{case}"),
                 // the server is up, so the call can always find out
-                Some(Err(error)) => assert!(
+                Some(Outcome::Refused(error)) => assert!(
                     booked == 0
                         && error.is_retryable()
                         && !matches!(error, LockError::CommitUnknown { .. }),
@@ -107,17 +132,40 @@ impl Service {
     /// A pool that doesn't check its connections may still have the broken one.
     async fn pay_until_it_works(&self, key: &str) -> i64 {
         match self.pay(key).await {
-            Ok(receipt) => receipt,
-            Err(error) => {
-                assert!(error.is_retryable(), "{error}");
-                self.pay(key).await.unwrap()
-            }
+            Outcome::Paid(receipt) => return receipt,
+            Outcome::Refused(error) => assert!(error.is_retryable(), "{error}"),
+            Outcome::NotBegun => {}
+            outcome @ (Outcome::Failed | Outcome::InDoubt) => panic!("{outcome:?}"),
         }
+        let outcome = self.pay(key).await;
+        let Outcome::Paid(receipt) = outcome else {
+            panic!("{outcome:?}")
+        };
+        receipt
+    }
+}
+
+async fn pay(service: &Service, key: &str) -> Outcome {
+    let once = service.locks.lock(key).lease(timing::lease()).once(DAY);
+    let call = once.transaction_in(&service.db, async |tx| {
+        let receipt = tx.book(key).await?;
+        tx.in_savepoint("SELECT").await.map(|()| receipt)
+    });
+    match call.await {
+        Ok(Ok(done)) => Outcome::Paid(done.value),
+        Ok(Err(_)) => Outcome::Failed,
+        Err(error) => Outcome::Refused(error),
     }
 }
 
 async fn assert_pays_once(bank: Bank, fault: Break) {
-    let steps = Service::start(bank).await.break_each_step(fault).await;
+    let (steps, redis) = (Steps::default(), RedisServer::start());
+    let port = steps.before(redis.port()).await;
+    let locks = bank.manager(&format!("redis://127.0.0.1:{port}"));
+    let payment: Payment =
+        |service, key, fault| service.unless_held(fault, pay(service, key)).boxed();
+    let service = Service::start(bank, steps, locks, payment).await;
+    let steps = service.break_each_step(fault).await;
     assert!(steps >= 7, "only {steps} steps");
 }
 

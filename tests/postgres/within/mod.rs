@@ -30,6 +30,7 @@ mod clients;
 mod forms;
 mod mixed;
 mod set_up;
+mod steps;
 mod waiting;
 
 async fn commit(tx: Tx<'_>) {
