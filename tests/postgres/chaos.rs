@@ -1,4 +1,4 @@
-//! One round of faults of the program `ledger`, with and without `transaction`.
+//! One round of faults of the program `ledger`, with `transaction`, with `within`, with both, and with neither.
 
 use std::process::Command;
 
@@ -26,6 +26,18 @@ fn under_all_faults_each_payment_is_in_the_ledger_exactly_once() {
 fn the_same_holds_with_the_locks_in_postgres() {
     let (holds, report) = ledger(&["--locks-in-postgres"]);
     assert!(holds, "{report}");
+}
+
+#[test]
+fn the_same_holds_with_within() {
+    let (holds, report) = ledger(&["--within"]);
+    assert!(holds && report.contains(" 0 of `transaction`"), "{report}");
+}
+
+#[test]
+fn the_same_holds_with_half_of_the_processes_on_within() {
+    let (holds, report) = ledger(&["--mixed"]);
+    assert!(holds && report.contains(" 0 evictions"), "{report}");
 }
 
 #[test]

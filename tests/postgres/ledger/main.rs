@@ -3,12 +3,16 @@
 //! ```text
 //! cargo run -p tests_postgres --bin ledger -- --minutes 10 --seed 1
 //! cargo run -p tests_postgres --bin ledger -- --minutes 1 --seed 1 --without-transaction
+//! cargo run -p tests_postgres --bin ledger -- --minutes 10 --seed 1 --within
+//! cargo run -p tests_postgres --bin ledger -- --minutes 10 --seed 1 --mixed
 //! ```
 //!
 //! Four processes request the same payments, with their locks in a Redis behind Sentinel. Meanwhile they are killed and paused inside their
 //! transactions, and drop calls that wait for a table. Connections break around `COMMIT`, logins are refused with an unknown code, Redis is
 //! emptied and fails over, and PostgreSQL crashes while the role has `synchronous_commit = off`. At the end, every payment is requested once
 //! more.
+//!
+//! The processes use `transaction`. With `--within` they use `within`, and there is no Redis. With `--mixed`, two of them use each.
 
 #![expect(clippy::print_stdout, reason = "the program prints its report")]
 
@@ -28,6 +32,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tests_postgres::Kind;
 
+use bank::Way;
 use stage::Stage;
 
 /// Pays boletos under random faults. Exit code 1: a payment is missing or was made twice, a reply was false, or the server had too many
@@ -46,12 +51,33 @@ struct Arguments {
     /// Keep the locks in the same PostgreSQL, instead of Redis
     #[arg(long)]
     locks_in_postgres: bool,
+    /// All processes open their transactions themselves and use `within`, without Redis
+    #[arg(long, conflicts_with_all = ["without_transaction", "locks_in_postgres"])]
+    within: bool,
+    /// Half of the processes use `within`, and the others `transaction` with `evict(false)`
+    #[arg(long, conflicts_with_all = ["without_transaction", "locks_in_postgres", "within"])]
+    mixed: bool,
     /// The client library
     #[arg(long, value_enum, default_value_t = Kind::chosen())]
     driver: Kind,
     /// Run as one of the processes that pay
     #[arg(long, hide = true)]
     worker: Option<String>,
+}
+
+impl Arguments {
+    /// The processes take these ways in turn.
+    fn ways(&self) -> &'static [Way] {
+        if self.without_transaction {
+            &[Way::Control]
+        } else if self.within {
+            &[Way::Within]
+        } else if self.mixed {
+            &[Way::TransactionWithoutEviction, Way::Within]
+        } else {
+            &[Way::Transaction]
+        }
+    }
 }
 
 fn minutes(text: &str) -> Result<Duration, Box<dyn std::error::Error + Send + Sync>> {
@@ -74,13 +100,18 @@ async fn main() -> ExitCode {
         for &fault in &round {
             stage.strike(fault, &mut random).await;
         }
-        if began.elapsed() >= arguments.minutes && stage.has_had_all_faults() {
+        if began.elapsed() >= arguments.minutes
+            && stage.has_had_all_faults()
+            && stage.has_mixed_results().await
+        {
             break;
         }
     }
     let Arguments { seed, driver, .. } = arguments;
     println!("{:.0?} of faults, seed {seed}, {driver:?}", began.elapsed());
     println!("{}", stage.faults());
+    let [within, transaction] = stage.results().await;
+    println!("results in PostgreSQL: {within} of `within`, {transaction} of `transaction`");
     let verdict = stage.end().await.judge();
     println!("{verdict}");
     match verdict.holds() {

@@ -12,17 +12,19 @@ use rand::{RngExt, SeedableRng};
 use sqlx::{AssertSqlSafe, PgPool};
 use tests::server::Folder;
 use tests::topology::{Sentinel, Topology};
+use tests::wire::APP;
 use tests::{Child, timing};
 use tests_postgres::{CommitProxy, Fault as Break, Postgres, ROLE, execute, pool};
 
 use crate::Arguments;
-use crate::bank::POOL;
+use crate::bank::{POOL, Way};
 use crate::census::Census;
 use crate::judge::{Connections, Evidence};
 use crate::outage::Relay;
 use crate::worker::{Line, Order, Payer};
 
 const WORKERS: usize = 4;
+const ENVIRONMENT: &str = "ledger";
 /// How many connections a manager has to PostgreSQL, by default.
 const MANAGER: u32 = 6;
 
@@ -46,12 +48,15 @@ pub(crate) enum Fault {
 pub(crate) struct Stage {
     workers: Vec<Child>,
     order: Order,
+    ways: &'static [Way],
+    /// How many connections one process may have.
+    allowed: u32,
     relay: Relay,
     proxy: CommitProxy,
     census: Census,
     admin: PgPool,
     postgres: Postgres,
-    /// Without one, the locks are in PostgreSQL.
+    /// Without one, the locks are in PostgreSQL, or all processes use `within`.
     redis: Option<Sentinel>,
     counts: BTreeMap<Fault, usize>,
     _folder: Folder,
@@ -61,6 +66,8 @@ impl Stage {
     /// Returns when the first payments are in the ledger.
     pub(crate) async fn start(arguments: &Arguments) -> Self {
         let (with_transaction, seed) = (!arguments.without_transaction, arguments.seed);
+        let ways = arguments.ways();
+        let has_within = ways.contains(&Way::Within);
         // with this delay, a crash is likely to lose the last commits that didn't wait for the disk
         let postgres = Postgres::start(&["wal_writer_delay=10s"]).await;
         postgres.create_bank("bank", "read committed").await;
@@ -70,33 +77,51 @@ impl Stage {
             let setting = format!("ALTER ROLE {ROLE} SET synchronous_commit = off");
             execute(&superuser, &setting).await;
         }
+        // Nobody evicts in such a run, so only this ends a transaction that stays open. Some pauses are shorter, and some are longer.
+        if has_within {
+            let limit = (timing::lease() * 3 / 2).as_millis();
+            let setting =
+                format!("ALTER ROLE {ROLE} SET idle_in_transaction_session_timeout = {limit}");
+            execute(&superuser, &setting).await;
+        }
+        // a caller of `within` also commits after a replay, so there are about four times as many commits
+        let commits_per_half_open = if has_within { 800 } else { 200 };
         let random = Mutex::new(StdRng::seed_from_u64(seed));
         let choose = move || {
             let mut random = random.lock().expect("nobody panics under it");
             let breaks = [Break::RequestLost, Break::ReplyLost, Break::ReplyLost];
-            // only `transaction` ends a transaction that stays open; in the control, these would pile up
-            let half_open = with_transaction && random.random_ratio(1, 200);
+            // nothing in the control ends a transaction that stays open, so these would pile up
+            let half_open = with_transaction && random.random_ratio(1, commits_per_half_open);
             let broken = random.random_ratio(1, 20);
             let fault = breaks.choose(&mut random).copied().filter(|_| broken);
             fault.or(half_open.then_some(Break::HalfOpen))
         };
         let proxy = CommitProxy::before(postgres.server.port(), choose).await;
         let relay = Relay::before(proxy.port()).await;
-        let redis = (!arguments.locks_in_postgres).then(Sentinel::start);
+        let redis = (!arguments.locks_in_postgres && !arguments.within).then(Sentinel::start);
         let database = format!("postgres://{ROLE}@127.0.0.1:{}/bank", relay.port);
         let folder = Folder::new("ledger");
         let order = Order {
             driver: arguments.driver,
             locks: (redis.as_ref())
-                .map_or_else(|| database.clone(), |redis| redis.url_in("ledger")),
+                .map_or_else(|| database.clone(), |redis| redis.url_in(ENVIRONMENT)),
             database,
-            with_transaction,
+            way: way_of(ways, 0),
             start: SystemTime::now(),
             journal: folder.path().join("journal"),
         };
         let stage = Self {
-            workers: (0..WORKERS).map(|place| worker(&order, place)).collect(),
+            workers: (0..WORKERS)
+                .map(|place| worker(&order, ways, place))
+                .collect(),
             order,
+            ways,
+            allowed: POOL
+                + if arguments.locks_in_postgres {
+                    MANAGER
+                } else {
+                    0
+                },
             relay,
             proxy,
             census: Census::start(&superuser),
@@ -134,7 +159,7 @@ impl Stage {
             Fault::Kill => {
                 let place = self.stop_in_transaction(random).await;
                 self.worker(place).kill();
-                *self.worker(place) = worker(&self.order, place);
+                *self.worker(place) = worker(&self.order, self.ways, place);
             }
             Fault::Pause => {
                 let place = self.stop_in_transaction(random).await;
@@ -226,6 +251,19 @@ impl Stage {
             && has_dropped
     }
 
+    /// How many results `within` and `transaction` have committed. Only `transaction` writes a token.
+    pub(crate) async fn results(&self) -> [i64; 2] {
+        let sql = "SELECT count(*) FILTER (WHERE token = 0), count(*) FILTER (WHERE token > 0) \
+            FROM lockruntime.commits WHERE result IS NOT NULL";
+        let counts = sqlx::query_as::<_, (i64, i64)>(sql).fetch_one(&self.admin);
+        counts.await.expect("PostgreSQL runs").into()
+    }
+
+    /// A run with two ways only shows that they share results if each has stored some.
+    pub(crate) async fn has_mixed_results(&self) -> bool {
+        self.ways.len() == 1 || !self.results().await.contains(&0)
+    }
+
     pub(crate) fn faults(&self) -> String {
         let (broken, refused) = (self.proxy.faults(), self.relay.refused());
         format!(
@@ -243,15 +281,14 @@ impl Stage {
     /// Ends the processes, and requests every payment once more, without faults.
     pub(crate) async fn end(mut self) -> Evidence {
         self.workers.clear();
-        let each = POOL + if self.redis.is_some() { 0 } else { MANAGER };
         let connections = Connections {
             most: self.census.most(),
-            allowed: each * u32::try_from(WORKERS).expect("they are few"),
+            allowed: self.allowed * u32::try_from(WORKERS).expect("they are few"),
         };
         let last = self.order.due();
         let calm = Order {
             database: self.postgres.url(ROLE, "bank"),
-            ..self.order.clone()
+            ..order_for(&self.order, way_of(self.ways, 0))
         };
         let ledger = async || {
             let rows = sqlx::query_as("SELECT payment::bigint, receipt FROM ledger");
@@ -271,10 +308,27 @@ impl Stage {
     }
 }
 
-fn worker(order: &Order, place: usize) -> Child {
+fn way_of(ways: &[Way], place: usize) -> Way {
+    *ways.iter().cycle().nth(place).expect("a run has a way")
+}
+
+/// A process with `within` has no storage. Its `app` and `env` are those of the others, so that it has the same keys.
+fn order_for(order: &Order, way: Way) -> Order {
+    let locks = match way == Way::Within {
+        true => format!("none://?app={APP}&env={ENVIRONMENT}"),
+        false => order.locks.clone(),
+    };
+    Order {
+        locks,
+        way,
+        ..order.clone()
+    }
+}
+
+fn worker(order: &Order, ways: &[Way], place: usize) -> Child {
     let order = Order {
         database: format!("{}?application_name={place}", order.database),
-        ..order.clone()
+        ..order_for(order, way_of(ways, place))
     };
     let mut command = Command::new(std::env::current_exe().expect("this program has a path"));
     let order = serde_json::to_string(&order).expect("it is plain data");

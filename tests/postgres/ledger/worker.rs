@@ -14,7 +14,7 @@ use tests::server::manager_builder;
 use tests::timing;
 use tokio::sync::Notify;
 
-use crate::bank::{Bank, POOL};
+use crate::bank::{Bank, POOL, Way};
 
 /// How often a new payment is due.
 const EVERY: Duration = Duration::from_millis(50);
@@ -28,7 +28,7 @@ pub(crate) struct Order {
     pub(crate) locks: String,
     pub(crate) database: String,
     pub(crate) driver: tests_postgres::Kind,
-    pub(crate) with_transaction: bool,
+    pub(crate) way: Way,
     /// When payment 0 is due.
     pub(crate) start: SystemTime,
     pub(crate) journal: PathBuf,
@@ -63,6 +63,8 @@ pub(crate) enum Failure {
     Passing(&'static str),
     /// The text of an error that isn't retryable. Every fault of a run passes, so such an error is false.
     Permanent(String),
+    /// The client has dropped the call.
+    Dropped,
 }
 
 impl From<LockError> for Failure {
@@ -87,6 +89,17 @@ pub(crate) struct Patience<'a> {
 }
 
 impl Patience<'_> {
+    /// Drops the call when a statement that it [watches](Self::watch) waits for the locked table.
+    pub(crate) async fn limit(
+        &self,
+        call: impl Future<Output = Result<i64, Failure>>,
+    ) -> Result<i64, Failure> {
+        tokio::select! {
+            paid = call => paid,
+            () = self.is_over.notified() => Err(Failure::Dropped),
+        }
+    }
+
     pub(crate) async fn watch<T>(&self, statement: impl Future<Output = T>) -> T {
         let alarm = async {
             loop {
@@ -109,7 +122,6 @@ impl Patience<'_> {
 pub(crate) struct Payer {
     locks: LockManager,
     bank: Bank,
-    with_transaction: bool,
     journal: Arc<File>,
     locked: PathBuf,
 }
@@ -127,8 +139,7 @@ impl Payer {
         });
         Self {
             locks: locks.build().expect("the kit's URLs are valid"),
-            bank: Bank::new(order.driver, &order.database),
-            with_transaction: order.with_transaction,
+            bank: Bank::new(order.way, order.driver, &order.database),
             journal,
             locked: order.locked(),
         }
@@ -147,19 +158,11 @@ impl Payer {
             locked,
         };
         loop {
-            let call = async {
-                match self.with_transaction {
-                    true => bank.pay(locks, id, &patience).await,
-                    false => bank.pay_without_transaction(locks, id, &patience).await,
-                }
-            };
-            let line = tokio::select! {
-                paid = call => match paid {
-                    Ok(receipt) => Line::Paid { id, receipt },
-                    Err(Failure::Passing(kind)) => Line::Failed(kind.to_owned()),
-                    Err(Failure::Permanent(text)) => Line::Refused(text),
-                },
-                () = patience.is_over.notified() => Line::Dropped,
+            let line = match bank.pay(locks, id, &patience).await {
+                Ok(receipt) => Line::Paid { id, receipt },
+                Err(Failure::Passing(kind)) => Line::Failed(kind.to_owned()),
+                Err(Failure::Permanent(text)) => Line::Refused(text),
+                Err(Failure::Dropped) => Line::Dropped,
             };
             note(&self.journal, &line);
             if matches!(line, Line::Paid { .. } | Line::Dropped) {
