@@ -131,8 +131,10 @@ With --database, it also checks that this database has all migrations, and that 
 
 Exit code 4: there is a problem, or something couldn't be checked.")]
     Doctor {
-        #[command(flatten)]
-        database: DatabaseArguments,
+        /// Also check this PostgreSQL of `within` or `transaction`: postgres://user:password@host:5432/database
+        // no variable: an old script that has set it for `show` must keep its exit code
+        #[arg(long, value_name = "URL")]
+        database: Option<String>,
     },
     /// Delete the expired rows of `within` and `transaction`, of all apps and environments. Needs no --url
     Sweep {
@@ -158,9 +160,11 @@ Exit code 4: there is a problem, or something couldn't be checked.")]
 impl Command {
     /// The URL of `--database`, if the command takes one and has got one.
     pub(super) fn database(&self) -> Option<&str> {
+        if let Self::Doctor { database } = self {
+            return database.as_deref().filter(|url| !url.is_empty());
+        }
         let (Self::Show { database, .. }
         | Self::Forget { database, .. }
-        | Self::Doctor { database }
         | Self::Sweep { database }) = self
         else {
             return None;

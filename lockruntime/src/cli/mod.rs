@@ -39,7 +39,7 @@ pub const PROBLEM: u8 = 4;
 
 /// What a command that needs a storage says on `none://`.
 const NO_STORAGE: &str = "none:// has no storage: the locks of `within` are advisory locks in PostgreSQL, which pg_locks lists, and each ends \
-                          with its transaction; only show, forget, doctor and sweep work, with --database URL or LOCK_DATABASE_URL";
+                          with its transaction; only show, forget, doctor and sweep work, with --database URL";
 
 /// The program's output.
 pub struct Screen<'a> {
@@ -181,7 +181,9 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             Command::Forget { key, database } => {
                 release::forget(&locks, &key, database.url(), screen).await
             }
-            Command::Doctor { database } => doctor::doctor(&locks, database.url(), screen).await,
+            ref command @ Command::Doctor { .. } => {
+                doctor::doctor(&locks, command.database(), screen).await
+            }
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await
             }
