@@ -47,9 +47,9 @@ pub(super) fn note(template: &'static str, kind: LockKind) {
     // only the entries before the new one, so that two calls at once don't both warn
     let earlier = std::iter::successors(USED.get(), |used| used.next.get())
         .take_while(|used| used.kind != kind || used.template != template);
-    let is_same = |used: &&Box<Used>| texts(used.template).eq(texts(template));
     if is_new {
-        let kinds = Vec::from_iter(earlier.filter(is_same).map(|used| used.kind));
+        let same = earlier.filter(|used| texts(used.template).eq(texts(template)));
+        let kinds = Vec::from_iter(same.map(|used| used.kind));
         if !kinds.is_empty() && !kinds.contains(&kind) {
             telemetry::advise(&format!(
                 "the key {template:?} is used by a function with `within`, and by one with a plain lock. The two don't exclude each other, and \

@@ -190,19 +190,19 @@ impl<D: Driver> Locked<D> {
         let watchdog = self.manager.watchdog().clone();
         let outcome = run::run_under(watchdog, self.specs, transaction, self.in_background).await;
         outcome.flatten().map_err(|error| {
-            nesting::failed(match error {
-                // `max_hold` went into waiting for a gate or a connection, so nothing is half done
-                LockError::HoldCapReached { key, mode, cap } if !progress.has_function_begun() => {
-                    LockError::WaitTimedOut {
-                        key,
-                        mode,
-                        waited: cap,
-                        rank: None,
-                        inner: false,
-                    }
-                }
-                error => error,
-            })
+            // `max_hold` went into waiting for a gate or a connection, so nothing is half done
+            if !progress.has_function_begun()
+                && let LockError::HoldCapReached { key, mode, cap } = error
+            {
+                return nesting::failed(LockError::WaitTimedOut {
+                    key,
+                    mode,
+                    waited: cap,
+                    rank: None,
+                    inner: false,
+                });
+            }
+            nesting::failed(error)
         })
     }
 }

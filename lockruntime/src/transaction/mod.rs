@@ -51,6 +51,8 @@ mod gate;
 mod limits;
 mod lock_methods;
 mod migrate;
+#[cfg(all(feature = "cli", feature = "sqlx-0_9"))]
+mod operator;
 mod outcome;
 mod plain;
 mod plan;
@@ -60,8 +62,6 @@ mod settle;
 mod sql;
 mod sweep;
 mod turns;
-#[cfg(all(feature = "cli", feature = "sqlx-0_9"))]
-mod upkeep;
 mod warnings;
 
 pub use database::{AsDatabase, Database};

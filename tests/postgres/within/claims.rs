@@ -82,7 +82,7 @@ everywhere! {
         assert!(matches!(pay(&locks, &mut tx, &bank.key, "decline").await, Err(Failure::Declined)));
         commit(tx).await;
         let receipt = request(&locks, &bank.pool_of(ROLE), &bank.key).await.unwrap();
-        assert_eq!(bank.receipts().await[1..], [receipt]);
+        assert_eq!(bank.receipts().await.get(1..), Some(&[receipt][..]));
     }
 
     async fn an_error_that_aborts_the_transaction_is_still_the_functions_own(bank: Bank) {

@@ -14,7 +14,7 @@ on_each_driver! {
         let database = bank.key.replace('-', "_").leak();
         SERVERS.postgres.create(database, "serializable").await;
         let bank = Bank::on(bank.kind, database, false);
-        for migration in &MIGRATIONS[..3] {
+        for migration in MIGRATIONS.iter().take(3) {
             bank.sql(migration.sql).await;
         }
         // the role has the rights of the last release, and new functions give it none by default
