@@ -131,7 +131,8 @@ async fn an_outage_is_in_the_log_once_and_in_the_metrics() {
     proxy.heal();
     timing::until("it is up", timing::timeout(), is_up).await;
     assert_works(&locks).await;
-    assert_eq!(logs::outages_of(&address).len(), 1);
+    let outages = logs::outages_of(&address);
+    assert_eq!(outages.len(), 1, "{outages:?}");
 }
 
 /// The build script takes the program from the README.

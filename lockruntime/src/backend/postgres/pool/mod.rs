@@ -211,7 +211,10 @@ impl Pool {
                         pauses.reset();
                     }
                 }
-                Err(error) => self.failed(error, notifier),
+                Err(error) if place == 0 => self.failed(error, notifier),
+                // This attempt began while the pool was up, and so did others. One of them may yet read a reply from before the outage,
+                // which would look like its end.
+                Err(_) => {}
             }
             clock::sleep(pauses.advance()).await;
         }
