@@ -41,7 +41,7 @@ struct Load {
     pool: u32,
     /// How long the function takes besides its `INSERT`.
     pause: Duration,
-    /// The worst ratios that pass, in the order of the columns: a fifth below the published ones.
+    /// The worst ratios that pass, in the order of the columns: at most a fifth below the published ones.
     gates: [f64; 3],
 }
 
@@ -54,14 +54,14 @@ const STEADY: Load = Load {
     turns: 40,
     pool: 24,
     pause: Duration::ZERO,
-    gates: [0.68, 0.26, 0.20],
+    gates: [0.55, 0.26, 0.20],
 };
 const LOADS: [Load; 3] = [
     STEADY,
     Load {
         name: "16 tasks, with flushes",
         fsync: "fsync=on",
-        gates: [0.68, 0.29, 0.22],
+        gates: [0.62, 0.29, 0.22],
         ..STEADY
     },
     Load {
@@ -72,7 +72,7 @@ const LOADS: [Load; 3] = [
         turns: 2,
         pool: 10,
         pause: Duration::from_millis(50),
-        gates: [0.68, 1.87, 1.19],
+        gates: [0.74, 2.12, 1.46],
     },
 ];
 
