@@ -113,17 +113,26 @@ async fn a_function_may_change_its_role_and_its_settings() {
     ))
     .await;
     let db = bank.pool_of(&role);
+    let is_at_least = async |version: u32| {
+        let row =
+            format!("(SELECT) v WHERE current_setting('server_version_num')::int >= {version}0000");
+        bank.count(&row).await == 1
+    };
+    // from version 18 on, a deferred trigger runs as the role that has written its row
+    let (customer, login) = match is_at_least(18).await {
+        true => ("Łukasz''s", "Łukasz''s"),
+        false => ("customer", &*role),
+    };
     for (sql, who) in [
-        ("SET LOCAL ROLE customer", "customer"),
-        ("SET LOCAL ROLE NONE", &role),
+        ("SET LOCAL ROLE customer", customer),
+        ("SET LOCAL ROLE NONE", login),
         ("SET LOCAL synchronous_commit = off", "Łukasz''s"),
         ("SET LOCAL search_path = ''", "Łukasz''s"),
         ("SET TRANSACTION READ ONLY", "Łukasz''s"),
         ("RESET ALL", "Łukasz''s"),
     ] {
         // from version 16 on, the transaction stays read-only, so the witness can't write
-        let is_new = "(SELECT) version WHERE current_setting('server_version_num')::int >= 160000";
-        if sql.ends_with("READ ONLY") && bank.count(is_new).await == 1 {
+        if sql.ends_with("READ ONLY") && is_at_least(16).await {
             continue;
         }
         let key = format!("{} {}", bank.key, sql.replace('\'', ""));

@@ -70,7 +70,9 @@ pub const SETTINGS: &[Setting] = &[
     of_role("statement_timeout", "ALTER ROLE {role} SET statement_timeout = '2s'"),
     of_role("lock_timeout", "ALTER ROLE {role} SET lock_timeout = '1ms'"),
     of_role("idle_in_transaction", "ALTER ROLE {role} SET idle_in_transaction_session_timeout = '2s'"),
-    of_role("idle_session", "ALTER ROLE {role} SET idle_session_timeout = '500ms'"),
+    of_role("idle_session", "DO $$ BEGIN
+        IF current_setting('server_version_num')::int >= 140000 THEN ALTER ROLE {role} SET idle_session_timeout = '500ms'; END IF;
+    END $$"),
     of_database("latin1", "ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0", ""),
     of_database("sql_ascii", "ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0", ""),
 ];

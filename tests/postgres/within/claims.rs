@@ -123,7 +123,10 @@ everywhere! {
         // with a new row, and with one that exists
         for sql in ["ROLLBACK TO before", "ROLLBACK AND CHAIN", "ROLLBACK TO before", "COMMIT AND CHAIN"] {
             begin!(tx, &bank.db);
-            tx.run("SAVEPOINT before").await.unwrap();
+            // early releases of PostgreSQL 12 don't chain after a savepoint
+            if sql.starts_with("ROLLBACK") {
+                tx.run("SAVEPOINT before").await.unwrap();
+            }
             let error = lock_error(pay(&locks, &mut tx, &bank.key, &format!("{sql}; {book}")).await);
             assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(), "{sql}: {error}");
             commit(tx).await;
