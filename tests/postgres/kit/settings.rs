@@ -73,6 +73,6 @@ pub const SETTINGS: &[Setting] = &[
     of_role("idle_session", "DO $$ BEGIN
         IF current_setting('server_version_num')::int >= 140000 THEN ALTER ROLE {role} SET idle_session_timeout = '500ms'; END IF;
     END $$"),
-    of_database("latin1", "ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0", ""),
-    of_database("sql_ascii", "ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0", ""),
+    of_database("latin1", "ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0", ""),
+    of_database("sql_ascii", "ENCODING 'SQL_ASCII' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0", ""),
 ];
