@@ -204,10 +204,10 @@ impl Evidence {
         evidence.faults.sort_by_key(|fault| fault.from);
         let files =
             std::fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        for file in files.flatten() {
+        for (number, file) in files.flatten().enumerate() {
             let name = file.file_name().to_string_lossy().into_owned();
             if name.starts_with("payments-") {
-                payments::read(&text(folder, &name)?, &mut evidence.payments)?;
+                payments::read(&text(folder, &name)?, number, &mut evidence.payments)?;
             }
             let Some(process) = name
                 .strip_prefix("worker-")

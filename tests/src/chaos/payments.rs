@@ -60,6 +60,9 @@ pub struct Entry {
     pub boleto: u64,
     /// What happened.
     pub step: Step,
+    /// The number of its process's file, which is set when that is read.
+    #[serde(skip)]
+    pub process: usize,
 }
 
 /// The file of one process.
@@ -77,8 +80,13 @@ impl Book {
 
     /// Writes one line, now.
     pub fn note(&self, boleto: u64, step: Step) {
-        let at = now();
-        let line = serde_json::json!(Entry { at, boleto, step }).to_string() + "\n";
+        let entry = Entry {
+            at: now(),
+            boleto,
+            step,
+            process: 0,
+        };
+        let line = serde_json::json!(entry).to_string() + "\n";
         (&self.0)
             .write_all(line.as_bytes())
             .expect("the disk is not full");
@@ -86,7 +94,11 @@ impl Book {
 }
 
 /// Adds the entries of a file to those of their boletos.
-pub(super) fn read(text: &str, boletos: &mut BTreeMap<u64, Vec<Entry>>) -> Result<(), String> {
+pub(super) fn read(
+    text: &str,
+    process: usize,
+    boletos: &mut BTreeMap<u64, Vec<Entry>>,
+) -> Result<(), String> {
     // the last line may be incomplete if the process was killed
     for line in text
         .split_inclusive('\n')
@@ -94,7 +106,10 @@ pub(super) fn read(text: &str, boletos: &mut BTreeMap<u64, Vec<Entry>>) -> Resul
     {
         let entry: Entry = serde_json::from_str(line)
             .map_err(|error| format!("not a line of payments: {line}: {error}"))?;
-        boletos.entry(entry.boleto).or_default().push(entry);
+        boletos
+            .entry(entry.boleto)
+            .or_default()
+            .push(Entry { process, ..entry });
     }
     Ok(())
 }

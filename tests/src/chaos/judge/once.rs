@@ -8,6 +8,7 @@ use crate::chaos::plan::Kind;
 
 /// One run of a boleto's function.
 struct Run {
+    process: usize,
     token: u64,
     called: u64,
     begin: u64,
@@ -32,6 +33,7 @@ fn runs(entries: &[Entry]) -> Vec<Run> {
             .iter()
             .any(|other| other.step == Step::Declined { token });
         Some(Run {
+            process: entry.process,
             token,
             called,
             begin: entry.at,
@@ -74,14 +76,46 @@ pub(super) fn no_run_while_a_result_is_stored(evidence: &Evidence) -> Verdict {
                     "boleto {boleto}: run {} began after the result of {token} was replayed at {}",
                     late.token, entry.at
                 );
-                verdict.blame(
-                    forgotten(evidence, paid, late).then_some(Excuse::LostData),
-                    || sentence,
-                );
+                let excuse = (forgotten(evidence, paid, late).then_some(Excuse::LostData))
+                    .or_else(|| for_an_unstored_result(evidence, entry, paid, late));
+                verdict.blame(excuse, || sentence);
             }
         }
     }
     verdict.rest_is_unexcused()
+}
+
+/// A manager also replays its own result before the storage has it. If it then loses its lock, another manager can run the function.
+fn for_an_unstored_result(
+    evidence: &Evidence,
+    replay: &Entry,
+    paid: &Run,
+    late: &Run,
+) -> Option<Excuse> {
+    let mut shutdowns = evidence
+        .payments
+        .values()
+        .flatten()
+        .filter(|entry| entry.step == Step::Shutdown);
+    let is_other_manager = late.process != paid.process
+        || shutdowns.any(|entry| {
+            entry.process == paid.process && (paid.called..late.begin).contains(&entry.at)
+        });
+    if replay.process != paid.process || !is_other_manager {
+        return None;
+    }
+    (evidence.payments.get(&replay.boleto)?.iter()).find_map(|entry| {
+        let Step::Succeeded {
+            token,
+            worker,
+            lease,
+        } = entry.step
+        else {
+            return None;
+        };
+        let from = paid.called.max(entry.at.saturating_sub(lease));
+        for_a_lost_lock(evidence, worker, lease, from, late.begin).filter(|_| token == paid.token)
+    })
 }
 
 /// R11: a run after a payment was told of it. Without a fault, no other run is told of one.
@@ -237,10 +271,16 @@ mod tests {
 
     /// The rules that a boleto with these steps breaks. Step `n` happens at second `n`, counted from 1.
     fn broken(steps: &[Step], fault: Option<Kind>) -> Vec<&'static str> {
+        broken_in(&[], steps, fault)
+    }
+
+    /// The same, if the steps at these seconds happen in another process.
+    fn broken_in(other: &[u64], steps: &[Step], fault: Option<Kind>) -> Vec<&'static str> {
         let entries = (1..).zip(steps).map(|(at, step)| Entry {
             at: at * SECOND,
             boleto: 1,
             step: *step,
+            process: usize::from(other.contains(&at)),
         });
         let mut evidence = Evidence::default();
         evidence.payments.insert(1, entries.collect());
@@ -288,6 +328,26 @@ mod tests {
         for fault in [Kind::WorkerKilled, Kind::BlackHole, Kind::DataFlushed] {
             assert_eq!(broken(&steps, Some(fault)), [""; 0], "{fault:?}");
         }
+    }
+
+    #[test]
+    fn only_another_manager_may_run_after_a_replay_that_may_not_have_been_stored() {
+        let succeeded = Step::Succeeded {
+            token: 1,
+            worker: 0,
+            lease: SECOND,
+        };
+        let steps = [
+            begin(1, false, false),
+            succeeded,
+            Step::Replayed { token: 1 },
+            begin(4, true, false),
+        ];
+        let outage = Some(Kind::BlackHole);
+        assert_eq!(broken_in(&[4], &steps, outage), [""; 0]);
+        assert_eq!(broken_in(&[4], &steps, None), ["R10", "R13"]);
+        assert_eq!(broken_in(&[3, 4], &steps, outage), ["R10"]);
+        assert_eq!(broken_in(&[], &steps, outage), ["R10"]);
     }
 
     #[test]
