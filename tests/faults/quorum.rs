@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use lockruntime::LockManager;
+use lockruntime::backend::{AcquireRequest, Notifier, ProcessId};
+use lockruntime::{LockManager, OwnerToken};
 use tests::calls::{outlast_a_silent_drop_after_a_slow_period, outlast_a_slower_network, patient};
 use tests::fault::Proxy;
 use tests::masters::Masters;
 use tests::server::manager_builder;
-use tests::{RedisServer, timing};
+use tests::{RedisServer, timing, wire};
 use tokio::task::JoinSet;
 
 /// A minority fails before the very first call, when a new master can't be distinguished from one that lost its data.
@@ -48,6 +49,36 @@ async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
     let locks = masters.fragile_manager();
     masters.connect(&locks).await;
     outlast_a_silent_drop_after_a_slow_period(&locks, &masters.proxies).await;
+}
+
+/// A withdrawal only waits for the time that the first request had. So a later repetition would leave a lock that nobody releases.
+#[tokio::test]
+async fn a_request_that_is_repeated_on_a_master_gets_no_more_time() {
+    let masters = Masters::start(3);
+    masters.connect(&masters.manager()).await;
+    let backend = lockruntime::backend_from_url(&masters.proxied_url()).unwrap();
+    let _connections = tokio::spawn(backend.run("wake", Notifier::new(|_| {})));
+    let request = |key| {
+        let ticket = OwnerToken::new(ProcessId::random());
+        AcquireRequest::new(&wire::record(key), ticket, "wake")
+    };
+    let first = request("boleto:in-time");
+    let is_acquired = async || backend.acquire(first.clone()).await.outcome.is_ok();
+    timing::until_async("the masters reply", is_acquired).await;
+
+    // Each master replies that it lacks the script. The request with the script's text arrives after 270 ms or later.
+    for (server, proxy) in masters.servers.iter().zip(&*masters.proxies) {
+        server.raw().run::<()>(&["SCRIPT", "FLUSH"]);
+        proxy.delay(Duration::from_millis(90));
+    }
+    let mut late = request("boleto:late");
+    late.valid = Duration::from_millis(250);
+    backend.acquire(late).await.outcome.unwrap_err();
+    timing::soon("the masters have cleaned up", backend.finish()).await;
+    for server in &masters.servers {
+        // a grant would have left the key's counter
+        assert_eq!(server.raw().keys("*boleto:late*"), [""; 0]);
+    }
 }
 
 /// The heartbeat of [`managers`]: far longer than a handoff takes on any machine.

@@ -10,7 +10,9 @@ use super::record;
 use super::script::{Script, Scripts};
 use super::script_texts as texts;
 use super::text::Text;
-use super::{CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, operating, reply, trial};
+use super::{
+    CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, no_reply, operating, reply, trial,
+};
 use crate::backend::{AcquireRequest, Backend, BackendError, Renewed};
 use crate::clock::{self, Moment, millis_up};
 use crate::health::Finding;
@@ -139,18 +141,21 @@ impl Node {
         tried.err().map(trial::finding).transpose()
     }
 
-    /// Calls a script that must not be executed later than `valid` after it was sent. `write` gets that time by the server's clock,
-    /// and adds the arguments between the keys and the server's run.
+    /// Calls a script that must not be executed after `until`, or without that, later than `valid` after it was sent. `write` gets that
+    /// time by the server's clock, and adds the arguments between the keys and the server's run.
     async fn timed<T>(
         &self,
         script: &Script,
         record: &str,
-        valid: Duration,
+        (valid, until): (Duration, Option<Moment>),
         write: impl Fn(&Connection, u64, &mut Cmd),
         read: impl Fn(&str, &[Value]) -> Option<T>,
     ) -> Result<T, BackendError> {
         let write = |connection: &Connection, command: &mut Cmd| {
-            let last = connection.clock.now() + millis_up(valid);
+            let last = match until {
+                Some(until) => connection.clock.before(until),
+                None => connection.clock.now() + millis_up(valid),
+            };
             keys::write(record, keys::ALONE, command);
             command.write_arg(marker(record).as_bytes());
             write(connection, last, command);
@@ -174,15 +179,22 @@ impl Node {
             if word != "STALE" {
                 return read(word, rest).ok_or_else(unknown);
             }
+            if until.is_some_and(|until| until <= clock::now()) {
+                return Err(no_reply(&connection, valid));
+            }
         }
         Err(clock_jumps(self.name()))
     }
 
     /// Acquires the lock on this node under `token`, or joins its queue with the number `arrival`. `forgets`: how long a node that lost its
     /// data doesn't count.
+    ///
+    /// The request changes nothing after `until`, however often it is sent. The quorum doesn't wait for this call after that time, so a
+    /// withdrawal can overtake a repetition.
     pub(crate) async fn acquire(
         &self,
         request: &AcquireRequest,
+        until: Moment,
         token: FencingToken,
         arrival: u64,
         forgets: Duration,
@@ -214,7 +226,8 @@ impl Node {
             })
         };
         let (script, record) = (&self.scripts.acquire, &request.record);
-        self.timed(script, record, request.valid, write, read).await
+        self.timed(script, record, (request.valid, Some(until)), write, read)
+            .await
     }
 
     /// Gives a lock that was just acquired the lease of its request. Returns whether the ticket has the lock here.
@@ -260,8 +273,14 @@ impl Node {
             command.write_arg_fmt(millis_up(forgets));
         };
         let (script, record) = (&self.scripts.keep, &request.record);
-        self.timed(script, record, request.valid, write, |_, _| Some(()))
-            .await
+        self.timed(
+            script,
+            record,
+            (request.valid, None),
+            write,
+            |_, _| Some(()),
+        )
+        .await
     }
 
     /// Releases the ticket's lock on this node; with `token` only if it was acquired under that token. `leaves`: the ticket's name if it
@@ -310,7 +329,7 @@ impl Node {
             command.write_arg_fmt(millis_up(young));
         };
         let script = &self.scripts.establish;
-        self.timed(script, record, timeout, write, |_, _| Some(()))
+        self.timed(script, record, (timeout, None), write, |_, _| Some(()))
             .await
     }
 }

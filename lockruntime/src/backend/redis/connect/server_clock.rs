@@ -23,7 +23,13 @@ impl ServerClock {
     /// The server's clock now, in milliseconds, estimated from its latest reply. It is never ahead of the real one, unless a clock
     /// was set.
     pub(in crate::backend::redis) fn now(&self) -> u64 {
-        now_with(&self.offset)
+        with_offset(clock::now(), &self.offset)
+    }
+
+    /// The last millisecond of the server's clock that is wholly over at `moment`.
+    #[cfg(feature = "quorum")]
+    pub(in crate::backend::redis) fn before(&self, moment: Moment) -> u64 {
+        with_offset(moment, &self.offset).saturating_sub(1)
     }
 
     /// Takes the server's clock from a reply that arrived at `received`.
@@ -36,7 +42,7 @@ impl ServerClock {
     /// [`now`](Self::now) is the lower bound.
     #[cfg(feature = "quorum")]
     pub(in crate::backend::redis) fn at_most(&self) -> u64 {
-        now_with(&self.greatest_offset)
+        with_offset(clock::now(), &self.greatest_offset)
     }
 
     /// Takes the upper bound from the reply to a request that was sent at `sent`.
@@ -54,8 +60,8 @@ fn offset(server: u64, ours: Moment) -> i64 {
     server.saturating_sub(ours)
 }
 
-/// Our clock plus `offset`, in milliseconds.
-fn now_with(offset: &AtomicI64) -> u64 {
-    let ours = i64::try_from(clock::now().as_nanos() / 1_000_000).unwrap_or(i64::MAX);
+/// A moment of our clock plus `offset`, in milliseconds.
+fn with_offset(moment: Moment, offset: &AtomicI64) -> u64 {
+    let ours = i64::try_from(moment.as_nanos() / 1_000_000).unwrap_or(i64::MAX);
     u64::try_from(ours.saturating_add(offset.load(Ordering::Relaxed))).unwrap_or(0)
 }

@@ -350,7 +350,7 @@ impl Quorum {
         let short = Arc::new(short);
         let mut round = self.all(|node| {
             let short = Arc::clone(&short);
-            async move { node.acquire(&short, token, arrival, FORGETS).await }
+            async move { node.acquire(&short, until, token, arrival, FORGETS).await }
         });
         let mut votes = Votes::new(self.nodes.len());
         while votes.is_open(self.nodes.len())
