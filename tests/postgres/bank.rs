@@ -196,6 +196,13 @@ impl Bank {
         query.fetch_one(&self.admin).await.unwrap()
     }
 
+    /// Whether the server has this major version, or a later one.
+    pub(crate) async fn has_version(&self, major: u32) -> bool {
+        let row =
+            format!("(SELECT) v WHERE current_setting('server_version_num')::int >= {major}0000");
+        self.count(&row).await == 1
+    }
+
     /// A manager that doesn't know the locks of the others, as if Redis had lost them. Its tokens still grow, because they are times.
     pub(crate) fn forgetful(&self) -> LockManager {
         self.manager("memory://")

@@ -113,13 +113,8 @@ async fn a_function_may_change_its_role_and_its_settings() {
     ))
     .await;
     let db = bank.pool_of(&role);
-    let is_at_least = async |version: u32| {
-        let row =
-            format!("(SELECT) v WHERE current_setting('server_version_num')::int >= {version}0000");
-        bank.count(&row).await == 1
-    };
     // from version 18 on, a deferred trigger runs as the role that has written its row
-    let (customer, login) = match is_at_least(18).await {
+    let (customer, login) = match bank.has_version(18).await {
         true => ("Łukasz''s", "Łukasz''s"),
         false => ("customer", &*role),
     };
@@ -132,7 +127,7 @@ async fn a_function_may_change_its_role_and_its_settings() {
         ("RESET ALL", "Łukasz''s"),
     ] {
         // from version 16 on, the transaction stays read-only, so the witness can't write
-        if sql.ends_with("READ ONLY") && is_at_least(16).await {
+        if sql.ends_with("READ ONLY") && bank.has_version(16).await {
             continue;
         }
         let key = format!("{} {}", bank.key, sql.replace('\'', ""));

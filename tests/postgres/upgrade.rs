@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lockruntime::transaction::AsDatabase;
-use lockruntime::{LockManager, distributed_lock};
+use lockruntime::{LockError, LockManager, distributed_lock};
 use sqlx::PgPool;
+use tests::fault::Proxy;
 use tests::{RedisServer, timing};
 use tests_postgres::book;
 
-use crate::bank::{self, Bank, Failure};
+use crate::bank::{self, Bank, DAY, Failure};
 
 /// The function before the deployment. In a real one, both versions have the same path, and need no `result_name`.
 #[distributed_lock(key = "<key>", once = "24h", result_name = "pay", manager = locks)]
@@ -115,4 +116,31 @@ async fn a_replay_makes_the_missing_copy_for_the_time_that_is_left() {
         kept.abs_diff(Duration::from_secs(3_600)) < timing::timeout(),
         "{kept:?}"
     );
+}
+
+#[tokio::test]
+async fn a_copy_that_is_too_large_for_redis_still_prevents_a_second_payment() {
+    let (bank, redis) = (Bank::new(), RedisServer::start());
+    let proxy = Proxy::before(&redis.address());
+    let _limit = proxy.hang_up_at(|request| request.arguments().iter().any(|it| it.len() > 50_000));
+    let db = bank.db.database().copy_results(true);
+    let pay = async |locks: &LockManager| {
+        let once = locks.lock(&bank.key).once(DAY);
+        let paid = once.transaction_in(&db, async |tx| {
+            tx.book(&bank.key).await.map(|_| "x".repeat(100_000))
+        });
+        paid.await.map(|done| done.unwrap().value.len())
+    };
+    let first = bank.manager(&redis.url_at(&proxy.address()));
+    assert_eq!(pay(&first).await.unwrap(), 100_000);
+    // it returns when the manager has nothing left to send
+    timing::soon("the release is confirmed", first.shutdown(DAY)).await;
+
+    let locks = bank.manager(&redis.url());
+    let old = locks.lock(&bank.key).once(DAY);
+    let old = old.run(async { Ok::<_, ()>(String::new()) }).await;
+    assert!(matches!(old, Err(LockError::NoResult { .. })), "{old:?}");
+    let new = pay(&locks).await;
+    assert!(matches!(new, Err(LockError::NoResult { .. })), "{new:?}");
+    assert_eq!(bank.receipts().await.len(), 1);
 }

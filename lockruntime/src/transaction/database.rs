@@ -56,6 +56,9 @@ impl<D: Driver> Database<D> {
 
     /// Whether results of `once` are also stored with the lock, where calls without `transaction` find them. The default is `false`. Turn it
     /// on while you [add `transaction` to a running service](crate::guide::transaction#adding-it-to-a-running-service).
+    ///
+    /// A call looks at the copy first. If the lock's storage refuses a large value, the copy has no value. Repeated calls then return
+    /// [`NoResult`](crate::LockError::NoResult), although PostgreSQL has the value.
     #[must_use]
     pub fn copy_results(mut self, copies: bool) -> Self {
         self.copies_results = copies;

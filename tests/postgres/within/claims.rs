@@ -123,8 +123,8 @@ everywhere! {
         // with a new row, and with one that exists
         for sql in ["ROLLBACK TO before", "ROLLBACK AND CHAIN", "ROLLBACK TO before", "COMMIT AND CHAIN"] {
             begin!(tx, &bank.db);
-            // early releases of PostgreSQL 12 don't chain after a savepoint
-            if sql.starts_with("ROLLBACK") {
+            // PostgreSQL 12.3 doesn't begin a new transaction if the one that commits has a savepoint
+            if sql.starts_with("ROLLBACK") || bank.has_version(14).await {
                 tx.run("SAVEPOINT before").await.unwrap();
             }
             let error = lock_error(pay(&locks, &mut tx, &bank.key, &format!("{sql}; {book}")).await);
