@@ -107,12 +107,15 @@ fn restore_keys(server: &RedisServer, keys: &str) {
             match (&*entry.kind, part) {
                 ("string", [value]) => raw.run::<()>(&["SET", key, value]),
                 ("hash", [field, value]) => raw.run(&["HSET", key, field, value]),
-                // The scores are the ends of leases, which go on from now.
-                ("zset", [member, end]) if key.ends_with(":h") => {
-                    let end = end.parse::<u64>().expect("a time") - entry.at + now;
+                // the queue's scores only give the order
+                ("zset", [member, score]) if key.ends_with('}') => {
+                    raw.run(&["ZADD", key, score, member])
+                }
+                // All other scores say when something ends: a lease, a mark, a waiter's presence. Those times go on from now.
+                ("zset", [member, end]) => {
+                    let end = end.parse::<u64>().expect("a time") + now - entry.at;
                     raw.run(&["ZADD", key, &end.to_string(), member])
                 }
-                ("zset", [member, score]) => raw.run(&["ZADD", key, score, member]),
                 _ => panic!("{line}"),
             }
         }
