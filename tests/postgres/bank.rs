@@ -127,6 +127,7 @@ pub(crate) struct Bank {
     pub(crate) admin: PgPool,
     pub(crate) database: &'static str,
     pub(crate) port: u16,
+    pooled: bool,
     events: Arc<Mutex<Vec<&'static str>>>,
 }
 
@@ -151,19 +152,25 @@ impl Bank {
         let events = Arc::default();
         Self {
             key: format!("boleto-{:04}", COUNT.fetch_add(1, Ordering::Relaxed)),
-            db: kind.pool(&url(ROLE, port, database), 1),
+            db: kind.pool_via(pooled, &url(ROLE, port, database), 1),
             kind,
             locks: manager("memory://", &events),
             admin: pool(&admin, 2),
             database,
             port,
+            pooled,
             events,
         }
     }
 
+    /// A pool of the test's driver.
+    pub(crate) fn pool(&self, url: &str, size: u32) -> Pool {
+        self.kind.pool_via(self.pooled, url, size)
+    }
+
     /// The pool of another process.
     pub(crate) fn pool_of(&self, role: &str) -> Pool {
-        self.kind.pool(&self.url(role), 1)
+        self.pool(&self.url(role), 1)
     }
 
     pub(crate) fn url(&self, role: &str) -> String {
@@ -173,7 +180,7 @@ impl Bank {
     /// A pool on which no transaction can begin.
     pub(crate) fn read_only(&self) -> Pool {
         let option = "options=-c%20default_transaction_read_only%3Don";
-        self.kind.pool(&format!("{}?{option}", self.url(ROLE)), 1)
+        self.pool(&format!("{}?{option}", self.url(ROLE)), 1)
     }
 
     /// Creates a role for this test, with the service's rights, and returns its name. `settings` are as in `ALTER ROLE … SET`.
@@ -265,7 +272,7 @@ impl Bank {
         let first = AtomicBool::new(true);
         let choose = move || first.swap(false, Ordering::SeqCst).then_some(fault);
         let proxy = CommitProxy::before(self.port, choose).await;
-        let db = self.kind.pool(&url(ROLE, proxy.port(), self.database), 1);
+        let db = self.pool(&url(ROLE, proxy.port(), self.database), 1);
         (proxy, db)
     }
 

@@ -144,7 +144,7 @@ async fn a_commit_is_settled_after_a_crash_of_the_server() {
     let proxy = tests_postgres::CommitProxy::before(postgres.server.port(), choose).await;
     let url = format!("postgres://{ROLE}@127.0.0.1:{}/bank", proxy.port());
     let bank = Bank::new();
-    let db = bank.kind.pool(&url, 1);
+    let db = bank.pool(&url, 1);
     let guard = bank.guard().await;
     proxy.hold(true);
     let (paid, _postgres) = tokio::join!(pay(&bank, &guard, &db), async {

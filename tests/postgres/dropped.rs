@@ -17,7 +17,7 @@ everywhere! {
         bank.sql(&format!("CREATE TABLE {table} (); GRANT ALL ON {table} TO PUBLIC")).await;
         let mut blocker = bank.admin.begin().await.unwrap();
         sqlx::raw_sql(AssertSqlSafe(format!("LOCK {table}"))).execute(&mut *blocker).await.unwrap();
-        let db = bank.kind.pool(&bank.url(ROLE), POOL);
+        let db = bank.pool(&bank.url(ROLE), POOL);
         let waiting = format!("pg_locks JOIN pg_stat_activity USING (pid) WHERE relation = '{table}'::regclass AND NOT granted");
         for round in 0..3 {
             let keys = Vec::from_iter((0..POOL).map(|number| format!("{}:{number}", bank.key)));
@@ -60,7 +60,7 @@ async fn a_dropped_commit_that_waits_for_a_replica_is_not_cancelled_and_keeps_it
     let postgres = Postgres::start(&settings).await;
     postgres.create_bank("bank", "read committed").await;
     let (bank, admin) = (Bank::new(), pool(&postgres.url("postgres", "bank"), 1));
-    let db = bank.kind.pool(&postgres.url(ROLE, "bank"), 1);
+    let db = bank.pool(&postgres.url(ROLE, "bank"), 1);
     let count = async |sql| {
         sqlx::query_scalar::<_, i64>(sql)
             .fetch_one(&admin)

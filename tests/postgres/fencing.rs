@@ -170,7 +170,7 @@ async fn a_commit_that_waits_for_a_synchronous_replica_is_not_evicted() {
     postgres.create_bank("bank", "read committed").await;
     let (bank, db) = (Bank::new(), pool(&postgres.url(ROLE, "bank"), 2));
     let guard = bank.guard().await;
-    let own = bank.kind.pool(&postgres.url(ROLE, "bank"), 1);
+    let own = bank.pool(&postgres.url(ROLE, "bank"), 1);
     // the call overrides the server's `local`
     let waits = guard.transaction_in(&own, async |tx| tx.run("SELECT").await);
     let evicts = async {

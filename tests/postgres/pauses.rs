@@ -10,7 +10,7 @@ async fn a_process_that_pauses_in_a_statement_of_the_library_leaves_no_transacti
     let bank = Bank::on(Kind::Sqlx09, "read_committed", false);
     let (steps, role) = (Steps::default(), bank.role(&[]).await);
     let port = steps.before(bank.port).await;
-    let db = bank.kind.pool(&url(&role, port, bank.database), 1);
+    let db = bank.pool(&url(&role, port, bank.database), 1);
     let sessions = format!("pg_stat_activity WHERE usename = '{role}'");
     for step in 1.. {
         pay(&bank.locks, &bank.db, &bank.key).await.unwrap();

@@ -184,7 +184,7 @@ async fn without_migration_3_transactions_work_and_warn_once() {
     )
     .await;
     let read_only = format!("{owner}?options=-c%20default_transaction_read_only%3Don");
-    for unable in [service, read_only].map(|url| bank.kind.pool(&url, 1)) {
+    for unable in [service, read_only].map(|url| bank.pool(&url, 1)) {
         assert_eq!(
             migrate(&unable).await.unwrap(),
             0,

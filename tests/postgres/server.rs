@@ -44,7 +44,7 @@ async fn no_call_has_a_statement_of_its_own_in_the_statistics() {
     execute(&owner, "CREATE EXTENSION pg_stat_statements").await;
     execute(&owner, "SELECT pg_stat_statements_reset()").await;
     let bank = Bank::new();
-    let (db, locks) = (bank.kind.pool(&url, 1), bank.manager(&url));
+    let (db, locks) = (bank.pool(&url, 1), bank.manager(&url));
     const ROUNDS: i64 = 10;
     for round in 0..ROUNDS {
         let keys = Vec::from_iter((0..round + 4).map(|number| format!("{round}-{number}")));
@@ -82,7 +82,7 @@ async fn a_dropped_call_that_has_prepared_its_transaction_cancels_no_other_query
     let mut bystander = tests_postgres::connect(&url).await;
     let admin = pool(&postgres.url("postgres", "bank"), 1);
     let waits = sqlx::raw_sql("SELECT pg_sleep(1000)").execute(&mut bystander);
-    let db = bank.kind.pool(&url, 1);
+    let db = bank.pool(&url, 1);
     tokio::select! {
         ended = waits => panic!("{ended:?}"),
         () = drop_in_a_sleep(&bank, &admin, &db, &bank.key, "PREPARE TRANSACTION 'one'") => {}
@@ -105,7 +105,7 @@ async fn a_payment_takes_one_transaction_id_and_no_multixact() {
     for level in ["read committed", "repeatable read", "serializable"] {
         let (postgres, admin) = own_server(&[], level).await;
         let bank = Bank::new();
-        let db = bank.kind.pool(&postgres.url(ROLE, "bank"), 1);
+        let db = bank.pool(&postgres.url(ROLE, "bank"), 1);
         let counters = async || {
             let ids = number(&admin, "txid_snapshot_xmax(txid_current_snapshot())").await;
             (ids, number(&admin, "mxid_age('1')").await)
@@ -124,7 +124,7 @@ async fn a_payment_takes_one_transaction_id_and_no_multixact() {
 async fn a_payment_logs_no_assignment_of_a_subtransaction() {
     let (postgres, admin) = own_server(&["wal_level=logical"], "read committed").await;
     let bank = Bank::new();
-    let db = bank.kind.pool(&postgres.url(ROLE, "bank"), 1);
+    let db = bank.pool(&postgres.url(ROLE, "bank"), 1);
     let text = async |sql: &'static str| {
         let query = sqlx::query_scalar::<_, String>(sql);
         query.fetch_one(&admin).await.unwrap()

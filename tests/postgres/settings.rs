@@ -159,7 +159,7 @@ async fn a_confirmed_payment_survives_a_crash_although_the_server_commits_asynch
     postgres.create_bank("bank", "read committed").await;
     execute(&postgres.url("postgres", "bank"), "CHECKPOINT").await;
     let (bank, url) = (Bank::new(), postgres.url(ROLE, "bank"));
-    let receipt = pay(&bank.locks, &bank.kind.pool(&url, 1), &bank.key)
+    let receipt = pay(&bank.locks, &bank.pool(&url, 1), &bank.key)
         .await
         .unwrap();
     postgres.server.crash().unwrap();

@@ -44,7 +44,7 @@ impl Service {
         payment: Payment,
     ) -> Self {
         let (role, port) = (bank.role(&[]).await, steps.before(bank.port).await);
-        let db = bank.kind.pool(&url(&role, port, bank.database), 1);
+        let db = bank.pool(&url(&role, port, bank.database), 1);
         Self {
             bank,
             steps,

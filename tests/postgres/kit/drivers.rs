@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use deadpool_postgres::tokio_postgres::{NoTls, types::Type};
+use deadpool_postgres::tokio_postgres::{self, NoTls, types::Type};
+use diesel::ConnectionError;
 use diesel::sql_types::{BigInt, Text};
 use diesel_async::pooled_connection::{
     AsyncDieselConnectionManager, ManagerConfig, RecyclingMethod, bb8, deadpool,
@@ -178,8 +179,20 @@ impl Kind {
     /// If `url` is no URL.
     #[must_use]
     pub fn pool(self, url: &str, size: u32) -> Pool {
+        self.pool_via(false, url, size)
+    }
+
+    /// The same, with the set-up that the manual gives for PgBouncer before 1.21 if `has_pooler`.
+    ///
+    /// # Panics
+    /// If `url` is no URL.
+    #[must_use]
+    pub fn pool_via(self, has_pooler: bool, url: &str, size: u32) -> Pool {
         let diesel = || {
             let mut config = ManagerConfig::default();
+            if has_pooler {
+                config.custom_setup = Box::new(|url| Box::pin(connect_in_a_transaction(url)));
+            }
             // the default check is a named statement, which PgBouncer before 1.21 lacks
             config.recycling_method =
                 RecyclingMethod::CustomFunction(Box::new(|connection: &mut AsyncPgConnection| {
@@ -212,6 +225,19 @@ impl Kind {
             }
         }
     }
+}
+
+/// diesel-async prepares two statements when it connects. Only a transaction keeps them on one server of a pooler.
+async fn connect_in_a_transaction(url: &str) -> diesel::ConnectionResult<AsyncPgConnection> {
+    let bad = |error: tokio_postgres::Error| ConnectionError::BadConnection(error.to_string());
+    let (client, traffic) = tokio_postgres::connect(url, NoTls).await.map_err(bad)?;
+    tokio::spawn(traffic);
+    client.batch_execute("BEGIN").await.map_err(bad)?;
+    let mut connection = AsyncPgConnection::try_from(client).await?;
+    // the same as `COMMIT`, which a `CommitProxy` would take for a payment's
+    let committed = connection.batch_execute("END").await;
+    committed.map_err(ConnectionError::CouldntSetupConfiguration)?;
+    Ok(connection)
 }
 
 impl Pool {

@@ -36,7 +36,7 @@ everywhere! {
         // a table of its own, because serializable transactions of other tests conflict with all that read a shared one
         let account = format!(r#""{}""#, bank.key);
         bank.sql(&format!("CREATE TABLE {account} AS SELECT 0 AS balance; GRANT ALL ON {account} TO PUBLIC")).await;
-        let (locks, db) = (bank.without_storage(), bank.kind.pool(&bank.url(ROLE), 3));
+        let (locks, db) = (bank.without_storage(), bank.pool(&bank.url(ROLE), 3));
         let deposits = async || loop {
             begin!(tx, &db);
             match deposit(&locks, &mut tx, &bank.key).await {

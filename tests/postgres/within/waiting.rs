@@ -72,7 +72,7 @@ everywhere! {
 
 on_each_driver! {
     async fn many_calls_at_once_pay_once(bank: Bank) {
-        let (locks, db) = (bank.without_storage(), bank.kind.pool(&bank.url(ROLE), 4));
+        let (locks, db) = (bank.without_storage(), bank.pool(&bank.url(ROLE), 4));
         let all = join_all((0..20).map(|_| request(&locks, &db, &bank.key))).await;
         let all = Vec::from_iter(all.into_iter().map(Result::unwrap));
         assert_eq!(all, bank.receipts().await.repeat(20));
@@ -113,7 +113,7 @@ on_each_driver! {
 #[tokio::test]
 async fn calls_get_a_key_in_the_order_of_their_arrival() {
     let bank = Bank::new();
-    let (locks, db) = (bank.without_storage(), bank.kind.pool(&bank.url(ROLE), 3));
+    let (locks, db) = (bank.without_storage(), bank.pool(&bank.url(ROLE), 3));
     begin!(holder, &bank.db);
     locks
         .lock(&bank.key)
