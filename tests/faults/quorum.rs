@@ -51,7 +51,7 @@ async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
     outlast_a_silent_drop_after_a_slow_period(&locks, &masters.proxies).await;
 }
 
-/// A withdrawal only waits for the time that the first request had. So a later repetition would leave a lock that nobody releases.
+/// The manager stops withdrawing once the first request has expired. So a later repetition would leave a lock that nobody releases.
 #[tokio::test]
 async fn a_request_that_is_repeated_on_a_master_gets_no_more_time() {
     let masters = Masters::start(3);
@@ -65,6 +65,8 @@ async fn a_request_that_is_repeated_on_a_master_gets_no_more_time() {
     let first = request("boleto:in-time");
     let is_acquired = async || backend.acquire(first.clone()).await.outcome.is_ok();
     timing::until_async("the masters reply", is_acquired).await;
+    // a slower master would otherwise get the script again after the flush
+    timing::soon("all masters have replied", backend.finish()).await;
 
     // Each master replies that it lacks the script. The request with the script's text arrives after 270 ms or later.
     for (server, proxy) in masters.servers.iter().zip(&*masters.proxies) {

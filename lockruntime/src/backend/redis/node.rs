@@ -141,8 +141,8 @@ impl Node {
         tried.err().map(trial::finding).transpose()
     }
 
-    /// Calls a script that must not be executed after `until`, or without that, later than `valid` after it was sent. `write` gets that
-    /// time by the server's clock, and adds the arguments between the keys and the server's run.
+    /// Calls a script that must not run after `until`. If `until` is `None`, each request is valid for `valid` after it is sent. `write`
+    /// gets that deadline by the server's clock, and adds the arguments between the keys and the server's run.
     async fn timed<T>(
         &self,
         script: &Script,
@@ -189,8 +189,8 @@ impl Node {
     /// Acquires the lock on this node under `token`, or joins its queue with the number `arrival`. `forgets`: how long a node that lost its
     /// data doesn't count.
     ///
-    /// The request changes nothing after `until`, however often it is sent. The quorum doesn't wait for this call after that time, so a
-    /// withdrawal can overtake a repetition.
+    /// Each repetition of the request has the same deadline: `until`, by our estimate of the server's clock. A later deadline would let a
+    /// repetition run after the withdrawal.
     pub(crate) async fn acquire(
         &self,
         request: &AcquireRequest,

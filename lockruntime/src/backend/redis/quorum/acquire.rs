@@ -386,6 +386,7 @@ impl Quorum {
                 let waits = |node: &usize| failed.contains(node) || !votes.to_clean.contains(node);
                 self.clean(&leftover, (0..self.nodes.len()).filter(waits));
             }
+            // A slow node may repeat its request after the release. That node, one of a minority, then keeps the lock for one lease.
             let shared = Arc::clone(self);
             self.background.add(async move {
                 while let Some((node, reply)) = round.rest().await {
