@@ -20,6 +20,7 @@ mod floor;
 mod handoff;
 mod limits;
 mod memory;
+mod overload;
 mod passing;
 mod peers;
 mod processes;
@@ -41,7 +42,7 @@ use report::{Goal, Report};
 /// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
 
-const SECTIONS: [Section; 15] = [
+const SECTIONS: [Section; 16] = [
     Section("uncontended", true, uncontended::run),
     Section("tls", true, uncontended::over_tls),
     Section("handoff", true, handoff::run),
@@ -54,6 +55,7 @@ const SECTIONS: [Section; 15] = [
     Section("first", false, first::run),
     Section("counts", false, counts::run),
     Section("quorum", false, quorum::run),
+    Section("overload", false, overload::run),
     Section("renewing_1k", false, |bench| renewing::run(bench, 1_000)),
     Section("renewing_10k", false, |bench| renewing::run(bench, 10_000)),
     Section("renewing_100k", false, renewing::run_100k),

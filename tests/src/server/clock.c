@@ -1,5 +1,6 @@
 /* Gives one process a wall clock of its own: the machine's plus the milliseconds that stand in the file named by SKEW_FILE, read
-   at every call. The monotonic clock stays as it is. The file named by JUMP_FILE can set the clock back at one exact reading. */
+   at every call. The monotonic clock stays as it is. The file named by JUMP_FILE can set the clock back at one exact reading, or
+   make each reading slow. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdlib.h>
@@ -14,11 +15,11 @@
 enum { OVER, AWAITS_FIRST_WORD, AWAITS_SECOND_WORD, COUNTS };
 
 /* When the server has received both words, it counts `readings` down, until it waits for more requests. At 0, the clock goes back by
-   `length_ms`. `clock.rs` has the offsets of these fields. */
+   `length_ms`. Each reading sleeps for `pause_us`. `clock.rs` has the offsets of these fields. */
 static volatile struct {
   long long stage, readings, length_ms;
   char words[2][256];
-  long long behind_ms;
+  long long behind_ms, pause_us;
 } unplanned, *jump = &unplanned;
 
 __attribute__((constructor)) static void map_jump(void) {
@@ -59,6 +60,7 @@ static long long skew_ms(void) {
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
+  if (jump->pause_us && clock == CLOCK_REALTIME) usleep(jump->pause_us);
   long result = syscall(SYS_clock_gettime, clock, time);
   if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
     if (jump->stage == COUNTS && --jump->readings == 0) jump->behind_ms += jump->length_ms;

@@ -14,7 +14,8 @@ const STAGE: u64 = 0;
 const READINGS: u64 = 8;
 const LENGTH: u64 = 16;
 const WORDS: [u64; 2] = [24, 280];
-const JUMP_SIZE: usize = 544;
+const PAUSE: u64 = 544;
+const JUMP_SIZE: usize = 552;
 
 /// A step back of a server's clock, at one exact reading of that clock.
 #[derive(Debug)]
@@ -78,9 +79,18 @@ impl Clock {
             .env("JUMP_FILE", &self.jump);
     }
 
-    pub(super) fn plan_jump(&self, words: [&str; 2], reading: u64, length: Duration) -> Jump {
+    fn open_jump(&self) -> Jump {
         let file = OpenOptions::new().read(true).write(true).open(&self.jump);
-        let jump = Jump(file.expect("the server's own folder is writable"));
+        Jump(file.expect("the server's own folder is writable"))
+    }
+
+    pub(super) fn set_pause(&self, pause: Duration) {
+        let micros = u64::try_from(pause.as_micros()).expect("a length");
+        self.open_jump().set(PAUSE, &micros.to_ne_bytes());
+    }
+
+    pub(super) fn plan_jump(&self, words: [&str; 2], reading: u64, length: Duration) -> Jump {
+        let jump = self.open_jump();
         for (field, word) in WORDS.into_iter().zip(words) {
             jump.set(field, format!("{word}\0").as_bytes());
         }

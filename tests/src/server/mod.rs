@@ -105,6 +105,17 @@ impl RedisServer {
             .plan_jump(words, reading, length)
     }
 
+    /// Makes the server slow: it sleeps for `pause` whenever it reads its wall clock, which Redis 7.0 does for each command in a script.
+    ///
+    /// # Panics
+    /// If the server doesn't have its own clock, see [`Settings::own_clock`].
+    pub fn slow_down(&self, pause: Duration) {
+        self.clock
+            .as_ref()
+            .expect("the server was started with Settings::own_clock")
+            .set_pause(pause);
+    }
+
     /// `127.0.0.1:port`.
     #[must_use]
     pub fn address(&self) -> String {
