@@ -197,7 +197,7 @@ impl LockedCall {
     }
 
     /// Drops the function of a call that is dropped, and then releases its lock (invariant 1).
-    fn cancel(&mut self, drop: impl FnOnce()) {
+    fn cancel(&mut self, drop: &mut dyn FnMut()) {
         self.drop_function(drop);
         if let Stage::Running(Entered {
             chain: Some(chain),
@@ -277,7 +277,7 @@ impl<F: Future, E> Drop for Run<F, E> {
     fn drop(&mut self) {
         let function = &mut self.function;
         if function.is_some() {
-            self.call.locked.cancel(|| *function = None);
+            self.call.locked.cancel(&mut || *function = None);
         }
     }
 }
@@ -358,7 +358,7 @@ impl<F, E> Drop for RunInBackground<F, E> {
     fn drop(&mut self) {
         let function = &mut self.function;
         if function.is_some() {
-            self.call.locked.cancel(|| *function = None);
+            self.call.locked.cancel(&mut || *function = None);
         }
     }
 }
