@@ -20,6 +20,8 @@ jobs:
       - run: sudo systemctl stop redis-server || true
       - run: cargo bench -p lockruntime --features quorum --bench lock -- --gate
       - run: cargo run --release -p tests_postgres --bin payment_cost -- --gate
+      - run: cargo fetch && tests/compile_cost/run --gate
+        if: ${{ !cancelled() }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:
