@@ -41,7 +41,7 @@ struct Load {
     pool: u32,
     /// How long the function takes besides its `INSERT`.
     pause: Duration,
-    /// The worst ratios that pass, in the order of the columns: at most a fifth below the published ones.
+    /// The worst ratios that pass, in the order of the columns: at most a fifth below those of a fast machine.
     gates: [f64; 3],
 }
 

@@ -1,4 +1,4 @@
-//! What an uncontended locked call costs, in numbers that a busy machine doesn't change: allocations, and with valgrind also instructions.
+//! What an uncontended locked call costs, in numbers that don't depend on a machine's speed: allocations, and with valgrind also instructions.
 //! `cargo bench` runs it by itself; the benchmark `lock` runs it for its table.
 #![expect(
     clippy::disallowed_methods,

@@ -21,7 +21,7 @@ const LOADS: [(usize, &str); 4] = [
 ];
 const PEERS: [&str; 2] = ["async-redis-lock", "rslock"];
 
-/// For each load, the goal and the gate against each peer. The gates are about a tenth below the figures in `results.md`.
+/// For each load, the goal and the gate against each peer. The gates are about a tenth below the figures of a fast machine.
 type Limits = [[(f64, f64); 2]; 4];
 const PLAIN: Limits = [
     [(1.1, 1.0), (0.85, 0.75)],
@@ -88,7 +88,7 @@ pub(crate) fn run(bench: &mut Bench) {
     (bench.report).row(what, "attribute", busy, "cores", String::new(), None);
 
     let proxy = Proxy::before(&server.address());
-    // tokio's timers count in milliseconds, so a round trip takes about 3.5 ms
+    // tokio's timers count in milliseconds, so a round trip takes about 4 ms
     proxy.delay(Duration::from_micros(500));
     let mut field = Field::new(&bench.runtime, &proxy.address(), bench.peers.as_ref());
     let far = field.job(Work::Alone, "bench-alone", 1, bench.length(120));
