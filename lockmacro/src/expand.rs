@@ -73,8 +73,7 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
     let in_expression = |name: &Ident| mentions(computed.clone(), &|word| word == name);
     let body = function.body.as_ref().map(|body| body.block.stream());
     let warnings = warnings::of(&args, &function.signature, body.unwrap_or_default());
-    let mut within =
-        (args.within.as_ref()).map(|expression| Within::read(expression, &function.signature));
+    let mut within = (args.within.as_ref()).map(|expression| Within::read(expression, &function));
     if let Some(within) = within.as_ref().filter(|_| errors.is_empty()) {
         errors.extend(within.misuse(&function));
     }
@@ -261,7 +260,16 @@ fn quote(
         inner
     };
     let transaction = match within {
-        Some(within) => Some(within.call(&inner, once)),
+        Some(within) => {
+            let skips = matches!(args.mode, Mode::Skip) && args.or_else.is_none();
+            let is_mute = match skips && !function.returns_opaque_response() {
+                true => {
+                    quote_spanned!(at_output=> <#output as __lockruntime_private::FromSkipped>::IS_MUTE)
+                }
+                false => quote_spanned!(mixed=> false),
+            };
+            Some(within.call(&inner, once, &is_mute))
+        }
         None => (args.transaction.as_ref()).map(|name| transacted(args, name, &output, &inner)),
     };
     let boxed = quote_spanned!(mixed=> __lockruntime_private::Box::pin(#inner));

@@ -24,6 +24,7 @@ mod duration;
 mod expand;
 mod key;
 mod key_macro;
+mod lending;
 mod output;
 mod parameter;
 mod pattern;

@@ -9,6 +9,7 @@ use syn::spanned::Spanned;
 use syn::{Error, Expr, FnArg, Pat, PatType, Signature, Type};
 
 use crate::boxed::regrouped;
+use crate::lending;
 use crate::parameter::{Parameters, mentions};
 use crate::signature::Function;
 
@@ -24,17 +25,21 @@ pub(crate) struct Within {
     /// The named arguments whose type is `&mut`, and a statement for each that borrows it again. The body could otherwise consume it by
     /// accident, as `query.execute(tx)` does.
     references: Vec<(Ident, TokenStream)>,
+    /// The transaction can be borrowed again after the body, also without `once`.
+    outlasts_body: bool,
     /// Statements that come before the first borrow.
     outside: TokenStream,
 }
 
 impl Within {
     /// Must see the signature before [`Parameters::take`] changes it.
-    pub(crate) fn read(expression: &Expr, signature: &Signature) -> Self {
+    pub(crate) fn read(expression: &Expr, function: &Function) -> Self {
+        let signature = &function.signature;
         let mut within = Self {
             expression: expression.to_token_stream(),
             span: expression.span(),
             is_reference: false,
+            outlasts_body: lending::outlasts_body(expression, function),
             references: Vec::new(),
             outside: TokenStream::new(),
         };
@@ -148,8 +153,14 @@ impl Within {
         regrouped(block, rest)
     }
 
-    /// The future of the call. Its output is a `Result` of the function's output and a `LockError`.
-    pub(crate) fn call(&self, body: &TokenStream, once: bool) -> TokenStream {
+    /// The future of the call. Its output is a `Result` of the function's output and a `LockError`. `is_mute` is a `bool` that says whether
+    /// the function would drop that error.
+    pub(crate) fn call(
+        &self,
+        body: &TokenStream,
+        once: bool,
+        is_mute: &TokenStream,
+    ) -> TokenStream {
         let (mixed, expression, outside) = (Span::mixed_site(), &self.expression, &self.outside);
         // The compiler only prints the message of `TransactionClient` for a receiver without a lifetime, so not for a reference.
         let deref = self.is_reference.then(|| quote_spanned!(self.span=> *));
@@ -169,11 +180,23 @@ impl Within {
             false => quote_spanned!(mixed=> __lockruntime_private::Err(__lockruntime_error)),
         };
         let end = once.then(|| {
-            let end = with_client(quote_spanned!(mixed=> __lockruntime_within.end(__lockruntime_success, #lent)));
+            let end = with_client(quote_spanned!(mixed=> __lockruntime_within.end(__lockruntime_ending, #lent)));
             quote_spanned! {mixed=>
                 if let __lockruntime_private::Some(__lockruntime_within) = __lockruntime_within {
-                    let __lockruntime_success = __lockruntime_private::success(__lockruntime_format, &__lockruntime_output);
+                    let __lockruntime_ending = __lockruntime_private::ending(__lockruntime_format, &__lockruntime_output);
                     #end
+                    if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
+                        return __lockruntime_private::Err(__lockruntime_error);
+                    }
+                }
+            }
+        });
+        // This doesn't await, so the function's output needn't be `Send`.
+        let check = (!once && self.outlasts_body).then(|| {
+            quote_spanned! {mixed=>
+                if let __lockruntime_private::Some(__lockruntime_within) = __lockruntime_within {
+                    #[allow(unused_parens)]
+                    let __lockruntime_reply = { use __lockruntime_private::Lend as _; __lockruntime_within.check_open(#lent) };
                     if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
                         return __lockruntime_private::Err(__lockruntime_error);
                     }
@@ -183,7 +206,7 @@ impl Within {
         quote_spanned! {mixed=>
             async move {
                 #outside
-                let mut __lockruntime_within = match __lockruntime_private::Call::within(__lockruntime_call) {
+                let mut __lockruntime_within = match __lockruntime_private::Call::within(__lockruntime_call, #is_mute) {
                     __lockruntime_private::Ok(__lockruntime_within) => __lockruntime_within,
                     __lockruntime_private::Err(__lockruntime_error) => return __lockruntime_private::Err(__lockruntime_error),
                 };
@@ -196,6 +219,7 @@ impl Within {
                 let __lockruntime_output =
                     __lockruntime_private::run_within(__lockruntime_within.as_deref(), __lockruntime_private::Box::pin(#body)).await;
                 #end
+                #check
                 __lockruntime_private::Ok(__lockruntime_output)
             }
         }

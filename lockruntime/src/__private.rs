@@ -21,7 +21,7 @@ pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
 #[cfg(feature = "transaction")]
 pub use crate::attribute::transaction::transact;
 #[cfg(feature = "transaction")]
-pub use crate::attribute::within::{Lend, replay_within, run_within, success};
+pub use crate::attribute::within::{Lend, ending, replay_within, run_within};
 pub use crate::call::once::{
     Actix, Axum, OnceOutput, complete, hidden, responding, responding_or, stored,
 };

@@ -54,6 +54,9 @@ impl<E: From<LockError>> FromRefusal for E {
     note = "return `()`, `Option<T>`, `Result<(), E>` or `Result<Option<T>, E>`, or convert the error with `or_else`"
 )]
 pub trait FromSkipped {
+    /// The type has no room for an error.
+    const IS_MUTE: bool = true;
+
     /// Converts the error to a return value.
     fn from_skipped(error: LockError) -> Self;
 }
@@ -72,6 +75,8 @@ impl<T> FromSkipped for Option<T> {
 }
 
 impl<T: Unrun, E: FromRefusal> FromSkipped for Result<T, E> {
+    const IS_MUTE: bool = false;
+
     fn from_skipped(error: LockError) -> Self {
         if error.is_busy() {
             Ok(T::unrun())

@@ -7,7 +7,7 @@ use super::Call;
 use super::templates::LockKind;
 use crate::call::once::{Format, replay};
 use crate::error::LockError;
-use crate::within::{TransactionClient, WithinCall};
+use crate::within::{Caller, Ending, TransactionClient, WithinCall};
 
 /// Has a method, so that the compiler borrows and dereferences the argument `within` until it finds a client.
 pub trait Lend<Marker>: Sized {
@@ -26,18 +26,22 @@ impl Call {
         self.with_once(|once| once.stores_with_lock = false)
     }
 
-    /// The call, or `None` if its `when` argument is false.
+    /// The call, or `None` if its `when` argument is false. `is_mute` says that the function's return type has no room for an error.
     ///
     /// # Errors
     ///
     /// If there is no manager, or a key can't be used.
-    pub fn within(mut self) -> Result<Option<Box<WithinCall>>, LockError> {
+    pub fn within(mut self, is_mute: bool) -> Result<Option<Box<WithinCall>>, LockError> {
         if self.name_without_lock().is_some() {
             return Ok(None);
         }
         self.note_templates(LockKind::Within);
         let manager = self.take_manager()?;
-        Ok(Some(Box::new(manager.within(self.specs(&manager)?))))
+        let mut call = Box::new(manager.within(self.specs(&manager)?, Caller::Attribute));
+        if is_mute {
+            call.mute();
+        }
+        Ok(Some(call))
     }
 }
 
@@ -47,7 +51,7 @@ pub fn run_within<R, F: Future<Output = R>>(
     mut function: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
     poll_fn(move |context| match call {
-        Some(call) => call.in_span(|| function.as_mut().poll(context)),
+        Some(call) => call.run(|| function.as_mut().poll(context)),
         None => function.as_mut().poll(context),
     })
 }
@@ -62,6 +66,6 @@ pub fn replay_within<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
 }
 
 /// The first argument of [`WithinCall::end`].
-pub fn success<R>(format: Format<R>, output: &R) -> Option<Option<Vec<u8>>> {
-    format.success(output)
+pub fn ending<R>(format: Format<R>, output: &R) -> Ending {
+    (format.success(output)).map_or(Ending::Failed, Ending::Succeeded)
 }

@@ -313,8 +313,8 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// A call with `transaction` couldn't find out whether its writes are committed. Or its function has ended the transaction itself, or
-    /// a function was stopped while a transaction inside it committed. If the error [is retryable](Self::is_retryable), repeat the call: it
+    /// A call with `transaction` couldn't find out whether its writes are committed. Or a function with `transaction` or `within` has
+    /// ended the transaction itself, or a function was stopped while a transaction inside it committed. If the error [is retryable](Self::is_retryable), repeat the call: it
     /// returns the result if there is one. If it isn't, check the database first.
     #[error("lock {key:?}: the transaction may or may not have committed: {source}")]
     #[non_exhaustive]
@@ -417,7 +417,7 @@ impl LockError {
         }
     }
 
-    /// Whether a function with `transaction` has returned `Ok`, and its writes were rolled back all the same. What it did outside of the
+    /// Whether a function with `transaction` or `within` has returned, and its writes can't commit. What it did outside of the
     /// transaction stays done.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {

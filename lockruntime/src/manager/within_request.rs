@@ -10,7 +10,7 @@ use crate::call::once::{OnceOutput, Storable, replay};
 use crate::error::{ConfigError, LockError};
 use crate::options::{AcquireOptions, Mode, OnInterrupted};
 use crate::stored::OnceCall;
-use crate::within::{TransactionClient, WithinCall};
+use crate::within::{Caller, Ending, TransactionClient, WithinCall};
 
 /// What [`OnceRequest::claim_within`] has found.
 #[derive(Debug)]
@@ -39,13 +39,33 @@ impl<T: Storable> Claim<T> {
         tx: C,
         value: &T,
     ) -> impl Future<Output = Result<(), LockError>> + use<T, M, C> {
-        self.0.end(Some(value.write().and_then(Result::ok)), tx)
+        let json = value.write().and_then(Result::ok);
+        self.0.end(Ending::Succeeded(json), tx)
     }
 
     /// Gives the claim up, so that the next call does the work. You only need this if you commit after a failure. It undoes none of your writes.
-    pub async fn remove<M>(self, tx: impl TransactionClient<M>) {
-        // without a value to store, there is no error
-        drop(self.0.end(None, tx).await);
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::CommitUnknown`] if the claim's transaction has ended. Otherwise [`LockError::Backend`]. Roll back in both cases. It is no
+    /// error if a statement of yours has aborted the transaction before.
+    pub fn try_remove<M, C: TransactionClient<M>>(
+        self,
+        tx: C,
+    ) -> impl Future<Output = Result<(), LockError>> + use<T, M, C> {
+        self.0.give_up(tx)
+    }
+
+    /// Like [`try_remove`](Self::try_remove), but it can only log its error. The claim then stays, and blocks the key if you commit.
+    ///
+    /// # Panics
+    ///
+    /// If your commit would otherwise say `Ok` for writes that are lost.
+    #[deprecated(since = "0.1.3", note = "call `try_remove`, which returns its error")]
+    pub async fn remove<M>(mut self, tx: impl TransactionClient<M>) {
+        self.0.mute();
+        // the call has emitted the error as an event, which is logged
+        drop(self.0.give_up(tx).await);
     }
 }
 
@@ -97,7 +117,7 @@ impl LockRequest<'_> {
         if let Some(once) = once {
             specs = self.manager.with_once(specs, Arc::new(once))?;
         }
-        Ok(self.manager.within(specs))
+        Ok(self.manager.within(specs, Caller::Request))
     }
 }
 
@@ -179,8 +199,8 @@ impl LockManager {
         builder.app(app).environment(environment).build()
     }
 
-    pub(crate) fn within(&self, specs: CallSpecs) -> WithinCall {
+    pub(crate) fn within(&self, specs: CallSpecs, caller: Caller) -> WithinCall {
         let may_cache = self.inner.defaults.cache_statements;
-        WithinCall::new(specs, self.watchdog().clone(), may_cache)
+        WithinCall::new(specs, self.watchdog().clone(), may_cache, caller)
     }
 }

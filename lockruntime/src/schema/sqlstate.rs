@@ -1,9 +1,23 @@
-//! What PostgreSQL's error codes mean, and what to do about them. The storage `postgres://` and `transaction` share this table.
+//! What PostgreSQL's error codes mean, and what to do about them. The storage `postgres://`, `transaction` and `within` share this table.
 
 use crate::error::BackendErrorKind as Kind;
 
 /// The command that applies the schema.
 pub(crate) const APPLY: &str = "lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"";
+
+/// The transaction is read-only.
+pub(crate) const READ_ONLY: &str = "25006";
+/// An earlier statement has aborted the transaction.
+#[cfg(feature = "transaction")]
+pub(crate) const ABORTED: &str = "25P02";
+/// The statement needs a transaction, and none is open.
+#[cfg(feature = "transaction")]
+pub(crate) const NO_TRANSACTION: &str = "25P01";
+/// Our functions raise this if the call's transaction has ended, or its claim is gone.
+#[cfg(feature = "transaction")]
+pub(crate) const OTHER_TRANSACTION: &str = "2D000";
+/// The server's memory is full, or its table of locks.
+pub(crate) const OUT_OF_MEMORY: &str = "53200";
 
 /// What the statement that failed was for. The advice depends on it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,6 +51,11 @@ impl ServerError<'_> {
         self.class() == "28" || self.code == "08P01" && of_pooler.iter().any(says)
     }
 
+    /// Whether the schema, a table or a function doesn't exist.
+    pub(crate) fn lacks_schema(&self) -> bool {
+        matches!(self.code, "3F000" | "42P01" | "42883")
+    }
+
     /// The error's kind, and advice, which may be empty. `None` for a code that says nothing about the library's needs: its meaning
     /// depends on whose statement has failed.
     pub(crate) fn meaning(&self, task: Task, role: &str) -> Option<(Kind, String)> {
@@ -61,7 +80,7 @@ impl ServerError<'_> {
                     ),
                 },
             ),
-            ("3F000" | "42P01" | "42883", _) => (
+            _ if self.lacks_schema() => (
                 Kind::Unsupported,
                 &format!(
                     "the schema `lockruntime` is missing or too old: run `{APPLY}`, or call `lockruntime::transaction::migrate` or \
@@ -72,7 +91,7 @@ impl ServerError<'_> {
                 Kind::Unsupported,
                 "name an existing database in the URL: postgres://user@host/database",
             ),
-            ("25006", _) => (
+            (READ_ONLY, _) => (
                 Kind::ReadOnly,
                 "give the address of the primary, and don't set default_transaction_read_only for this role",
             ),
@@ -81,7 +100,7 @@ impl ServerError<'_> {
                 "raise max_connections or the role's CONNECTION LIMIT, put a pooler in front, or use fewer: lower your pool's size, or \
                  `connections` in the lock's URL",
             ),
-            ("53200", _) => (
+            (OUT_OF_MEMORY, _) => (
                 Kind::OutOfMemory,
                 "check the server's memory; each key takes one advisory lock, so use fewer keys in one call, or raise \
                  max_locks_per_transaction, which must be at least 64",
@@ -118,6 +137,32 @@ impl ServerError<'_> {
             _ => return None,
         };
         Some((kind, advice.to_owned()))
+    }
+}
+
+#[cfg(feature = "transaction")]
+impl ServerError<'_> {
+    /// A snapshot that is too old, or a deadlock. The server has rolled back, and another attempt may succeed.
+    pub(crate) fn is_conflict(&self) -> bool {
+        matches!(self.code, "40001" | "40P01")
+    }
+
+    /// Whether a statement of the library that has failed with an unknown code may pass later. Proxies send such codes for an outage. The
+    /// other classes blame the statement, its data or its transaction.
+    pub(crate) fn may_be_outage(&self) -> bool {
+        !matches!(self.class(), "0A" | "22" | "23" | "25" | "2D" | "42" | "P0")
+    }
+
+    /// Whether a prepared statement is missing, exists already, or is that of another client. A pooler without them causes all three.
+    pub(crate) fn is_about_prepared_statement(&self) -> bool {
+        matches!(self.code, "26000" | "42P05")
+            || self.code == "08P01" && self.message.starts_with("bind message")
+    }
+
+    /// Whether the server or a pooler closes the connection after this error.
+    pub(crate) fn ends_connection(&self) -> bool {
+        let kind = self.meaning(Task::Use, "").map(|(kind, _)| kind);
+        kind == Some(Kind::Unreachable) && !self.is_about_prepared_statement()
     }
 }
 

@@ -72,7 +72,7 @@ impl TxInfo {
             && !self.is_claim_written.load(Ordering::SeqCst);
         // This fails if a holder with a greater token has committed, and then that holder's result counts.
         if let (true, Some(claim)) = (is_due, &self.claim)
-            && claim.commit_alone(connection).await.is_ok()
+            && claim.commit_claim(connection).await.is_ok()
         {
             self.is_claim_written.store(true, Ordering::SeqCst);
         }

@@ -173,6 +173,21 @@ impl DriverError {
         !self.code().is_empty()
     }
 
+    /// The code and the message, if the server or a pooler has sent this error.
+    pub(crate) fn of_the_server(&self) -> Option<ServerError<'_>> {
+        let (code, message) = (self.code(), &self.message);
+        self.is_from_server()
+            .then_some(ServerError { code, message })
+    }
+
+    /// Whether the connection has ended, and with it any open transaction.
+    pub(crate) fn ends_connection(&self) -> bool {
+        matches!(self.cause, Cause::Client(BackendErrorKind::Unreachable))
+            || self
+                .of_the_server()
+                .is_some_and(|error| error.ends_connection())
+    }
+
     /// The error for the user. `context` says what has failed. `judge` gives an error of the server its kind, and advice, which may be empty.
     pub(crate) fn explained(
         self,

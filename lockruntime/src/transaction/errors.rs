@@ -78,17 +78,18 @@ impl Step {
             Self::Finish | Self::Commit | Self::RefusedCommit => {
                 matches!(error.class(), "55" | "XX")
             }
-            Self::Enter | Self::Evict | Self::Migrate | Self::Result | Self::Upkeep => !matches!(
-                error.class(),
-                "0A" | "22" | "23" | "25" | "2D" | "42" | "P0"
-            ),
+            Self::Enter | Self::Evict | Self::Migrate | Self::Result | Self::Upkeep => {
+                error.may_be_outage()
+            }
         }
     }
 }
 
 /// A snapshot that is too old, or a deadlock. The server has rolled back, and another attempt may succeed.
 pub(super) fn is_conflict(error: &DriverError) -> bool {
-    matches!(error.code(), "40001" | "40P01")
+    error
+        .of_the_server()
+        .is_some_and(|error| error.is_conflict())
 }
 
 /// Whether this reply to the last statement before `COMMIT` shows that the connection has left the call's transaction.

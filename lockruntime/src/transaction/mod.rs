@@ -68,7 +68,7 @@ pub use database::{AsDatabase, Database};
 pub use driver::{Connection, Driver, DriverError, Reply};
 pub(crate) use fenced::check;
 pub use migrate::migrate;
-pub(crate) use outcome::Progress;
+pub(crate) use outcome::{Progress, ended_by_function};
 pub(crate) use plain::run_plain;
 #[doc(hidden)]
 pub use plan::Plan;

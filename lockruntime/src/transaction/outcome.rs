@@ -127,7 +127,7 @@ impl DroppedWork for Progress {
     }
 }
 
-pub(super) fn ended_by_function() -> BackendError {
+pub(crate) fn ended_by_function() -> BackendError {
     let message = "the function has ended its transaction, so some of its writes may have committed without the others; check them. A \
                    function must not run COMMIT or ROLLBACK, and with sqlx it must not go on after a `begin()` that it has dropped";
     BackendError::new(Kind::Protocol, message)

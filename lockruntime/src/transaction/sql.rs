@@ -14,6 +14,7 @@ use crate::error::BackendErrorKind;
 use crate::guard::HeldLock;
 use crate::identity;
 use crate::schema::row::{RowId, interval};
+pub(super) use crate::schema::sqlstate::{ABORTED, NO_TRANSACTION, OTHER_TRANSACTION};
 use crate::stored::StoredResult;
 
 /// An empty request. It succeeds even in a transaction that has failed.
@@ -24,12 +25,6 @@ const DURABLE: &str = "CASE WHEN current_setting('synchronous_commit') IN ('off'
 /// For work that no call depends on, and that shouldn't wait for the disk or a replica.
 const NOT_DURABLE: &str = "SET LOCAL synchronous_commit = off";
 
-/// The SQLSTATE of every statement in a transaction that has failed.
-pub(super) const ABORTED: &str = "25P02";
-/// The SQLSTATE of `SAVEPOINT` outside of a transaction.
-pub(super) const NO_TRANSACTION: &str = "25P01";
-/// The SQLSTATE of `lockruntime.finish` in another transaction than the one that has entered.
-pub(super) const OTHER_TRANSACTION: &str = "2D000";
 /// The SQLSTATE with which a leaked savepoint is reported.
 pub(super) const OPEN_SAVEPOINT: &str = "3B001";
 /// The SQLSTATE of an attempt to make a read-only transaction writable.
@@ -275,6 +270,15 @@ impl CommitRows {
     /// It fails unless the setting `lockruntime.attempt` has the transaction's UUID.
     const FINISH: &str = "SELECT lockruntime.finish(($1::text[])[1]::bytea[], $1[5:], $1[2]::bigint[], $1[3]::uuid, $2, $1[4]::interval)";
 
+    /// Like [`FINISH`](Self::FINISH), unless the row has a valid result that isn't this transaction's first claim. A call with `within` may
+    /// be storing one. A read wouldn't wait for its commit, so this writes the row to get the newest version.
+    const FINISH_UNLESS_DONE: &str = "\
+WITH newest AS (
+    INSERT INTO lockruntime.commits AS c (id, key, token, expires) SELECT unnest(($1::text[])[1]::bytea[]), '', 0, '-infinity'
+    ON CONFLICT (id) DO UPDATE SET token = c.token RETURNING result, result_until)
+SELECT lockruntime.finish($1[1]::bytea[], $1[5:], $1[2]::bigint[], $1[3]::uuid, $2, $1[4]::interval)
+WHERE NOT EXISTS (SELECT FROM newest WHERE result_until > clock_timestamp() AND position(($1[3] || chr(10))::bytea IN result) = 0)";
+
     /// Writes the rows in the transaction `id`, and fails in any other. Returns `false` if the function has made it read-only for good.
     pub(super) async fn write(
         &self,
@@ -307,12 +311,29 @@ impl CommitRows {
         &self,
         connection: &mut dyn Connection,
     ) -> Result<(), DriverError> {
+        self.commit_by(connection, Self::FINISH).await
+    }
+
+    /// Like [`commit_alone`](Self::commit_alone), for a claim. It never replaces the valid result of another call.
+    pub(super) async fn commit_claim(
+        &self,
+        connection: &mut dyn Connection,
+    ) -> Result<(), DriverError> {
+        self.commit_by(connection, Self::FINISH_UNLESS_DONE).await
+    }
+
+    async fn commit_by(
+        &self,
+        connection: &mut dyn Connection,
+        statement: &str,
+    ) -> Result<(), DriverError> {
         let before = format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = '2s'; \
              SET LOCAL idle_in_transaction_session_timeout = '5s'; SELECT {}",
             self.settings("true")
         );
-        self.finish(connection, &before).await?;
+        let result = self.result.as_ref().map(|result| &*result.text);
+        (connection.execute(&before, statement, &self.arguments, result)).await?;
         connection.run("COMMIT").await
     }
 

@@ -1,15 +1,20 @@
-//! One call with `within`: its keys, its statements, and its events.
+//! One call with `within`: how it gets its keys, sends its statements, and emits its events. `ending.rs` has what follows the function.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
+use tokio::sync::oneshot;
+
 use super::errors::explained;
+use super::savepoint::{self, Failure};
+use super::turns::Turn;
 use super::{DriverError, LockStatement, TransactionClient, sql};
 use crate::acquisition::CallSpec;
 use crate::call::{CallSpecs, nesting, run_to_end};
 use crate::clock::{self, Moment, millis_up};
-use crate::error::{BackendErrorKind, LockError};
+use crate::error::LockError;
 use crate::options::Mode;
 use crate::schema::row::{RowId, UNNAMED, interval};
 use crate::schema::sqlstate::Task;
@@ -19,6 +24,14 @@ use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::Watchdog;
 
 const NO_TRANSACTION: &str = "`within` got a connection that is in no transaction, so the lock would end at once; call your driver's `begin` first";
+
+/// Who drives a call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Attribute,
+    /// `acquire_within` or `claim_within`. The library doesn't see the end of the work, so the call takes no turn.
+    Request,
+}
 
 /// One call. The attribute's code and the manager's requests drive it: [`enter`](Self::enter), the function, and with `once` [`end`](Self::end).
 #[doc(hidden)]
@@ -31,6 +44,12 @@ pub struct WithinCall {
     /// Names the call in events, and is the random text of its claim.
     owner: OwnerToken,
     may_cache: bool,
+    caller: Caller,
+    /// The caller can't get an error of this call (invariant 9).
+    is_mute: bool,
+    /// The name of the transaction, once the call has its gates.
+    transaction: Arc<[u8]>,
+    turn: Option<Turn>,
     span: CallSpan,
     began: Moment,
     /// When the call got its keys.
@@ -38,7 +57,12 @@ pub struct WithinCall {
 }
 
 impl WithinCall {
-    pub(crate) fn new(specs: CallSpecs, watchdog: Watchdog, may_cache: bool) -> Self {
+    pub(crate) fn new(
+        specs: CallSpecs,
+        watchdog: Watchdog,
+        may_cache: bool,
+        caller: Caller,
+    ) -> Self {
         let span = CallSpan::new();
         span.run(|| specs.describe());
         let call = Self {
@@ -46,6 +70,10 @@ impl WithinCall {
             owner: OwnerToken::new(watchdog.process()),
             watchdog,
             may_cache,
+            caller,
+            is_mute: false,
+            transaction: Arc::default(),
+            turn: None,
             span,
             began: clock::now(),
             entered: None,
@@ -69,6 +97,7 @@ impl WithinCall {
     /// If the function must not run. A stored result is [`LockError::AlreadyDone`].
     pub async fn enter<M>(&mut self, mut tx: impl TransactionClient<M>) -> Result<(), LockError> {
         if let Err(error) = Box::pin(self.lock_keys(&mut tx)).await {
+            self.turn = None;
             self.span.refused(&error);
             return Err(self.report(error));
         }
@@ -89,21 +118,33 @@ impl WithinCall {
         Ok(())
     }
 
-    async fn lock_keys<M>(&self, tx: &mut dyn TransactionClient<M>) -> Result<(), LockError> {
+    async fn lock_keys<M>(&mut self, tx: &mut dyn TransactionClient<M>) -> Result<(), LockError> {
         if !tx.is_transaction_open() {
             return Err(self.misused(NO_TRANSACTION));
         }
         // The usual case takes one statement: a single key that is free.
-        if let [only] = &self.specs[..]
-            && self.write_row(tx, only).await?
-        {
+        let written = match &self.specs[..] {
+            [only] => self.write_row(tx, only).await?,
+            _ => None,
+        };
+        let mut has_row = written.is_some();
+        let transaction = match written {
+            Some(transaction) => transaction,
+            None => self.take_gates(tx).await?.ok_or_else(|| self.busy())?,
+        };
+        if let Some(comes) = self.take_turn(transaction) {
+            if has_row && self.first().once.is_some() {
+                // A claim says that the function has begun. This call may be dropped while it waits, and the running one may need the claim.
+                self.take_claim_back(tx).await?;
+                has_row = false;
+            }
+            self.wait_for_turn(comes).await?;
+        }
+        if has_row {
             return Ok(());
         }
-        if !self.take_gates(tx).await? {
-            return Err(self.busy());
-        }
         for spec in &self.specs {
-            if !self.write_row(tx, spec).await? {
+            if self.write_row(tx, spec).await?.is_none() {
                 return Err(self.misused(match spec.once {
                     Some(_) => "a call with `once` and this key has begun in this transaction, and hasn't ended: it is around this one, or it was dropped",
                     None => NO_TRANSACTION,
@@ -113,12 +154,12 @@ impl WithinCall {
         Ok(())
     }
 
-    /// Takes the key's gate if it is free or the transaction's own, and writes its row. Returns `false` if it hasn't.
+    /// Takes the key's gate if it is free or the transaction's own, and writes its row. Returns the transaction's name if it has.
     async fn write_row<M>(
         &self,
         tx: &mut dyn TransactionClient<M>,
         spec: &CallSpec,
-    ) -> Result<bool, LockError> {
+    ) -> Result<Option<Vec<u8>>, LockError> {
         let (id, key) = (RowId::of(&spec.record), spec.record.as_bytes());
         let reply = match &spec.once {
             None => self.send(tx, sql::LOCK, &[id.as_ref(), key]).await,
@@ -131,99 +172,159 @@ impl WithinCall {
                 self.send(tx, sql::CLAIM, &parameters).await
             }
         };
-        match reply.map_err(|error| self.not_locked(error))?.as_deref() {
-            None => Ok(false),
-            Some(sql::OK) => Ok(true),
-            Some(result) => Err(spec.already_done(Arc::from(result))),
+        match reply.map_err(|error| self.not_locked(error))? {
+            Some(result) if result.contains(&b'\n') => Err(spec.already_done(Arc::from(result))),
+            transaction => Ok(transaction),
         }
     }
 
-    /// Takes the gates of all keys, and waits in PostgreSQL's queue if the mode allows it. Returns `false`, and has none of them, otherwise.
-    async fn take_gates<M>(&self, tx: &mut dyn TransactionClient<M>) -> Result<bool, LockError> {
+    /// Takes the gates of all keys, and returns the transaction's name. It waits in PostgreSQL's queue if the mode allows it. If a gate
+    /// stays busy, it returns `None`, and has none of them.
+    async fn take_gates<M>(
+        &self,
+        tx: &mut dyn TransactionClient<M>,
+    ) -> Result<Option<Vec<u8>>, LockError> {
         let ids = self.specs.iter().map(|spec| RowId::of(&spec.record));
         let ids = Vec::from_iter(ids.flat_map(|id| id.as_ref().to_vec()));
         let wait = match self.first().mode {
-            Mode::Queue => self.first().wait,
+            Mode::Queue => self.rest_of_wait(),
             Mode::Reject | Mode::Skip => Some(Duration::ZERO),
         };
         let millis = wait.map_or(String::new(), |wait| {
-            let rest = millis_up(wait.saturating_sub(clock::now().since(self.began)));
-            i32::try_from(rest).unwrap_or(i32::MAX).to_string()
+            i32::try_from(millis_up(wait))
+                .unwrap_or(i32::MAX)
+                .to_string()
         });
         let parameters = [&ids, millis.as_bytes()];
         let reply = self.send(tx, sql::TAKE_GATES, &parameters).await;
-        Ok(reply.map_err(|error| self.not_locked(error))?.is_some())
+        reply.map_err(|error| self.not_locked(error))
     }
 
-    /// Runs one poll of the function in the call's span.
-    pub(crate) fn in_span<T>(&self, poll: impl FnOnce() -> T) -> T {
-        self.span.run(poll)
+    /// Invariant 8. Returns what the call has to wait for, if anything.
+    fn take_turn(&mut self, transaction: Vec<u8>) -> Option<oneshot::Receiver<()>> {
+        self.transaction = transaction.into();
+        if self.caller == Caller::Request {
+            return None;
+        }
+        let records = self.specs.iter().map(|spec| Arc::clone(&spec.record));
+        let chain = nesting::within_chain(self.owner);
+        let (turn, comes) = Turn::take(Arc::clone(&self.transaction), chain, records.collect());
+        self.turn = Some(turn);
+        comes
     }
 
-    /// With `once`: stores the function's value if it has succeeded, and removes the claim if it hasn't. The inner option is the value in
-    /// JSON, if that can be stored.
-    ///
-    /// # Errors
-    ///
-    /// If the value wasn't stored. The caller can't commit then.
-    pub async fn end<M>(
-        self,
-        success: Option<Option<Vec<u8>>>,
-        mut tx: impl TransactionClient<M>,
-    ) -> Result<(), LockError> {
-        let (spec, claim) = (self.first(), self.claim_text());
-        let (id, claim) = (RowId::of(&spec.record), claim.as_bytes());
-        let Some(result) = success.map(|json| self.once().text(json)) else {
-            // This fails if the function's error has aborted the transaction. The claim then can't commit, and that error says more.
-            drop(self.send(&mut tx, sql::REMOVE, &[id.as_ref(), claim]).await);
-            return Ok(());
+    async fn take_claim_back<M>(&self, tx: &mut dyn TransactionClient<M>) -> Result<(), LockError> {
+        let [id, key, claim] = self.claim_parameters();
+        let reply = self.send(tx, sql::REMOVE, &[&id, &key, &claim]).await;
+        reply.map(drop).map_err(|error| self.not_locked(error))
+    }
+
+    /// The transaction has the key, so the key isn't busy, and the call waits in every mode.
+    async fn wait_for_turn(&self, comes: oneshot::Receiver<()>) -> Result<(), LockError> {
+        let limit = async {
+            match self
+                .rest_of_wait()
+                .filter(|_| self.first().mode == Mode::Queue)
+            {
+                Some(rest) => self.watchdog.sleep(rest).await,
+                None => pending().await,
+            }
         };
-        let parameters = [id.as_ref(), claim, &result];
-        let error = match self.send(&mut tx, sql::STORE, &parameters).await {
-            Ok(reply) if reply.as_deref() == Some(sql::OK) => return Ok(()),
-            Ok(_) => DriverError::of_client(BackendErrorKind::Protocol, "the reply is unexpected"),
-            Err(error) => error,
-        };
-        let (is_gone, has_aborted) = (error.code() == sql::CLAIM_IS_GONE, error.is_from_server());
-        let source = explained("the result wasn't stored", Task::Use, error);
-        Err(self.report(match (is_gone, has_aborted) {
-            // what the function has written before its own COMMIT, or after its own ROLLBACK, has committed
-            (true, _) => LockError::CommitUnknown {
-                key: spec.key.clone(),
-                mode: spec.mode,
-                source,
-                once: false,
-            },
-            (false, true) => spec.failed(source.rolled_back()),
-            (false, false) => spec.failed(source),
-        }))
+        match select(comes, Box::pin(limit)).await {
+            Either::Left(_) => Ok(()),
+            Either::Right(_) => Err(self.busy()),
+        }
     }
 
-    async fn send<M>(
+    fn rest_of_wait(&self) -> Option<Duration> {
+        let waited = clock::now().since(self.began);
+        self.first().wait.map(|wait| wait.saturating_sub(waited))
+    }
+
+    /// Runs one poll of the function.
+    pub(crate) fn run<T>(&self, poll: impl FnOnce() -> T) -> T {
+        match &self.turn {
+            Some(turn) => nesting::run_within(turn.chain(), || self.span.run(poll)),
+            None => self.span.run(poll),
+        }
+    }
+
+    // --- statements
+
+    pub(super) async fn send<M>(
         &self,
         tx: &mut dyn TransactionClient<M>,
         sql: &'static str,
         parameters: &[&[u8]],
     ) -> Result<Option<Vec<u8>>, DriverError> {
-        let statement = LockStatement {
+        if !self.is_mute {
+            return self.send_bare(tx, sql, parameters).await;
+        }
+        let mut reply = Box::pin(savepoint::fetch_reply(tx, self.statement(sql, parameters)));
+        match poll_fn(|context| self.span.run(|| reply.as_mut().poll(context))).await {
+            Ok(reply) => Ok(reply),
+            Err(Failure::Harmless(error)) => Err(error),
+            Err(Failure::Hidden(error)) => {
+                let source = explained("a statement has failed", Task::Use, error).rolled_back();
+                unheard(&self.report(self.first().failed(source)))
+            }
+        }
+    }
+
+    /// Like [`send`](Self::send), but never in a savepoint.
+    pub(super) async fn send_bare<M>(
+        &self,
+        tx: &mut dyn TransactionClient<M>,
+        sql: &'static str,
+        parameters: &[&[u8]],
+    ) -> Result<Option<Vec<u8>>, DriverError> {
+        let mut reply = tx.fetch_reply(self.statement(sql, parameters));
+        poll_fn(|context| self.span.run(|| reply.as_mut().poll(context))).await
+    }
+
+    /// The row's id, the key, and the call's random text.
+    pub(super) fn claim_parameters(&self) -> [Vec<u8>; 3] {
+        let (record, claim) = (&self.first().record, self.claim_text());
+        [
+            RowId::of(record).as_ref(),
+            record.as_bytes(),
+            claim.as_bytes(),
+        ]
+        .map(Vec::from)
+    }
+
+    fn statement<'a>(&self, sql: &'static str, parameters: &'a [&'a [u8]]) -> LockStatement<'a> {
+        LockStatement {
             sql,
             parameters,
             may_cache: self.may_cache,
-        };
-        let mut reply = tx.fetch_reply(statement);
-        poll_fn(|context| self.in_span(|| reply.as_mut().poll(context))).await
+        }
     }
 
-    fn first(&self) -> &CallSpec {
+    /// Whether this is the name of the transaction in which the call has got its keys.
+    pub(super) fn is_own(&self, transaction: &[u8]) -> bool {
+        *self.transaction == *transaction
+    }
+
+    /// The caller can't get an error of this call (invariant 9).
+    pub(crate) fn mute(&mut self) {
+        self.is_mute = true;
+    }
+
+    pub(super) fn is_mute(&self) -> bool {
+        self.is_mute
+    }
+
+    pub(super) fn first(&self) -> &CallSpec {
         self.specs.first().expect("a call has a key")
     }
 
-    fn once(&self) -> &OnceCall {
+    pub(super) fn once(&self) -> &OnceCall {
         self.first().once.as_ref().expect("the call has `once`")
     }
 
     /// The end of the claim. `lockruntime.claim` puts the transaction's id before it.
-    fn claim_text(&self) -> String {
+    pub(super) fn claim_text(&self) -> String {
         format!("{}\n", self.owner)
     }
 
@@ -251,8 +352,16 @@ impl WithinCall {
         self.first().misused(reason)
     }
 
+    /// For an error after which the caller's commit would say `Ok` for lost rows. Panics if the call can't return it.
+    pub(super) fn must_be_heard(&self, error: LockError) -> LockError {
+        match self.is_mute {
+            true => unheard(&error),
+            false => error,
+        }
+    }
+
     /// Emits the event of a call that ends with this error.
-    fn report(&self, error: LockError) -> LockError {
+    pub(super) fn report(&self, error: LockError) -> LockError {
         let has_failed = matches!(
             error,
             LockError::Backend { .. }
@@ -283,6 +392,13 @@ impl WithinCall {
     fn emit(&self, event: &Event<'_>) {
         self.watchdog.observer().emit(event);
     }
+}
+
+fn unheard(error: &LockError) -> ! {
+    panic!(
+        "{error}. The call can't return this error, and the caller's commit would say `Ok` for writes that are lost. Let the function return \
+         a `Result`, or call `Claim::try_remove`"
+    )
 }
 
 /// The library doesn't see the end of the caller's transaction. So for events and metrics, the hold ends with the call.

@@ -28,13 +28,20 @@ pub trait TransactionClient<Marker = ()>: Send {
     fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>>;
 
     /// Whether a transaction is open. Implement this if your type is a connection that may be in none. The call then returns an error, and
-    /// its function doesn't run.
+    /// its function doesn't run. The call asks again after the function, to notice if that has ended the transaction.
     fn is_transaction_open(&mut self) -> bool {
         true
     }
+
+    /// Like `fetch_reply`, for a client that sends a statement at the first poll, without waiting for earlier replies.
+    #[doc(hidden)]
+    fn pipelined<'a>(&'a self, _: LockStatement<'a>) -> Option<Reply<'a, Option<Vec<u8>>>> {
+        None
+    }
 }
 
-/// One statement of the library. It returns at most one row, with one column: a `bytea` named `reply`, which is never `NULL`.
+/// One statement of the library. It returns at most one row, with one column: a `bytea` named `reply`, which is never `NULL`. It may
+/// also be a command without rows, such as `SAVEPOINT`.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 #[expect(

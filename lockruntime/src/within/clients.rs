@@ -68,18 +68,33 @@ mod tokio_postgres_0_7 {
     use crate::within::{LockStatement, Reply, TransactionClient};
 
     /// tokio-postgres has no cache of statements, so each is sent without a name, in one round trip.
+    fn fetch<'a>(
+        tx: &'a Transaction<'_>,
+        statement: LockStatement<'a>,
+    ) -> Reply<'a, Option<Vec<u8>>> {
+        let client = tx.client();
+        Box::pin(async move {
+            let parameters = statement.parameters.iter();
+            let parameters = Vec::from_iter(parameters.map(|it| (it as _, Type::BYTEA)));
+            let rows = client.query_typed(statement.sql, &parameters).await;
+            let reply = rows.map_err(failed)?.pop().map(|row| row.try_get("reply"));
+            reply.transpose().map_err(failed)
+        })
+    }
+
     impl TransactionClient for &Transaction<'_> {
         fn fetch_reply<'a>(
             &'a mut self,
             statement: LockStatement<'a>,
         ) -> Reply<'a, Option<Vec<u8>>> {
-            Box::pin(async move {
-                let parameters = statement.parameters.iter();
-                let parameters = Vec::from_iter(parameters.map(|it| (it as _, Type::BYTEA)));
-                let rows = self.client().query_typed(statement.sql, &parameters).await;
-                let reply = rows.map_err(failed)?.pop().map(|row| row.try_get("reply"));
-                reply.transpose().map_err(failed)
-            })
+            fetch(self, statement)
+        }
+
+        fn pipelined<'a>(
+            &'a self,
+            statement: LockStatement<'a>,
+        ) -> Option<Reply<'a, Option<Vec<u8>>>> {
+            Some(fetch(self, statement))
         }
     }
 }

@@ -2,19 +2,31 @@
 
 use super::DriverError;
 use crate::error::{BackendError, BackendErrorKind as Kind};
-use crate::schema::sqlstate::{APPLY, Task};
+use crate::schema::sqlstate::{ABORTED, APPLY, OUT_OF_MEMORY, READ_ONLY, Task};
 
 /// `what` says what hasn't happened.
 pub(super) fn explained(what: &str, task: Task, error: DriverError) -> BackendError {
     error.explained(&format!("PostgreSQL: {what}"), |error| {
+        if error.is_about_prepared_statement() {
+            let advice = "if your pooler has no prepared statements, build the manager with `cache_statements(false)`";
+            return (Kind::Protocol, advice.to_owned());
+        }
+        let unknown = if error.may_be_outage() {
+            Kind::NotReady
+        } else {
+            Kind::Protocol
+        };
         let known = error.meaning(task, "the transaction's role");
-        let (kind, usual) = known.unwrap_or((Kind::Protocol, String::new()));
+        let (kind, usual) = known.unwrap_or((unknown, String::new()));
         let advice = match error.code {
-            "25006" => "`within` writes the key's row, so it needs a transaction that isn't read-only, on the primary",
-            "25P02" => "an earlier statement of this transaction has failed: return that error, or run the statement in a savepoint",
-            "40001" | "40P01" => "roll back, and repeat the whole transaction",
-            "26000" | "42P05" => "if your pooler has no prepared statements, build the manager with `cache_statements(false)`",
-            "3F000" | "42P01" | "42883" => &format!(
+            READ_ONLY => "`within` writes the key's row, so it needs a transaction that isn't read-only, on the primary",
+            ABORTED => "an earlier statement of this transaction has failed: return that error, or run the statement in a savepoint",
+            OUT_OF_MEMORY => {
+                "each key keeps an advisory lock until the transaction ends, so commit in batches of a few hundred keys, or raise \
+                 max_locks_per_transaction"
+            }
+            _ if error.is_conflict() => "roll back, and repeat the whole transaction",
+            _ if error.lacks_schema() => &format!(
                 "`within` needs the schema `lockruntime` with migration 4: as its owner, run `{APPLY}`, or call `lockruntime::within::migrate`"
             ),
             _ => &usual,

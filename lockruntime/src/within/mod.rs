@@ -23,15 +23,24 @@
 //!
 //! 1. **One transaction per key**, from the call until the caller commits or rolls back. [`transaction`](crate::transaction) takes the same
 //!    gate, so the two exclude each other.
-//! 2. **The function's writes never commit without a claim or a result.** The claim is written first, in the same transaction. Only a
-//!    function that reports a failure loses its claim.
+//! 2. **With `once`, the function's writes commit with a claim or a result.** The claim is written first, in the same transaction. Only a
+//!    function that reports a failure loses its claim. Invariant 7 covers a function that ends the transaction.
 //! 3. **A result only replaces this call's own claim, in the same transaction.** Otherwise the function has rolled back past its claim, or
 //!    has ended the transaction, and another call may have run since. Storing then fails, so that what is open can't commit.
 //! 4. **Every call writes its key's row.** At `repeatable read` and `serializable`, the caller's snapshot may be older than the last holder's
 //!    commit. A read wouldn't notice that. The write fails with a serialization failure, before the function runs.
-//! 5. **A call that doesn't get its keys leaves the transaction as it was**: usable, with its settings, and without any of the gates.
+//! 5. **A call that finds a key busy leaves the transaction as it was**: usable, with its settings, and without any of the gates. A deadlock
+//!    or a `statement_timeout` aborts the transaction.
 //! 6. **A call inserts token 0, never changes a row's `token` or `attempt`, and never deletes a row.** `transaction` needs those two columns
 //!    to fence old holders, and to find out whether a `COMMIT` without a reply has succeeded.
+//! 7. **A function that ends its transaction makes the call fail**, after `Ok` and after `Err`. Its later writes have committed one by one,
+//!    so with `once` the claim is written again. Without `once` the call sends nothing, and only knows what the client reports.
+//! 8. **Annotated calls that share a transaction and a key take turns.** A call doesn't wait for one around it. See `turns.rs`.
+//! 9. **The caller never knows less than without the call.** PostgreSQL answers the `COMMIT` of an aborted transaction with a rollback, which
+//!    clients report as `Ok`. So a call returns each error that has aborted the transaction. A call that can't return an error sends its
+//!    statements in a savepoint, and panics if the transaction is lost all the same.
+//!
+//! The [reference](crate::guide::transactions#limits-of-within) lists where these invariants end.
 //!
 //! # Dropping
 //!
@@ -42,12 +51,17 @@
 mod call;
 mod client;
 mod clients;
+mod ending;
 mod errors;
+mod savepoint;
 mod sql;
+mod turns;
 mod upkeep;
 
+pub(crate) use call::Caller;
 pub use call::WithinCall;
 pub use client::{LockStatement, TransactionClient};
+pub use ending::Ending;
 pub use upkeep::{migrate, sweep};
 
 pub use crate::transaction::{DriverError, Reply};

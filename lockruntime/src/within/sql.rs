@@ -2,27 +2,36 @@
 //!
 //! All parameters are `bytea`, so that a client needs to know only one type. `lockruntime.duration` and `encode` read the others from their text.
 //!
-//! A key's row is written with `ON CONFLICT`, which finds the newest version of the row whatever the statement's snapshot is. Unlike a
-//! `WHERE`, it also takes no predicate lock, so serializable transactions of different keys don't conflict here.
+//! A key's row is always written by `INSERT … ON CONFLICT`, also where an `UPDATE` would say it more simply. `ON CONFLICT` finds the newest
+//! version of the row, whatever the statement's snapshot is. Unlike a `WHERE`, it also takes no predicate lock, so serializable
+//! transactions of different keys don't conflict here.
 
-/// The reply of [`LOCK`] and [`CLAIM`] if the function may run, and of the other statements if they succeed. No result looks like this,
-/// because each has a line break.
-pub(super) const OK: &[u8] = b"ok";
-/// The SQLSTATE of [`STORE`] if the claim is gone.
-pub(super) const CLAIM_IS_GONE: &str = "2D000";
+/// The name of the current transaction: its server process and its start, in hex. The start tells it from the transactions of other
+/// servers. No result looks like a name, because each result has a line break.
+macro_rules! transaction_name {
+    () => {
+        "encode(int4send(pg_backend_pid()) || timestamptz_send(now()), 'hex')::bytea"
+    };
+}
 
-/// Takes the gate if it is free, and then writes the row (invariant 4). No row if the gate is busy. Parameters: the row's id, the key.
-pub(super) const LOCK: &str = "\
-INSERT INTO lockruntime.commits AS c (id, key, token, expires)
+/// Takes the gate if it is free, and then writes the row (invariant 4). Returns the transaction's name, or no row if the gate is busy.
+///
+/// `$1` is the row's id, and `$2` the key.
+pub(super) const LOCK: &str = concat!(
+    "INSERT INTO lockruntime.commits AS c (id, key, token, expires)
 SELECT $1, lockruntime.key_text($2), 0, lockruntime.row_end(NULL) WHERE pg_try_advisory_xact_lock(lockruntime.gate($1))
 ON CONFLICT (id) DO UPDATE SET key = excluded.key, expires = greatest(c.expires, excluded.expires)
-RETURNING 'ok'::bytea AS reply";
+RETURNING ",
+    transaction_name!(),
+    " AS reply"
+);
 
 /// Like [`LOCK`], but it returns the stored result, or else writes the claim. A result counts if it was valid at any time since the call
 /// began. There is also no row if an unfinished call of this transaction has the claim.
-/// Further parameters: the call's random text, how long a result is kept, and how long the call has waited.
-pub(super) const CLAIM: &str = "\
-INSERT INTO lockruntime.commits AS c (id, key, token, result, result_until, expires)
+///
+/// `$3` is the call's random text, `$4` how long a result is kept, and `$5` how long the call has waited.
+pub(super) const CLAIM: &str = concat!(
+    "INSERT INTO lockruntime.commits AS c (id, key, token, result, result_until, expires)
 SELECT $1, lockruntime.key_text($2), 0, lockruntime.claim($3), statement_timestamp() + lockruntime.duration($4),
        lockruntime.row_end(lockruntime.duration($4))
 WHERE pg_try_advisory_xact_lock(lockruntime.gate($1))
@@ -32,27 +41,62 @@ ON CONFLICT (id) DO UPDATE SET key = excluded.key,
     expires = CASE WHEN c.result_until > statement_timestamp() - lockruntime.duration($5) THEN c.expires
                    ELSE greatest(c.expires, excluded.expires) END
 WHERE c.result IS NULL OR position(lockruntime.claim('') IN c.result) <> 1
-RETURNING CASE WHEN result = lockruntime.claim($3) THEN 'ok' ELSE result END AS reply";
+RETURNING CASE WHEN result = lockruntime.claim($3) THEN ",
+    transaction_name!(),
+    " ELSE result END AS reply"
+);
 
-/// Takes all gates in their order, or none (invariant 5). No row if the wait is over first. Parameters: the rows' ids one after the other,
-/// and the longest wait in milliseconds, which is empty for no limit.
-pub(super) const TAKE_GATES: &str = "\
-SELECT 'ok'::bytea AS reply WHERE lockruntime.take_gates($1, nullif(encode($2, 'escape'), '')::integer)";
+/// Takes all gates in their order, or none (invariant 5). Returns the transaction's name, or no row if the wait is over first.
+///
+/// `$1` has the rows' ids one after the other. `$2` is the longest wait in milliseconds, or empty for no limit.
+pub(super) const TAKE_GATES: &str = concat!(
+    "SELECT ",
+    transaction_name!(),
+    " AS reply WHERE lockruntime.take_gates($1, nullif(encode($2, 'escape'), '')::integer)"
+);
 
 /// Replaces the claim by the result, or fails (invariant 3). Calls that have waited meanwhile get the result, even if the function took
-/// longer than a result is kept. Parameters: the row's id, the call's random text, the result.
+/// longer than a result is kept. The inserted row never stays: it has no result, so the statement fails.
+///
+/// `$1` is the row's id, `$2` the call's random text, and `$3` the result.
 pub(super) const STORE: &str = "\
 INSERT INTO lockruntime.commits AS c (id, key, token, expires) VALUES ($1, '', 0, '-infinity')
 ON CONFLICT (id) DO UPDATE SET result = CASE WHEN c.result = lockruntime.claim($2) THEN $3::bytea END,
     result_until = greatest(c.result_until, clock_timestamp())
 RETURNING CASE WHEN result IS NULL THEN lockruntime.claim_is_gone() ELSE 'ok' END AS reply";
 
-/// Removes the call's own claim. The row stays (invariants 4 and 6). Parameters: the row's id, the call's random text.
-pub(super) const REMOVE: &str = "\
-INSERT INTO lockruntime.commits AS c (id, key, token, expires) SELECT $1, '', 0, '-infinity' WHERE pg_try_advisory_xact_lock(lockruntime.gate($1))
-ON CONFLICT (id) DO UPDATE SET result = NULL, result_until = NULL WHERE c.result = lockruntime.claim($2)
+/// Removes the call's own claim, and returns the transaction's name. The row stays (invariants 4 and 6). If the row was rolled back, this
+/// inserts the one that [`LOCK`] would insert.
+///
+/// `$1` is the row's id, `$2` the key, and `$3` the call's random text.
+pub(super) const REMOVE: &str = concat!(
+    "WITH removed AS (
+    INSERT INTO lockruntime.commits AS c (id, key, token, expires)
+    SELECT $1, lockruntime.key_text($2), 0, lockruntime.row_end(NULL)
+    WHERE pg_try_advisory_xact_lock(lockruntime.gate($1))
+    ON CONFLICT (id) DO UPDATE SET result = NULL, result_until = NULL WHERE c.result = lockruntime.claim($3))
+SELECT ",
+    transaction_name!(),
+    " AS reply"
+);
+
+/// Writes the claim after the function has ended its transaction (invariant 7). It never replaces a valid result. It takes no gate,
+/// because it must not give up: if another call has the row, this waits until that call's transaction ends.
+///
+/// The parameters are the first four of [`CLAIM`].
+pub(super) const CLAIM_AGAIN: &str = "\
+INSERT INTO lockruntime.commits AS c (id, key, token, result, result_until, expires)
+VALUES ($1, lockruntime.key_text($2), 0, lockruntime.claim($3), clock_timestamp() + lockruntime.duration($4),
+        lockruntime.row_end(lockruntime.duration($4)))
+ON CONFLICT (id) DO UPDATE SET result = excluded.result, result_until = excluded.result_until, expires = greatest(c.expires, excluded.expires)
+WHERE (c.result_until > clock_timestamp()) IS NOT TRUE
 RETURNING 'ok'::bytea AS reply";
 
-/// Deletes expired rows, and returns their number. Parameter: how many at most.
+pub(super) const ROLL_BACK: &str = "ROLLBACK";
+pub(super) const SAVEPOINT: &str = "SAVEPOINT lockruntime_within";
+pub(super) const RELEASE_SAVEPOINT: &str = "RELEASE SAVEPOINT lockruntime_within";
+pub(super) const ROLL_BACK_TO_SAVEPOINT: &str = "ROLLBACK TO SAVEPOINT lockruntime_within";
+
+/// Deletes expired rows, and returns their number. `$1` says how many at most.
 pub(super) const SWEEP: &str = "\
 SELECT lockruntime.sweep_commits(encode($1, 'escape')::integer)::text::bytea AS reply";

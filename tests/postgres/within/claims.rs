@@ -214,7 +214,7 @@ on_each_driver! {
         let once = || locks.lock(&bank.key).once(DAY);
         begin!(tx, &bank.db);
         let Claimed::<i64>::New(claim) = once().claim_within(&mut tx).await.unwrap() else { panic!("it is stored") };
-        claim.remove(&mut tx).await;
+        claim.try_remove(&mut tx).await.unwrap();
         let Claimed::New(claim) = once().fingerprint("100").try_claim_within(&mut tx).await.unwrap() else { panic!("it is stored") };
         claim.store(&mut tx, &7_i64).await.unwrap();
         assert!(matches!(once().claim_within(&mut tx).await, Ok(Claimed::Stored(7_i64))));

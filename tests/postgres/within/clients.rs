@@ -163,7 +163,7 @@ async fn a_client_need_not_name_the_types_of_the_parameters() {
             .unwrap()
         {
             Claimed::New(claim) if stores => claim.store(untyped(), &7).await.unwrap(),
-            Claimed::New(claim) => claim.remove(untyped()).await,
+            Claimed::New(claim) => claim.try_remove(untyped()).await.unwrap(),
             Claimed::Stored(_) => panic!("it is stored"),
         }
     }

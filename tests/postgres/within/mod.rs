@@ -27,8 +27,11 @@ macro_rules! begin {
 
 mod claims;
 mod clients;
+mod ended;
 mod forms;
+mod joined;
 mod mixed;
+mod mute;
 mod set_up;
 mod steps;
 mod waiting;

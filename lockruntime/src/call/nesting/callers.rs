@@ -7,10 +7,27 @@ use crate::call::run_to_end;
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::Mode;
+use crate::token::OwnerToken;
 
 tokio::task_local! {
     /// The function that has made this future, see [`as_part`]. Calls of the future aren't nested in it.
     static PART_OF: Weak<ChainEntry>;
+    /// The calls with `within` whose functions are being polled, from the outermost one. They hold no lock of a storage, so they have no
+    /// [`ChainEntry`].
+    static WITHIN: Arc<[OwnerToken]>;
+}
+
+/// The calls with `within` around this one, and last this one.
+#[cfg(feature = "transaction")]
+pub(crate) fn within_chain(call: OwnerToken) -> Arc<[OwnerToken]> {
+    let nested = WITHIN.try_with(|outer| outer.iter().copied().chain([call]).collect());
+    nested.unwrap_or_else(|_| Arc::from([call]))
+}
+
+/// Runs one poll of a function with `within`.
+#[cfg(feature = "transaction")]
+pub(crate) fn run_within<T>(chain: &Arc<[OwnerToken]>, poll: impl FnOnce() -> T) -> T {
+    WITHIN.sync_scope(Arc::clone(chain), poll)
 }
 
 /// How deep locked calls can be nested. Each level takes a part of the stack, and this many fit into the 2 MiB of a thread.
@@ -57,8 +74,10 @@ pub(crate) fn failed(mut error: LockError) -> LockError {
     let is_middleware = |entry: Arc<ChainEntry>| {
         (entry.key.acquisition.spec.once.as_ref()).is_some_and(|once| once.options.is_middleware)
     };
+    let has_begun =
+        run_to_end::has_begun() || WITHIN.try_with(|_| ()).is_ok() || !callers().all(is_middleware);
     // the error of a rollback says itself that the function has run
-    if !error.is_rolled_back() && (run_to_end::has_begun() || !callers().all(is_middleware)) {
+    if has_begun && !error.is_rolled_back() {
         error.set_inner();
     }
     if let LockError::Lost { .. }

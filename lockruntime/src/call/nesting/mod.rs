@@ -45,6 +45,8 @@ use crate::options::{Mode, Sharing};
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
 pub(crate) use callers::{as_part, failed, interrupted, is_inner};
+#[cfg(feature = "transaction")]
+pub(crate) use callers::{run_within, within_chain};
 pub(crate) use dropped_work::{BRIEFLY, DroppedWork, explain, leave_behind};
 pub(crate) use turns::NestedPermit;
 use turns::{TurnGuard, Turns};

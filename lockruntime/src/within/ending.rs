@@ -1,0 +1,205 @@
+//! What a call does after its function: it stores the value or removes the claim, and notices if the transaction has ended.
+
+use super::errors::explained;
+use super::{DriverError, TransactionClient, WithinCall, sql};
+use crate::error::{BackendError, BackendErrorKind, LockError};
+use crate::schema::row::{RowId, interval};
+use crate::schema::sqlstate::{ABORTED, NO_TRANSACTION, OTHER_TRANSACTION, Task};
+use crate::transaction::ended_by_function;
+
+/// How a function with `once` has ended.
+#[doc(hidden)]
+#[expect(missing_debug_implementations, reason = "users never see it")]
+pub enum Ending {
+    /// With its value in JSON, if that can be stored.
+    Succeeded(Option<Vec<u8>>),
+    Failed,
+}
+
+/// Why the last statement of a call hasn't done its work.
+enum EndError {
+    /// The connection is no longer in the transaction of the claim.
+    TransactionEnded,
+    /// An earlier statement of the function has aborted the transaction, and the function has got that error.
+    AlreadyAborted(DriverError),
+    /// The transaction is aborted, and only this error says so.
+    Aborted(DriverError),
+    /// The connection has ended, so the caller's commit fails.
+    Disconnected(DriverError),
+    /// The transaction may still be usable, with the claim in it.
+    NotDone(DriverError),
+}
+
+impl WithinCall {
+    /// After a function without `once`. It sends nothing.
+    ///
+    /// # Errors
+    ///
+    /// If the client knows that the function has ended the transaction (invariant 7).
+    pub fn check_open<M>(&self, mut tx: impl TransactionClient<M>) -> Result<(), LockError> {
+        match tx.is_transaction_open() {
+            true => Ok(()),
+            false => Err(self.must_be_heard(self.commit_unknown())),
+        }
+    }
+
+    /// After a function with `once`: stores its value, or removes the claim.
+    ///
+    /// # Errors
+    ///
+    /// If the caller must not commit, and the function's own output doesn't say so.
+    pub async fn end<M>(
+        self,
+        ending: Ending,
+        mut tx: impl TransactionClient<M>,
+    ) -> Result<(), LockError> {
+        let (what, outcome) = match ending {
+            Ending::Succeeded(json) => (NOT_STORED, self.store(&mut tx, json).await),
+            Ending::Failed => match self.remove(&mut tx).await {
+                // the claim can't commit, and the function's own error says more
+                Err(EndError::AlreadyAborted(_) | EndError::Disconnected(_)) => return Ok(()),
+                outcome => (NOT_REMOVED, outcome),
+            },
+        };
+        match outcome {
+            Ok(()) => Ok(()),
+            // boxed, which keeps the future of an ordinary call small
+            Err(error) => Err(Box::pin(self.fail(&mut tx, what, error)).await),
+        }
+    }
+
+    /// Removes the claim of [`claim_within`](crate::OnceRequest::claim_within).
+    pub(crate) async fn give_up<M>(
+        self,
+        mut tx: impl TransactionClient<M>,
+    ) -> Result<(), LockError> {
+        match self.remove(&mut tx).await {
+            Ok(()) | Err(EndError::AlreadyAborted(_)) => Ok(()),
+            // Nobody would hear of a claim in this other transaction, and it would commit.
+            Err(EndError::TransactionEnded) if self.is_mute() && tx.is_transaction_open() => {
+                Err(self.commit_unknown())
+            }
+            Err(error) => Err(self.fail(&mut tx, NOT_REMOVED, error).await),
+        }
+    }
+
+    async fn store<M>(
+        &self,
+        tx: &mut dyn TransactionClient<M>,
+        json: Option<Vec<u8>>,
+    ) -> Result<(), EndError> {
+        let (id, claim) = (RowId::of(&self.first().record), self.claim_text());
+        let parameters = [id.as_ref(), claim.as_bytes(), &self.once().text(json)];
+        match self.send_last(tx, sql::STORE, &parameters).await? {
+            Some(_) => Ok(()),
+            None => Err(unexpected()),
+        }
+    }
+
+    async fn remove<M>(&self, tx: &mut dyn TransactionClient<M>) -> Result<(), EndError> {
+        let parameters = self.claim_parameters();
+        let parameters = parameters.each_ref().map(Vec::as_slice);
+        match self.send_last(tx, sql::REMOVE, &parameters).await? {
+            Some(transaction) if self.is_own(&transaction) => Ok(()),
+            Some(_) => Err(EndError::TransactionEnded),
+            None => Err(unexpected()),
+        }
+    }
+
+    /// Sends the statement after the function. sqlx may answer with the error of a query that the function has dropped, and then it hasn't
+    /// sent the statement. Only a second try shows whether the transaction has survived that error.
+    async fn send_last<M>(
+        &self,
+        tx: &mut dyn TransactionClient<M>,
+        sql: &'static str,
+        parameters: &[&[u8]],
+    ) -> Result<Option<Vec<u8>>, EndError> {
+        if !tx.is_transaction_open() {
+            return Err(EndError::TransactionEnded);
+        }
+        let first = match self.send(tx, sql, parameters).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        match first.code() {
+            OTHER_TRANSACTION | NO_TRANSACTION => return Err(EndError::TransactionEnded),
+            ABORTED => return Err(EndError::AlreadyAborted(first)),
+            _ if first.ends_connection() => return Err(EndError::Disconnected(first)),
+            _ if !first.is_from_server() || self.is_mute() => return Err(EndError::NotDone(first)),
+            _ => {}
+        }
+        let second = self.send(tx, sql, parameters).await;
+        second.map_err(|second| match second.code() {
+            OTHER_TRANSACTION => EndError::TransactionEnded,
+            _ if second.is_from_server() || second.ends_connection() => EndError::Aborted(first),
+            _ => EndError::NotDone(first),
+        })
+    }
+
+    /// The error for the caller. `what` says what hasn't happened.
+    async fn fail<M>(
+        &self,
+        tx: &mut dyn TransactionClient<M>,
+        what: &str,
+        error: EndError,
+    ) -> LockError {
+        let source = match error {
+            EndError::TransactionEnded => return self.claim_again(tx).await,
+            EndError::AlreadyAborted(error)
+            | EndError::Aborted(error)
+            | EndError::Disconnected(error) => explained(what, Task::Use, error).rolled_back(),
+            EndError::NotDone(error) => explained(what, Task::Use, error),
+        };
+        self.report(self.first().failed(source))
+    }
+
+    /// Invariant 7: the function's writes may have committed without the claim, so this blocks the key.
+    async fn claim_again<M>(&self, tx: &mut dyn TransactionClient<M>) -> LockError {
+        let has_reported_end = !tx.is_transaction_open();
+        if has_reported_end {
+            // This ends a transaction that a dropped `begin()` may have left, so that the claim commits at once. It also takes the error of
+            // a dropped query, which says less than the one that the caller gets.
+            drop(self.send_bare(tx, sql::ROLL_BACK, &[]).await);
+        }
+        let ([id, key, claim], keep) =
+            (self.claim_parameters(), interval(self.once().options.keep));
+        let parameters = [&id, &key, &claim, keep.as_bytes()];
+        let written = self.send_bare(tx, sql::CLAIM_AGAIN, &parameters).await;
+        let mut source = ended_by_function();
+        let is_connected = !written.as_ref().is_err_and(DriverError::ends_connection);
+        if let Err(error) = written {
+            source = source.with_source(explained(
+                "the claim wasn't written again",
+                Task::Use,
+                error,
+            ));
+        }
+        let error = self.unknown(source);
+        match has_reported_end && is_connected {
+            true => self.must_be_heard(error),
+            false => error,
+        }
+    }
+
+    fn commit_unknown(&self) -> LockError {
+        self.unknown(ended_by_function())
+    }
+
+    fn unknown(&self, source: BackendError) -> LockError {
+        let spec = self.first();
+        self.report(LockError::CommitUnknown {
+            key: spec.key.clone(),
+            mode: spec.mode,
+            source: source.about(&spec.key),
+            once: false,
+        })
+    }
+}
+
+const NOT_STORED: &str = "the result wasn't stored";
+const NOT_REMOVED: &str = "the function has failed, and its claim wasn't removed";
+
+fn unexpected() -> EndError {
+    let error = DriverError::of_client(BackendErrorKind::Protocol, "the reply is unexpected");
+    EndError::NotDone(error)
+}

@@ -1,0 +1,149 @@
+//! Calls that run at once in one transaction, which tokio-postgres lends by `&`.
+
+use std::future::pending;
+
+use deadpool_postgres::tokio_postgres::Transaction;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use lockruntime::{LockError, distributed_lock};
+use tests_postgres::{Kind, Pool, ROLE};
+use tokio::sync::{Barrier, oneshot};
+
+use super::ended::Error;
+use crate::bank::Bank;
+
+type Work<'a> = BoxFuture<'a, Result<(), Error>>;
+
+#[distributed_lock(key = "<key>", within = tx)]
+async fn queued(tx: &Transaction<'_>, key: &str, work: Work<'_>) -> Result<(), Error> {
+    work.await
+}
+
+#[distributed_lock(key = "<key>", mode = "reject", within = tx)]
+async fn rejecting(tx: &Transaction<'_>, key: &str, work: Work<'_>) -> Result<(), Error> {
+    work.await
+}
+
+#[distributed_lock(key = "<key>", once = "24h", wait = "1ms", within = tx)]
+async fn impatient(tx: &Transaction<'_>, key: &str, work: Work<'_>) -> Result<(), Error> {
+    work.await
+}
+
+#[distributed_lock(key = "<key>", once = "24h", within = tx)]
+async fn once(tx: &Transaction<'_>, key: &str, work: Work<'_>) -> Result<(), Error> {
+    work.await
+}
+
+fn add<'a>(tx: &'a Transaction<'_>) -> Work<'a> {
+    Box::pin(async {
+        let write = format!("SET LOCAL bank.balance = {}", balance(tx).await + 1);
+        Ok(tx.batch_execute(&write).await?)
+    })
+}
+
+async fn balance(tx: &Transaction<'_>) -> i32 {
+    let read = tx.query_typed("SELECT current_setting('bank.balance')::integer", &[]);
+    read.await.unwrap().remove(0).get(0)
+}
+
+/// Runs the calls in one transaction, and returns its balance.
+async fn balance_after(calls: impl AsyncFnOnce(&Transaction<'_>, &str)) -> i32 {
+    let bank = Bank::on(Kind::TokioPostgres, "read_committed", false);
+    let Pool::TokioPostgres(db) = bank.pool_of(ROLE) else {
+        unreachable!()
+    };
+    let mut client = db.get().await.unwrap();
+    let tx = client.transaction().await.unwrap();
+    tx.batch_execute("SET LOCAL bank.balance = 0")
+        .await
+        .unwrap();
+    bank.without_storage().scope(calls(&tx, &bank.key)).await;
+    balance(&tx).await
+}
+
+async fn all<F: Future<Output = Result<(), Error>>>(call: impl Fn() -> F) -> Result<(), Error> {
+    join_all((0..20).map(|_| call()))
+        .await
+        .into_iter()
+        .collect()
+}
+
+#[tokio::test]
+async fn joined_calls_take_turns_in_every_mode_and_inside_a_call() {
+    let balance = balance_after(async |tx, key| {
+        all(|| queued(tx, key, add(tx))).await.unwrap();
+        all(|| rejecting(tx, key, add(tx))).await.unwrap();
+        let nested = || all(|| queued(tx, key, add(tx))).boxed();
+        all(|| queued(tx, key, nested())).await.unwrap();
+    });
+    assert_eq!(balance.await, 20 + 20 + 400);
+}
+
+#[tokio::test]
+async fn joined_duplicates_get_the_result_also_beside_a_call_without_once() {
+    let balance = balance_after(async |tx, key| {
+        let both = tokio::join!(biased; queued(tx, key, add(tx)), all(|| once(tx, key, add(tx))));
+        both.0.and(both.1).unwrap();
+    });
+    assert_eq!(balance.await, 2);
+}
+
+#[tokio::test]
+async fn a_call_whose_turn_would_deadlock_goes_in() {
+    let balance = balance_after(async |tx, key| {
+        let (other, both_hold) = (format!("{key}-other"), Barrier::new(2));
+        let cross = async |outer, inner| {
+            let work = async {
+                both_hold.wait().await;
+                queued(tx, inner, add(tx)).await
+            };
+            queued(tx, outer, work.boxed()).await.unwrap();
+        };
+        tokio::join!(cross(key, &*other), cross(&other, key));
+    });
+    assert_eq!(balance.await, 2);
+}
+
+#[tokio::test]
+async fn a_wait_for_the_turn_ends_without_a_claim_and_a_dropped_call_passes_the_turn_on() {
+    let balance = balance_after(async |tx, key| {
+        let (begins, has_begun) = oneshot::channel();
+        let hangs = async {
+            begins.send(()).unwrap();
+            pending().await
+        };
+        let waits = async {
+            has_begun.await.unwrap();
+            impatient(tx, key, add(tx)).await.unwrap_err()
+        };
+        let error = tokio::select! {
+            ended = queued(tx, key, hangs.boxed()) => panic!("{ended:?}"),
+            error = waits => error,
+        };
+        assert!(
+            matches!(error.downcast_ref(), Some(LockError::WaitTimedOut { .. })),
+            "{error}"
+        );
+        impatient(tx, key, add(tx)).await.unwrap();
+    });
+    assert_eq!(balance.await, 1);
+}
+
+#[tokio::test]
+async fn a_call_is_not_held_up_by_the_same_key_in_another_database() {
+    let banks = ["read_committed", "repeatable_read"]
+        .map(|name| Bank::on(Kind::TokioPostgres, name, false));
+    let (key, both_hold) = (&banks[0].key, Barrier::new(2));
+    let holds = async |bank: &Bank| {
+        let Pool::TokioPostgres(db) = bank.pool_of(ROLE) else {
+            unreachable!()
+        };
+        let mut client = db.get().await?;
+        let tx = client.transaction().await?;
+        queued(&tx, key, both_hold.wait().map(|_| Ok(())).boxed()).await
+    };
+    let both = banks[0]
+        .without_storage()
+        .scope(join_all(banks.iter().map(holds)));
+    assert!(both.await.iter().all(Result::is_ok));
+}

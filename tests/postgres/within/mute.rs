@@ -1,0 +1,127 @@
+//! Calls that can't return an error: they keep the caller's transaction usable, or they panic.
+
+use std::panic::AssertUnwindSafe;
+
+use deadpool_postgres::tokio_postgres::Transaction;
+use futures_util::FutureExt;
+use lockruntime::transaction::Connection;
+use lockruntime::{Claimed, LockManager, distributed_lock};
+use sqlx::PgConnection;
+use tests_postgres::{Kind, Pool, ROLE, Tx};
+
+use super::ended::{drop_a_begin, drop_a_failing_query, on_sqlx};
+use super::{commit, request};
+use crate::bank::{Bank, DAY};
+
+#[distributed_lock(key = "<key>", mode = "skip", within = tx, manager = locks)]
+async fn refresh(locks: &LockManager, tx: &mut Tx<'_>, key: &str) -> Option<()> {
+    tx.run("SELECT").await.ok()
+}
+
+async fn hold_and_commit(bank: &Bank) {
+    let (locks, db) = (bank.without_storage(), bank.pool_of(ROLE));
+    begin!(other, &db);
+    assert_eq!(refresh(&locks, &mut other, &bank.key).await, Some(()));
+    commit(other).await;
+}
+
+everywhere! {
+    async fn a_skipped_call_whose_statement_fails_loses_no_write_of_its_caller(bank: Bank) {
+        begin!(tx, &bank.db);
+        let receipt = tx.book(&bank.key).await.unwrap();
+        hold_and_commit(&bank).await;
+        let has_run = refresh(&bank.without_storage(), &mut tx, &bank.key).await.is_some();
+        assert_eq!(has_run, bank.database == "read_committed");
+        commit(tx).await;
+        assert_eq!(bank.receipts().await, [receipt]);
+    }
+}
+
+#[tokio::test]
+async fn the_savepoint_of_a_skipped_call_takes_no_joined_write_with_it() {
+    #[distributed_lock(key = "<key>", mode = "skip", within = tx, manager = locks)]
+    async fn refresh(locks: &LockManager, tx: &Transaction<'_>, key: &str) -> Option<()> {
+        Some(())
+    }
+    let bank = Bank::on(Kind::TokioPostgres, "repeatable_read", false);
+    let Pool::TokioPostgres(db) = bank.pool_of(ROLE) else {
+        unreachable!()
+    };
+    let (locks, mut client) = (bank.without_storage(), db.get().await.unwrap());
+    let tx = client.transaction().await.unwrap();
+    tx.batch_execute("SELECT 1").await.unwrap();
+    hold_and_commit(&bank).await;
+    let book = format!("INSERT INTO ledger (payment) VALUES ('{}')", bank.key);
+    let (has_run, booked) =
+        tokio::join!(biased; refresh(&locks, &tx, &bank.key), tx.batch_execute(&book));
+    assert_eq!(has_run, None);
+    tx.commit().await.unwrap();
+    assert_eq!(bank.receipts().await.len(), usize::from(booked.is_ok()));
+}
+
+#[tokio::test]
+async fn a_skipped_call_only_panics_if_it_alone_knows_that_writes_are_lost() {
+    #[distributed_lock(key = "<bank.key>", mode = "skip", within = tx, manager = bank.locks)]
+    async fn job(bank: &Bank, tx: &mut PgConnection) {
+        drop_a_begin(bank, tx).await;
+    }
+    let (bank, db) = on_sqlx();
+    let panics = async |tx: &mut PgConnection| {
+        AssertUnwindSafe(job(&bank, tx))
+            .catch_unwind()
+            .await
+            .is_err()
+    };
+
+    let mut tx = db.begin().await.unwrap();
+    assert!(
+        panics(&mut tx).await,
+        "its function has ended the transaction"
+    );
+    assert!(!panics(&mut tx).await, "there is no transaction");
+    drop(tx);
+
+    let mut tx = db.begin().await.unwrap();
+    drop_a_failing_query(&bank, &mut tx).await;
+    assert!(
+        panics(&mut tx).await,
+        "it has got the error of the caller's query"
+    );
+    assert!(!panics(&mut tx).await, "the transaction was aborted before");
+    tx.rollback().await.unwrap();
+
+    let mut tx = db.begin().await.unwrap();
+    let ends = sqlx::raw_sql("SELECT pg_terminate_backend(pg_backend_pid())");
+    ends.execute(&mut *tx).await.unwrap_err();
+    assert!(!panics(&mut tx).await, "the connection is broken");
+}
+
+#[tokio::test]
+#[expect(deprecated, reason = "released programs call it")]
+async fn remove_gives_the_claim_up_and_keeps_the_transaction_if_it_fails() {
+    for fails in [false, true] {
+        let bank = Bank::new();
+        let locks = bank.without_storage();
+        begin!(tx, &bank.db);
+        let once = locks.lock(&bank.key).once(DAY);
+        let Claimed::<i64>::New(claim) = once.claim_within(&mut tx).await.unwrap() else {
+            panic!("it is stored")
+        };
+        let receipt = tx.book(&bank.key).await.unwrap();
+        if fails {
+            tx.run("SET TRANSACTION READ ONLY").await.unwrap();
+        }
+        claim.remove(&mut tx).await;
+        commit(tx).await;
+        assert_eq!(
+            (bank.receipts().await, bank.events("failed")),
+            (vec![receipt], fails.into())
+        );
+        assert_eq!(
+            request(&locks, &bank.pool_of(ROLE), &bank.key)
+                .await
+                .is_err(),
+            fails
+        );
+    }
+}
