@@ -28,6 +28,7 @@ macro_rules! begin {
 mod claims;
 mod clients;
 mod ended;
+mod errors;
 mod forms;
 mod joined;
 mod mixed;
