@@ -16,7 +16,7 @@ use crate::parameter::{Parameters, mentions, quiet};
 use crate::response::OpaqueResponse;
 use crate::signature::{Body, ErrorReturn, Function};
 use crate::value::{Access, Fingerprint, Length, Mode};
-use crate::within::Within;
+use crate::within::{self, Within};
 use crate::{warnings, words};
 
 /// Returns the locked function. If something is wrong, returns the unchanged item and one error for each mistake.
@@ -263,9 +263,7 @@ fn quote(
         Some(within) => {
             let skips = matches!(args.mode, Mode::Skip) && args.or_else.is_none();
             let is_mute = match skips && !function.returns_opaque_response() {
-                true => {
-                    quote_spanned!(at_output=> <#output as __lockruntime_private::FromSkipped>::IS_MUTE)
-                }
+                true => within::is_mute(&function.output().to_token_stream(), &output, at_output),
                 false => quote_spanned!(mixed=> false),
             };
             Some(within.call(&inner, once, &is_mute))

@@ -11,6 +11,20 @@ use crate::parameter::mentions;
 use crate::signature::Function;
 use crate::within::ungrouped;
 
+/// Words in a return type that may hide a lifetime.
+const BORROWING: &[&str] = &[
+    "impl",
+    "Transaction",
+    "PgTransaction",
+    "Cow",
+    "BoxStream",
+    "LocalBoxStream",
+    "BoxFuture",
+    "LocalBoxFuture",
+    "Iter",
+    "IterMut",
+];
+
 pub(crate) fn outlasts_body(expression: &Expr, function: &Function) -> bool {
     let (Some(root), Some(body)) = (root(expression), &function.body) else {
         return false;
@@ -71,7 +85,7 @@ fn may_borrow(ty: TokenStream) -> bool {
         TokenTree::Group(group) => may_borrow(group.stream()),
         TokenTree::Punct(punct) if punct.as_char() == '&' => !is(tokens.get(place + 1), "'"),
         TokenTree::Punct(punct) if punct.as_char() == '\'' => !is(tokens.get(place + 1), "static"),
-        TokenTree::Ident(word) => word == "impl",
+        TokenTree::Ident(word) => BORROWING.iter().any(|name| word == name),
         TokenTree::Punct(_) | TokenTree::Literal(_) => false,
     })
 }

@@ -226,6 +226,18 @@ impl Within {
     }
 }
 
+/// A `bool` that says whether this return type of a function in skip mode has no room for an error.
+pub(crate) fn is_mute(written: &TokenStream, erased: &TokenStream, span: Span) -> TokenStream {
+    if !mentions(written.clone(), &|word| word == "impl") {
+        return quote_spanned!(span=> <#erased as __lockruntime_private::FromSkipped>::IS_MUTE);
+    }
+    // nothing would tell the compiler the type behind `impl` here, so the name decides
+    let is_result = mentions(written.clone(), &|word| {
+        word.to_string().ends_with("Result")
+    });
+    (!is_result).to_token_stream()
+}
+
 /// A type that `macro_rules` has passed on is in an invisible group.
 pub(crate) fn ungrouped(ty: &Type) -> &Type {
     match ty {

@@ -47,8 +47,10 @@ impl<T: Storable> Claim<T> {
     ///
     /// # Errors
     ///
-    /// [`LockError::CommitUnknown`] if the claim's transaction has ended. Otherwise [`LockError::Backend`]. Roll back in both cases. It is no
-    /// error if a statement of yours has aborted the transaction before.
+    /// [`LockError::CommitUnknown`] if the claim's transaction has ended. Your writes may then have committed one by one, so this blocks
+    /// the key. After a rollback of your own, just drop the claim.
+    ///
+    /// Otherwise [`LockError::Backend`]. Roll back in both cases. It is no error if a statement of yours has aborted the transaction before.
     pub fn try_remove<M, C: TransactionClient<M>>(
         self,
         tx: C,
@@ -56,11 +58,12 @@ impl<T: Storable> Claim<T> {
         self.0.give_up(tx)
     }
 
-    /// Like [`try_remove`](Self::try_remove), but it can only log its error. The claim then stays, and blocks the key if you commit.
+    /// Like [`try_remove`](Self::try_remove), but it can only log its error. The claim then stays, and blocks the key if you commit. If the
+    /// claim's transaction has ended, the key stays free.
     ///
     /// # Panics
     ///
-    /// If your commit would otherwise say `Ok` for writes that are lost.
+    /// If it receives the error of a query that you have dropped, and that query has aborted the transaction.
     #[deprecated(since = "0.1.3", note = "call `try_remove`, which returns its error")]
     pub async fn remove<M>(mut self, tx: impl TransactionClient<M>) {
         self.0.mute();

@@ -75,10 +75,8 @@ impl WithinCall {
     ) -> Result<(), LockError> {
         match self.remove(&mut tx).await {
             Ok(()) | Err(EndError::AlreadyAborted(_)) => Ok(()),
-            // Nobody would hear of a claim in this other transaction, and it would commit.
-            Err(EndError::TransactionEnded) if self.is_mute() && tx.is_transaction_open() => {
-                Err(self.commit_unknown())
-            }
+            // A released program may call `remove` after its own rollback, which must leave the key free.
+            Err(EndError::TransactionEnded) if self.is_mute() => Err(self.commit_unknown()),
             Err(error) => Err(self.fail(&mut tx, NOT_REMOVED, error).await),
         }
     }
@@ -155,8 +153,7 @@ impl WithinCall {
 
     /// Invariant 7: the function's writes may have committed without the claim, so this blocks the key.
     async fn claim_again<M>(&self, tx: &mut dyn TransactionClient<M>) -> LockError {
-        let has_reported_end = !tx.is_transaction_open();
-        if has_reported_end {
+        if !tx.is_transaction_open() {
             // This ends a transaction that a dropped `begin()` may have left, so that the claim commits at once. It also takes the error of
             // a dropped query, which says less than the one that the caller gets.
             drop(self.send_bare(tx, sql::ROLL_BACK, &[]).await);
@@ -175,7 +172,7 @@ impl WithinCall {
             ));
         }
         let error = self.unknown(source);
-        match has_reported_end && is_connected {
+        match is_connected {
             true => self.must_be_heard(error),
             false => error,
         }

@@ -150,6 +150,10 @@ fn doctor_notices_that_nobody_sweeps_and_its_advice_helps() {
     assert_eq!(doctor_beside(NONE, &database).0, 0);
 
     insert(0, 9);
+    // version 0.1.2 could leave such a row
+    sql.run(
+        "INSERT INTO lockruntime.commits (id, key, token, expires) VALUES ('', '', 0, '-infinity')",
+    );
     assert!(assert_check(&storage, "sweep", "warning ").contains("9 days ago"));
     for lock_url in [NONE, "memory://"] {
         let (code, text) = doctor_beside(lock_url, &database);

@@ -125,3 +125,29 @@ async fn remove_gives_the_claim_up_and_keeps_the_transaction_if_it_fails() {
         );
     }
 }
+
+#[tokio::test]
+#[expect(deprecated, reason = "released programs call it")]
+async fn remove_after_a_rollback_leaves_the_key_free() {
+    let (bank, db) = on_sqlx();
+    let (locks, mut connection) = (bank.without_storage(), db.acquire().await.unwrap());
+    let mut tx = sqlx::Connection::begin(&mut *connection).await.unwrap();
+    let once = locks.lock(&bank.key).once(DAY);
+    let Claimed::<i64>::New(claim) = once.claim_within(&mut tx).await.unwrap() else {
+        panic!("it is stored")
+    };
+    tx.rollback().await.unwrap();
+    claim.remove(&mut *connection).await;
+    request(&locks, &bank.db, &bank.key).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_skipped_function_may_return_an_opaque_value() {
+    #[distributed_lock(key = "<bank.key>", mode = "skip", within = tx, manager = bank.locks)]
+    async fn job(bank: &Bank, tx: &mut PgConnection) -> Option<impl ToString + use<>> {
+        Some(7)
+    }
+    let (bank, db) = on_sqlx();
+    let value = job(&bank, &mut db.begin().await.unwrap()).await;
+    assert_eq!(value.unwrap().to_string(), "7");
+}
