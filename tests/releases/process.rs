@@ -90,6 +90,21 @@ impl Peer {
         assert_eq!(ran, json!({ "ran": true, "told": true }), "{api} {id}");
     }
 
+    /// Tries to pay for a key whose claim another process has committed without a result.
+    pub(crate) fn assert_finds_a_claim(&mut self, id: &str) {
+        for api in ["within", "claim", "transaction", "closure"] {
+            let answer = self.ask(&format!("once {api} {id} 100"));
+            let blocked = json!({ "ran": false, "value": "no result" });
+            assert_eq!(answer, blocked, "{api} {id}");
+        }
+    }
+
+    /// Sends a command with `once` whose function must run.
+    pub(crate) fn assert_pays(&mut self, command: &str) {
+        let answer = self.ask(command);
+        assert_eq!(answer.get("ran"), Some(&json!(true)), "{command}: {answer}");
+    }
+
     /// Repeats a command with `once` or an idempotency key, to which another process gave the answer `first`.
     #[expect(clippy::indexing_slicing, reason = "a missing field is `null`")]
     pub(crate) fn assert_replays(&mut self, command: &str, first: &Value) {

@@ -41,7 +41,7 @@ struct Row {
 impl Recording {
     /// All releases, in all their storages.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        let in_redis = ["50c7129", "cfaa66f", "5d0f2e8", "e00d9c2"]
+        let in_redis = ["50c7129", "cfaa66f", "5d0f2e8", "e00d9c2", "5b06ac1"]
             .into_iter()
             .map(Self::in_redis);
         in_redis.chain(Self::in_postgres())
@@ -55,7 +55,7 @@ impl Recording {
 
     /// Each release on its own schema, and with today's migrations on top of its rows.
     pub(crate) fn in_postgres() -> impl Iterator<Item = Self> {
-        let folders = ["5d0f2e8/postgres", "e00d9c2/postgres"].into_iter();
+        let folders = ["5d0f2e8/postgres", "e00d9c2/postgres", "5b06ac1/postgres"].into_iter();
         let cases = folders.flat_map(|folder| [(folder, false), (folder, true)]);
         cases.map(|(folder, upgrades)| {
             let database = restore_rows(&read(folder, "rows.jsonl"));
@@ -144,12 +144,17 @@ fn restore_rows(lines: &str) -> Database {
     // the queue's few seconds could pass before a busy machine looks at it
     sql.run(&format!(
         "SET search_path = lockruntime;
-         UPDATE commits SET expires = expires + '{age} microseconds', result_until = result_until + '{age} microseconds';
+         UPDATE commits SET expires = expires + {age} * interval '1 microsecond', result_until = result_until + {age} * interval '1 microsecond';
          UPDATE locks SET expires = expires + {age};
          UPDATE holders SET until = until + {age};
          UPDATE presence SET until = until + {age} + 600000000;
          UPDATE results SET until = until + {age}, expires = expires + {age};
          UPDATE marks SET expires = expires + {age}"
     ));
+    // A claim names its transaction, and this server counts transactions from the start. None of the test's may get that number.
+    let last_claim = sql.value::<i64>(
+        "SELECT coalesce(max(substring(encode(result, 'escape') FROM '^claim-([0-9]+)-')::bigint), 0) FROM lockruntime.commits",
+    );
+    while sql.value::<i64>("SELECT txid_current()") <= last_claim {}
     database
 }

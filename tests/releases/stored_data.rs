@@ -106,7 +106,7 @@ fn stored_results_and_responses_are_replayed() {
     });
     assert_eq!(
         replayed.collect::<Vec<_>>(),
-        [0, 16, 16, 16, 18, 18, 19, 19]
+        [0, 16, 16, 16, 16, 18, 18, 19, 19, 21, 21]
     );
 }
 
@@ -124,7 +124,24 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
         }
         begun.len()
     });
-    assert_eq!(found.collect::<Vec<_>>(), [0, 0, 2, 2, 4, 4, 4, 4]);
+    assert_eq!(found.collect::<Vec<_>>(), [0, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4]);
+}
+
+#[test]
+fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
+    let recordings = Recording::in_postgres();
+    let with_claims = recordings.filter(|it| it.answers.contains_key("claim dropped-claim drop"));
+    let opened = with_claims.map(|Recording { name, storage, .. }| {
+        let mut today = Peer::today(&storage);
+        today.assert_finds_a_claim("dropped-claim");
+        today.assert_pays("once within removed-claim 100");
+        assert_eq!(today.ask("try-within locked"), "free", "{name}");
+        // the row has token 0, which fences no holder
+        today.token("hold a transaction locked");
+        today.release("a");
+        storage.ledger()
+    });
+    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 2]);
 }
 
 #[test]

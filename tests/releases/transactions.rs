@@ -8,7 +8,7 @@ use crate::storage::{Database, RELEASED_MIGRATIONS, Storage};
 
 /// Runs `check` with the release as the first process and as the second. They share a database, but each has a Redis of its own, as if
 /// the lock had been lost between their calls. Returns each direction's ledger.
-fn without_a_common_lock(check: impl Fn(&mut Peer, &mut Peer)) -> [Vec<String>; 2] {
+pub(crate) fn without_a_common_lock(check: impl Fn(&mut Peer, &mut Peer)) -> [Vec<String>; 2] {
     BOTH_DIRECTIONS.map(|[first, second]| {
         let database = Database::upgraded();
         let [one, other] =

@@ -1,4 +1,4 @@
-//! Today's `within` beside `transaction` in a process of the last release.
+//! `within` beside `within` and `transaction`, in a process of the last release and one of today.
 
 use std::time::Duration;
 
@@ -9,6 +9,55 @@ use tests::RedisServer;
 
 use crate::process::Peer;
 use crate::storage::{Database, Storage};
+use crate::transactions::without_a_common_lock;
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn an_open_transaction_of_each_version_keeps_within_of_the_other_out() {
+    let ledgers = without_a_common_lock(|first, second| {
+        for api in ["within", "transaction"] {
+            first.token(&format!("hold a {api} {api}"));
+            assert_eq!(second.ask(&format!("try-within {api}")), "busy", "{api}");
+            second.send(&format!("hold b within {api}"));
+            first.release("a");
+            assert_eq!(second.answer(), 0, "{api}");
+            assert_eq!(first.ask(&format!("try-within {api}")), "busy", "{api}");
+            second.release("b");
+            assert_eq!(first.ask(&format!("try-within {api}")), "free", "{api}");
+        }
+    });
+    let booked = ["transaction", "transaction", "within", "within"];
+    assert_eq!(ledgers, [booked; 2]);
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn each_version_replays_the_results_of_the_other_with_within_and_with_transaction() {
+    let ledgers = without_a_common_lock(|first, second| {
+        for (id, pays, repeats) in [
+            (1, "within", "within"),
+            (2, "claim", "claim"),
+            (3, "claim", "closure"),
+            (4, "closure", "claim"),
+        ] {
+            let paid = first.ask(&format!("once {pays} {id} 100"));
+            second.assert_replays(&format!("once {repeats} {id} 100"), &paid);
+        }
+    });
+    assert_eq!(ledgers, [["1", "2", "3", "4"]; 2]);
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn a_committed_claim_of_each_version_blocks_the_other_unless_it_was_removed() {
+    let ledgers = without_a_common_lock(|first, second| {
+        first.ask("claim dropped drop");
+        second.assert_finds_a_claim("dropped");
+        first.ask("claim removed remove");
+        second.assert_pays("once within removed 100");
+    });
+    assert_eq!(ledgers, [["removed"]; 2]);
+}
 
 #[tokio::test]
 #[ignore = "needs the release, which tests/releases/run builds"]

@@ -1,7 +1,7 @@
 # Shared by the scripts in this folder, which source it in the repository's root.
 
 # The last release.
-release=e00d9c2
+release=5b06ac1
 root=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 mkdir -p "$CARGO_TARGET_DIR/releases"
@@ -26,8 +26,8 @@ unpack() {
 dependencies() { sed -n '/^\[dependencies\]/,/^$/p' "$1/Cargo.toml"; }
 
 # Makes a workspace with today's packages and five more: `peer` against the given release, and the release's examples, `macro_pass`, driver
-# for diesel-async and tests of `transaction` against today's crates. With today's packages in it, cargo selects the same features as for the
-# tests, and builds no dependency again.
+# for diesel-async and tests of `transaction` and `within` against today's crates. With today's packages in it, cargo selects the same features
+# as for the tests, and builds no dependency again.
 make_workspace() {
   unpack "$1"
   local old=$folder/$1 name more=
@@ -46,7 +46,8 @@ make_workspace() {
   case $1 in
     50c7129) ;;
     cfaa66f) features='once = []' ;;
-    *) features="once = [], $(grep '^postgres = ' tests/releases/Cargo.toml)" ;;
+    5d0f2e8 | e00d9c2) features="once = [], $(grep '^postgres = ' tests/releases/Cargo.toml)" ;;
+    *) features="once = [], within = [], $(grep '^postgres = ' tests/releases/Cargo.toml)" ;;
   esac
   # As an example, it is built with the features that the tests' dependencies add.
   cat > "$workspace/released/peer/Cargo.toml" << END
@@ -65,7 +66,7 @@ END
   # the release's tests include code from its pages
   ln -s "$old/lockruntime/src/docs" "$workspace/released/lockruntime/src"
   ln -s "$old/README.md" "$workspace/released"
-  # This driver is a crate of its own, so it uses `Driver` and `Connection` as anybody's driver does.
+  # This driver is a crate of its own, so it uses `Driver`, `Connection` and `TransactionClient` as anybody's driver does.
   cp -Rp "$old/lockruntime/diesel-async" "$workspace/released/driver"
   sed -e 's/^name = "/&old_/' -e 's|path = "\.\."|path = "../../lockruntime"|' "$old/lockruntime/diesel-async/Cargo.toml" > "$workspace/released/driver/Cargo.toml"
   cp -Rp "$old"/tests/{macro_pass,postgres,src} "$workspace/released/tests"

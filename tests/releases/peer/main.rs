@@ -12,6 +12,8 @@ mod marks;
 mod once;
 #[cfg(feature = "postgres")]
 mod transaction;
+#[cfg(feature = "within")]
+mod within;
 
 use lockruntime::LockManager;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -47,6 +49,10 @@ async fn main() {
             ["retry", api, id, on_interrupted] => attempts.retry(api, id, on_interrupted).await,
             #[cfg(feature = "postgres")]
             ["migrate", url] => transaction::migrate(url).await,
+            #[cfg(feature = "within")]
+            ["try-within", id] => within::try_lock(&manager, id).await,
+            #[cfg(feature = "within")]
+            ["claim", id, ending] => within::claim(&manager, id, ending).await,
             _ => panic!("unknown command: {line}"),
         };
         println!("{answer}");

@@ -16,7 +16,7 @@ pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 static RAN: AtomicBool = AtomicBool::new(false);
 
 #[derive(Serialize, Deserialize)]
-struct Receipt {
+pub(crate) struct Receipt {
     amount: u64,
     /// Differs between processes, so a receipt that was made again isn't equal to the first.
     process: u32,
@@ -26,7 +26,7 @@ struct Receipt {
     fees: BTreeMap<String, Vec<i64>>,
 }
 
-fn charge(amount: u64) -> Receipt {
+pub(crate) fn charge(amount: u64) -> Receipt {
     RAN.store(true, Ordering::SeqCst);
     Receipt {
         amount,
@@ -113,6 +113,10 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
             });
             done.await.and_then(|done| Ok(Some(done?.value)))
         }
+        #[cfg(feature = "within")]
+        "within" => crate::within::pay(id, number).await.map(Some),
+        #[cfg(feature = "within")]
+        "claim" => (crate::within::pay_with_claim(manager, id, number).await).map(Some),
         _ => panic!("unknown API: {api}"),
     };
     let value = match receipt {
