@@ -58,7 +58,7 @@ pub(crate) async fn pay_with_claim(
     amount: u64,
 ) -> Result<Receipt, LockError> {
     let (key, fingerprint) = (format!("order:{id}"), amount.to_string());
-    let once = manager.lock(&key).once(DAY).fingerprint(&*fingerprint);
+    let once = manager.lock(&key).once(DAY).fingerprint(&fingerprint);
     let mut tx = begin().await;
     let receipt = match once.claim_within(&mut tx).await? {
         Claimed::Stored(receipt) => receipt,
