@@ -45,7 +45,7 @@ pub(crate) async fn pay(
             let mut random = StdRng::seed_from_u64(random.random());
             tasks.spawn(async move {
                 while !*ended.borrow() {
-                    call(&locks, &book, worker, &mut random).await;
+                    call(&locks, &book, &ended, worker, &mut random).await;
                     timing::pass(timing::millis(random.random_range(0..200))).await;
                 }
             });
@@ -87,7 +87,7 @@ struct Payment {
     ending: Ending,
 }
 
-async fn call(locks: &LockManager, book: &Arc<Book>, worker: usize, random: &mut StdRng) {
+async fn call(locks: &LockManager, book: &Arc<Book>, ended: &watch::Receiver<bool>, worker: usize, random: &mut StdRng) {
     let mut sometimes = |percent, most| {
         (random.random_range(0..100) < percent)
             .then(|| timing::millis(random.random_range(1..most)))
@@ -111,7 +111,7 @@ async fn call(locks: &LockManager, book: &Arc<Book>, worker: usize, random: &mut
             _ => Ending::Panics,
         },
     };
-    let call = payment.call(locks.clone(), Arc::clone(book));
+    let call = payment.call(locks.clone(), Arc::clone(book), ended.clone());
     let mut running = match random.random() {
         true => tokio::spawn(locks.run_to_end(call)),
         false => tokio::spawn(call),
@@ -125,7 +125,7 @@ async fn call(locks: &LockManager, book: &Arc<Book>, worker: usize, random: &mut
 }
 
 impl Payment {
-    async fn call(self, locks: LockManager, book: Arc<Book>) {
+    async fn call(self, locks: LockManager, book: Arc<Book>, ended: watch::Receiver<bool>) {
         let key = format!("{KEYS}{}", self.boleto);
         let mut request = locks
             .lock(&key)
@@ -141,7 +141,11 @@ impl Payment {
         let request = request.once(ONCE).on_interrupted(on_interrupted);
         match request.run(self.function(&locks, &key, &book)).await {
             Ok(Ok(done)) if done.replayed => {
-                book.note(self.boleto, Step::Replayed { token: done.value })
+                // The judge takes a replay after `Shutdown` for one of the next manager. The borrow holds that step back.
+                let has_ended = ended.borrow();
+                if !*has_ended {
+                    book.note(self.boleto, Step::Replayed { token: done.value });
+                }
             }
             Err(LockError::Interrupted { .. }) => book.note(self.boleto, Step::Refused),
             _ => {}

@@ -92,16 +92,10 @@ fn for_an_unstored_result(
     paid: &Run,
     late: &Run,
 ) -> Option<Excuse> {
-    let mut shutdowns = evidence
-        .payments
-        .values()
-        .flatten()
-        .filter(|entry| entry.step == Step::Shutdown);
-    let is_other_manager = late.process != paid.process
-        || shutdowns.any(|entry| {
-            entry.process == paid.process && (paid.called..late.begin).contains(&entry.at)
-        });
-    if replay.process != paid.process || !is_other_manager {
+    // a later manager of the payer's process has got the result from the storage
+    let is_own_replay = replay.process == paid.process && !was_shut_down(evidence, paid, replay.at);
+    let is_other_manager = late.process != paid.process || was_shut_down(evidence, paid, late.begin);
+    if !is_own_replay || !is_other_manager {
         return None;
     }
     (evidence.payments.get(&replay.boleto)?.iter()).find_map(|entry| {
@@ -113,8 +107,17 @@ fn for_an_unstored_result(
         else {
             return None;
         };
-        let from = paid.called.max(entry.at.saturating_sub(lease));
-        for_a_lost_lock(evidence, worker, lease, from, late.begin).filter(|_| token == paid.token)
+        let excuse = for_a_lost_lock(evidence, paid, worker, lease, entry.at, late.begin);
+        excuse.filter(|_| token == paid.token)
+    })
+}
+
+/// Whether the manager of this run began to shut down before `until`.
+fn was_shut_down(evidence: &Evidence, run: &Run, until: u64) -> bool {
+    evidence.payments.values().flatten().any(|entry| {
+        entry.step == Step::Shutdown
+            && entry.process == run.process
+            && (run.called..until).contains(&entry.at)
     })
 }
 
@@ -211,9 +214,8 @@ pub(super) fn no_run_after_a_success(evidence: &Evidence) -> Verdict {
             let (Some(first), Some(second)) = (later.next(), later.next()) else {
                 continue;
             };
-            let from = first.called.max(entry.at.saturating_sub(lease));
             let excuse = (forgotten(evidence, first, second).then_some(Excuse::LostData))
-                .or_else(|| for_a_lost_lock(evidence, worker, lease, from, second.begin));
+                .or_else(|| for_a_lost_lock(evidence, first, worker, lease, entry.at, second.begin));
             verdict.blame(excuse, || {
                 format!(
                     "boleto {boleto}: run {} began after run {token} had succeeded, and nothing can have cost that run its lock",
@@ -225,14 +227,20 @@ pub(super) fn no_run_after_a_success(evidence: &Evidence) -> Verdict {
     verdict.rest_is_unexcused()
 }
 
-/// What can have kept a worker from renewing a lease between two moments.
+/// What can have cost a run its lock between its success and the moment `to`.
 fn for_a_lost_lock(
     evidence: &Evidence,
+    run: &Run,
     worker: usize,
     lease: u64,
-    from: u64,
+    succeeded: u64,
     to: u64,
 ) -> Option<Excuse> {
+    // the lease began after the call, and no outage makes it shorter
+    if to < run.called + lease && !was_shut_down(evidence, run, to) {
+        return None;
+    }
+    let from = run.called.max(succeeded.saturating_sub(lease));
     // reconnecting takes up to a second after a fault
     let faults = evidence.faults.iter().filter(|fault| {
         fault.concerns(worker)
@@ -331,6 +339,25 @@ mod tests {
     }
 
     #[test]
+    fn an_outage_excuses_no_run_within_the_lease_unless_the_payer_was_shut_down() {
+        let succeeded = Step::Succeeded {
+            token: 2,
+            worker: 0,
+            lease: 10 * SECOND,
+        };
+        let (idle, shutdown) = (Step::Refused, Step::Shutdown);
+        let (first, second) = (begin(2, false, false), begin(5, true, false));
+        // the outage ends when the payment is called
+        for fault in [Kind::BlackHole, Kind::WorkerKilled, Kind::ServerPaused] {
+            let steps = [idle, first, succeeded, idle, second];
+            assert_eq!(broken(&steps, Some(fault)), ["R13"], "{fault:?}");
+            let steps = [idle, first, succeeded, shutdown, second];
+            assert_eq!(broken(&steps, Some(fault)), [""; 0], "{fault:?}");
+            assert_eq!(broken(&steps, None), ["R13"]);
+        }
+    }
+
+    #[test]
     fn only_another_manager_may_run_after_a_replay_that_may_not_have_been_stored() {
         let succeeded = Step::Succeeded {
             token: 1,
@@ -348,6 +375,13 @@ mod tests {
         assert_eq!(broken_in(&[4], &steps, None), ["R10", "R13"]);
         assert_eq!(broken_in(&[3, 4], &steps, outage), ["R10"]);
         assert_eq!(broken_in(&[], &steps, outage), ["R10"]);
+
+        let [first, _, replayed, _] = steps;
+        let (shutdown, second) = (Step::Shutdown, begin(5, true, false));
+        let by_the_payer = [first, succeeded, replayed, shutdown, second];
+        assert_eq!(broken(&by_the_payer, outage), [""; 0]);
+        let by_a_later_manager = [first, succeeded, shutdown, replayed, second];
+        assert_eq!(broken(&by_a_later_manager, outage), ["R10"]);
     }
 
     #[test]
