@@ -116,3 +116,26 @@ async fn times_are_the_same_in_every_time_zone() {
     guard.release().await.unwrap();
     tidy::end(&server, "time-zones", timing::lease(), 0).await;
 }
+
+/// A script that has set the variable for `show` keeps the output of its `ls`.
+#[test]
+fn ls_and_watch_only_read_the_variable_of_the_database_without_a_storage() {
+    let server = RedisServer::start();
+    for words in [&["ls"][..], &["watch", "--times", "1"]] {
+        for (url, reads) in [("none://?app=a&env=b", true), (&server.url(), false)] {
+            let mut command = program();
+            command
+                .env("LOCK_DATABASE_URL", "no URL")
+                .env("LOCK_URL", url);
+            let output = command.args(words).stderr(Stdio::piped()).output().unwrap();
+            let complaints = String::from_utf8(output.stderr).unwrap();
+            // without a driver, the complaint is that the feature is missing
+            let is_about_it = complaints.contains("LOCK_DATABASE_URL");
+            assert_eq!(
+                (is_about_it, output.status.success()),
+                (reads, !reads),
+                "{complaints}"
+            );
+        }
+    }
+}

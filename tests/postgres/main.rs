@@ -15,6 +15,7 @@ mod ended;
 mod endings;
 mod fencing;
 mod guide;
+mod holders;
 mod lockctl;
 mod once;
 mod pages;

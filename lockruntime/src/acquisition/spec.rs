@@ -140,7 +140,22 @@ impl CallSpec {
                 let reason = format!(
                     "it is the result of {function}, and each function with `once` needs a key of its own (after a rename, give the old name in `result_name`)"
                 );
-                LockError::NoResult { key, mode, reason }
+                LockError::NoResult {
+                    key,
+                    mode,
+                    reason,
+                    claimed: false,
+                }
+            }
+            Some(Err(Mismatch::Claim)) => {
+                let reason = "an earlier call began, and its transaction has committed without a result. That call may have done all of \
+                              its work, a part or nothing".to_owned();
+                LockError::NoResult {
+                    key,
+                    mode,
+                    reason,
+                    claimed: true,
+                }
             }
             Some(Err(Mismatch::Fingerprint)) | None => LockError::OtherRequest { key, mode },
         }

@@ -9,6 +9,7 @@ Examples:
   lockctl --url redis://host:6379 ls               all locks and their holders
   lockctl ls 'boleto:*'                            only these (LOCK_URL says where)
   lockctl show boleto:42                           who holds it, since when, who waits, and why
+  lockctl ls --database postgres://host/shop       also the transactions that have a key
   lockctl --app payments --env prod ls             the locks of this system
   lockctl release boleto:42 --owner 5f0c…          take it from a dead or stuck holder
   lockctl doctor                                   check whether this server is fit for locks
@@ -68,6 +69,8 @@ pub(super) enum Command {
         /// Which keys: `*` is any text, `?` one character
         #[arg(default_value = "*")]
         pattern: String,
+        #[command(flatten)]
+        transactions: ListArguments,
     },
     /// Show one lock: who holds it, since when, who waits, and why the first waiter isn't running
     #[command(after_help = "Exit code 3: nobody holds the lock or waits for it.")]
@@ -88,6 +91,8 @@ pub(super) enum Command {
         /// End after this many updates
         #[arg(long)]
         times: Option<u64>,
+        #[command(flatten)]
+        transactions: ListArguments,
     },
     /// Take a lock from this owner. The first waiter gets it
     #[command(after_help = "\
@@ -159,18 +164,37 @@ Exit code 4: there is a problem, or something couldn't be checked.")]
 
 impl Command {
     /// The URL of `--database`, if the command takes one and has got one.
-    pub(super) fn database(&self) -> Option<&str> {
-        if let Self::Doctor { database } = self {
-            return database.as_deref().filter(|url| !url.is_empty());
-        }
-        let (Self::Show { database, .. }
-        | Self::Forget { database, .. }
-        | Self::Sweep { database }) = self
-        else {
-            return None;
+    pub(super) fn database(&self, has_storage: bool) -> Option<String> {
+        let url = match self {
+            Self::Doctor { database } => database.clone(),
+            Self::Show { database, .. }
+            | Self::Forget { database, .. }
+            | Self::Sweep { database } => database.database.clone(),
+            Self::Ls { transactions, .. } | Self::Watch { transactions, .. } => {
+                // an old script that has set the variable for `show` must keep its output
+                let variable = || {
+                    std::env::var("LOCK_DATABASE_URL")
+                        .ok()
+                        .filter(|_| !has_storage)
+                };
+                transactions.database.clone().or_else(variable)
+            }
+            Self::Release { .. }
+            | Self::Schema { .. }
+            | Self::Bench { .. }
+            | Self::Serve(_)
+            | Self::Completions { .. } => None,
         };
-        database.url()
+        url.filter(|url| !url.is_empty())
     }
+}
+
+/// Where `ls` and `watch` look for transactions.
+#[derive(Args, Debug)]
+pub(super) struct ListArguments {
+    /// Also list the transactions of `within` and `transaction` in this PostgreSQL [default with none://: LOCK_DATABASE_URL]
+    #[arg(long, value_name = "URL")]
+    database: Option<String>,
 }
 
 /// Where functions with `within` or `transaction` store their results.

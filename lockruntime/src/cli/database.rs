@@ -1,9 +1,9 @@
 //! `--database`: the PostgreSQL in which functions with `within` or `transaction` store their results.
 
 #[cfg(not(feature = "sqlx-0_9"))]
-pub(super) use missing::{check, result, sweep};
+pub(super) use missing::{Connection, check, sweep};
 #[cfg(feature = "sqlx-0_9")]
-pub(super) use with_sqlx::{check, result, sweep};
+pub(super) use with_sqlx::{Connection, check, sweep};
 
 #[cfg(feature = "sqlx-0_9")]
 mod with_sqlx {
@@ -16,6 +16,7 @@ mod with_sqlx {
     use crate::error::BackendError;
     use crate::manager::LockManager;
     use crate::schema::checks;
+    use crate::stored::StoredResult;
     use crate::transaction::Database;
 
     fn pool(url: &str) -> Result<PgPool, Stop> {
@@ -30,18 +31,33 @@ mod with_sqlx {
         Ok(options.connect_lazy_with(login.extra_float_digits(None)))
     }
 
-    /// For how long the database at `url` still keeps the key's result. With `forget`, deletes the result.
-    pub(in crate::cli) async fn result(
-        locks: &LockManager,
-        url: &str,
-        key: &str,
-        forget: bool,
-    ) -> Result<Option<Duration>, Stop> {
-        let pool = pool(url)?;
-        let database = Database::new(pool.clone());
-        let result = (locks.result_in(database, locks.key_as_listed(key)?, forget)).await?;
-        pool.close().await;
-        Ok(result)
+    /// The connection of one command. It is opened when it is first used, and again after it has broken.
+    pub(in crate::cli) struct Connection(PgPool);
+
+    impl Connection {
+        pub(in crate::cli) fn to(url: &str) -> Result<Self, Stop> {
+            pool(url).map(Self)
+        }
+
+        /// The key's result or claim. With `forget`, deletes it.
+        pub(in crate::cli) async fn result(
+            &self,
+            locks: &LockManager,
+            key: &str,
+            forget: bool,
+        ) -> Result<Option<StoredResult>, Stop> {
+            let database = Database::new(self.0.clone());
+            Ok((locks.result_in(database, locks.key_as_listed(key)?, forget)).await?)
+        }
+
+        /// The text in the query's column `reply`, which is empty for `NULL`.
+        pub(in crate::cli) async fn ask(&self, query: &str) -> Result<String, BackendError> {
+            Database::new(self.0.clone()).ask(query).await
+        }
+
+        pub(in crate::cli) async fn close(self) {
+            self.0.close().await;
+        }
     }
 
     /// Deletes all expired rows, and returns their number.
@@ -97,24 +113,38 @@ mod with_sqlx {
 
 #[cfg(not(feature = "sqlx-0_9"))]
 mod missing {
-    use std::time::Duration;
-
     use crate::backend::ServerInfo;
     use crate::cli::{Stop, USAGE_ERROR};
+    use crate::error::BackendError;
     use crate::manager::LockManager;
+    use crate::stored::StoredResult;
 
     fn refused<T>() -> Result<T, Stop> {
         let message = "--database and LOCK_DATABASE_URL need a lockctl that was built with the features cli,sqlx-0_9";
         Err(Stop::Failed(message.to_owned(), USAGE_ERROR))
     }
 
-    pub(in crate::cli) async fn result(
-        _: &LockManager,
-        _: &str,
-        _: &str,
-        _: bool,
-    ) -> Result<Option<Duration>, Stop> {
-        refused()
+    pub(in crate::cli) enum Connection {}
+
+    impl Connection {
+        pub(in crate::cli) fn to(_: &str) -> Result<Self, Stop> {
+            refused()
+        }
+
+        pub(in crate::cli) async fn result(
+            &self,
+            _: &LockManager,
+            _: &str,
+            _: bool,
+        ) -> Result<Option<StoredResult>, Stop> {
+            match *self {}
+        }
+
+        pub(in crate::cli) async fn ask(&self, _: &str) -> Result<String, BackendError> {
+            match *self {}
+        }
+
+        pub(in crate::cli) async fn close(self) {}
     }
 
     pub(in crate::cli) async fn sweep(_: &str) -> Result<u64, Stop> {

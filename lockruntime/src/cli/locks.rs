@@ -6,9 +6,11 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use serde_json::json;
 
-use super::render::{self, Cell, Tone, caller, cell, clean, table, toned};
-use super::{NO_REPLY, Outcome, SUCCESS, Screen, advice, end_signal};
-use crate::backend::{Held, Inventory, Listed, LockState, RECORD_VERSION, RenewalState};
+use super::database::Connection;
+use super::render::{self, Cell, Tone, WIDEST, caller, cell, clean, table, toned};
+use super::transactions::{self, Transaction};
+use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop, advice, end_signal, transaction_table};
+use crate::backend::{Held, Inventory, Listed, Listing, LockState, RECORD_VERSION, RenewalState};
 use crate::clock;
 use crate::manager::LockManager;
 use crate::report::{self, time};
@@ -25,20 +27,69 @@ const HEAD: [&str; 9] = [
     "OWNER",
 ];
 
-/// The widest column of `watch` on a terminal.
-const WIDEST: usize = 32;
+/// What one update shows.
+struct Overview {
+    inventory: Inventory,
+    /// `None` without `--database`.
+    transactions: Option<Vec<Transaction>>,
+}
+
+async fn overview(
+    locks: &LockManager,
+    pattern: &str,
+    database: Option<&Connection>,
+) -> Result<Overview, String> {
+    let mut inventory = match locks.has_storage() {
+        true => (locks.list(pattern).await).map_err(|error| error.to_string())?,
+        false => Inventory::default(),
+    };
+    let Some(database) = database else {
+        return Ok(Overview {
+            inventory,
+            transactions: None,
+        });
+    };
+    let transactions =
+        match transactions::listed(database, &Listing::new(locks.prefix(), pattern)).await {
+            Ok(transactions) => Some(transactions),
+            Err(gap) if locks.has_storage() => {
+                inventory.gaps.push(gap);
+                Some(Vec::new())
+            }
+            Err(gap) => return Err(gap),
+        };
+    Ok(Overview {
+        inventory,
+        transactions,
+    })
+}
 
 /// `lockctl ls`.
-pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen<'_>) -> Outcome {
-    let listed = locks.list(pattern).await?;
-    write(&listed, false, screen)?;
-    if listed.locks.is_empty() {
+pub(super) async fn list(
+    locks: &LockManager,
+    pattern: &str,
+    database: Option<&str>,
+    screen: &mut Screen<'_>,
+) -> Outcome {
+    let database = database.map(Connection::to).transpose()?;
+    let overview = overview(locks, pattern, database.as_ref()).await;
+    let overview = overview.map_err(|error| Stop::Failed(error, NO_REPLY))?;
+    if let Some(database) = database {
+        database.close().await;
+    }
+    write(&overview, false, screen)?;
+    let Overview {
+        inventory,
+        transactions,
+    } = overview;
+    let is_empty = inventory.locks.is_empty() && transactions.unwrap_or_default().is_empty();
+    if is_empty {
         advice::about_pasted(pattern, "ls", "", screen)?;
     }
-    if listed.locks.is_empty() && !screen.json {
+    if is_empty && !screen.json && locks.has_storage() {
         hint(locks, pattern, "ls", screen).await?;
     }
-    Ok(if listed.gaps.is_empty() {
+    Ok(if inventory.gaps.is_empty() {
         SUCCESS
     } else {
         NO_REPLY
@@ -69,16 +120,18 @@ pub(super) async fn hint(
 pub(super) async fn watch(
     locks: &LockManager,
     pattern: &str,
+    database: Option<&str>,
     every: Duration,
     times: Option<u64>,
     screen: &mut Screen<'_>,
 ) -> Outcome {
+    let database = database.map(Connection::to).transpose()?;
     let mut end = Box::pin(end_signal());
     let mut updates = 0;
     // success as soon as there was one reply
     let mut code = NO_REPLY;
     loop {
-        let list = Box::pin(locks.list(pattern));
+        let list = Box::pin(overview(locks, pattern, database.as_ref()));
         let listed = match select(list, end.as_mut()).await {
             Either::Left((listed, _)) => listed,
             Either::Right(_) => return Ok(SUCCESS),
@@ -97,13 +150,9 @@ pub(super) async fn watch(
             }
             // the storage may be back at the next update
             Err(error) if screen.json => {
-                writeln!(
-                    text,
-                    "{}",
-                    render::json(&json!({ "error": error.to_string() }))
-                )?;
+                writeln!(text, "{}", render::json(&json!({ "error": error })))?;
             }
-            Err(error) => writeln!(text, "{}", clean(&error.to_string()))?,
+            Err(error) => writeln!(text, "{}", clean(&error))?,
         }
         if screen.redraws && !screen.json {
             complaints.append(&mut text);
@@ -156,11 +205,18 @@ fn frame(text: &str, height: usize) -> String {
     frame
 }
 
-fn write(inventory: &Inventory, redraws: bool, screen: &mut Screen<'_>) -> io::Result<()> {
+fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Result<()> {
+    let transactions = overview.transactions.as_deref().unwrap_or_default();
     if screen.json {
-        return writeln!(screen.out, "{}", render::json(&report::list(inventory)));
+        let mut value = report::list(&overview.inventory);
+        if let (Some(fields), Some(_)) = (value.as_object_mut(), &overview.transactions) {
+            let all = transactions.iter().map(Transaction::json);
+            fields.insert("transactions".to_owned(), all.collect());
+        }
+        transaction_table::explain_hidden(transactions, screen.complaints)?;
+        return writeln!(screen.out, "{}", render::json(&value));
     }
-    let Inventory { locks, gaps } = inventory;
+    let Inventory { locks, gaps } = &overview.inventory;
     for gap in gaps {
         writeln!(
             screen.complaints,
@@ -168,12 +224,28 @@ fn write(inventory: &Inventory, redraws: bool, screen: &mut Screen<'_>) -> io::R
             clean(gap)
         )?;
     }
-    if locks.is_empty() && !gaps.is_empty() {
-        return Ok(());
-    }
-    if locks.is_empty() {
+    if locks.is_empty() && transactions.is_empty() && gaps.is_empty() {
         return writeln!(screen.out, "no lock is held or waited for");
     }
+    if !locks.is_empty() {
+        write_locks(locks, redraws, screen)?;
+    }
+    if transactions.is_empty() {
+        return Ok(());
+    }
+    if !locks.is_empty() {
+        writeln!(screen.out)?;
+    }
+    transaction_table::write(transactions, redraws, screen)?;
+    let held: usize = transactions.iter().map(|it| it.held().count()).sum();
+    let waiting = transactions.iter().filter_map(Transaction::awaited).count();
+    writeln!(
+        screen.out,
+        "in transactions: {held} held, {waiting} waiting"
+    )
+}
+
+fn write_locks(locks: &[Listed], redraws: bool, screen: &mut Screen<'_>) -> io::Result<()> {
     let mut rows: Vec<_> = locks.iter().map(row).collect();
     if redraws {
         // a long name would make the table too wide

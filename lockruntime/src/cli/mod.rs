@@ -14,6 +14,8 @@ mod schema;
 mod serve;
 mod show;
 mod sweep;
+mod transaction_table;
+mod transactions;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -38,8 +40,8 @@ pub const NOT_HELD: u8 = 3;
 pub const PROBLEM: u8 = 4;
 
 /// What a command that needs a storage says on `none://`.
-const NO_STORAGE: &str = "none:// has no storage: the locks of `within` are advisory locks in PostgreSQL, which pg_locks lists, and each ends \
-                          with its transaction; only show, forget, doctor and sweep work, with --database URL";
+const NO_STORAGE: &str = "none:// has no storage, because the locks of `within` are in PostgreSQL: only ls, watch, show, forget, doctor and \
+                          sweep work, with --database URL";
 
 /// The program's output.
 pub struct Screen<'a> {
@@ -163,27 +165,36 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             return sweep::sweep(database.url(), screen).await;
         }
         let locks = manager(&line.storage)?;
-        if !locks.has_storage() && line.command.database().is_none() {
+        let database = line.command.database(locks.has_storage());
+        if !locks.has_storage() && database.is_none() {
             return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
         }
+        let database = database.as_deref();
         screen.advice = Advice::new(&line.storage, locks.system());
         match line.command {
-            Command::Ls { pattern } => locks::list(&locks, all_if_empty(&pattern), screen).await,
+            Command::Ls { pattern, .. } => {
+                locks::list(&locks, all_if_empty(&pattern), database, screen).await
+            }
             Command::Watch {
                 pattern,
                 every,
                 times,
-            } => locks::watch(&locks, all_if_empty(&pattern), every, times, screen).await,
-            Command::Show { key, database } => {
-                show::show(&locks, &key, database.url(), screen).await
+                ..
+            } => {
+                locks::watch(
+                    &locks,
+                    all_if_empty(&pattern),
+                    database,
+                    every,
+                    times,
+                    screen,
+                )
+                .await
             }
+            Command::Show { key, .. } => show::show(&locks, &key, database, screen).await,
             Command::Release { key, owner } => release::release(&locks, &key, &owner, screen).await,
-            Command::Forget { key, database } => {
-                release::forget(&locks, &key, database.url(), screen).await
-            }
-            ref command @ Command::Doctor { .. } => {
-                doctor::doctor(&locks, command.database(), screen).await
-            }
+            Command::Forget { key, .. } => release::forget(&locks, &key, database, screen).await,
+            Command::Doctor { .. } => doctor::doctor(&locks, database, screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await
             }

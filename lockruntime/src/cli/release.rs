@@ -1,10 +1,12 @@
 //! `release`: takes a lock from the given owner, and from nobody else. `forget`: deletes a stored result or a mark.
 
+use super::database::Connection;
 use super::render::{self, clean};
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::backend::Released;
 use crate::manager::LockManager;
 use crate::report::time;
+use crate::stored;
 use crate::token::OwnerToken;
 
 /// `lockctl release`.
@@ -65,9 +67,16 @@ pub(super) async fn forget(
 ) -> Outcome {
     // the database first, because a call could copy its result to the lock's storage again
     let committed = match database {
-        Some(url) => super::database::result(locks, url, key, true).await?,
+        Some(url) => {
+            let connection = Connection::to(url)?;
+            let committed = connection.result(locks, key, true).await?;
+            connection.close().await;
+            committed
+        }
         None => None,
     };
+    let is_claim = (committed.as_ref()).is_some_and(|it| stored::is_claim(&it.text));
+    let committed = committed.map(|it| it.keep);
     let mark = locks.listed_mark(key).await?;
     let result = locks.listed_result(key, true).await?.or(committed);
     let forgotten = result.or(mark).is_some();
@@ -81,10 +90,10 @@ pub(super) async fn forget(
         writeln!(
             screen.out,
             "forgot the {} of {}: the next call runs the function",
-            if result.is_some() {
-                "result"
-            } else {
-                "interrupted attempt"
+            match result {
+                Some(_) if is_claim => "claim",
+                Some(_) => "result",
+                None => "interrupted attempt",
             },
             clean(key)
         )?;

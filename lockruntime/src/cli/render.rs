@@ -5,6 +5,9 @@ use std::io::{self, Write};
 use crate::backend::{CheckState, Holder};
 use crate::key::{escape_deceptive, is_deceptive};
 
+/// The widest column of `watch` on a terminal.
+pub(super) const WIDEST: usize = 32;
+
 /// The colour of a cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Tone {

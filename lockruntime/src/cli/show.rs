@@ -1,12 +1,16 @@
 //! `show`: prints one lock, its queue, and why the first waiter isn't running.
 
+use super::database::Connection;
 use super::locks::hint;
 use super::render::{self, Tone, caller, cell, clean, function, painted, process, table, toned};
-use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice};
+use super::transactions::{self, Transaction};
+use super::{NO_REPLY, NOT_HELD, Outcome, SUCCESS, Screen, Stop, advice, transaction_table};
 use crate::backend::{Held, RECORD_VERSION, RenewalState, WaitingTicket};
 use crate::error::{BackendErrorKind, LockError};
 use crate::manager::LockManager;
 use crate::report::{self, time};
+use crate::schema::row::RowId;
+use crate::stored::{self, StoredResult};
 
 /// `lockctl show`.
 pub(super) async fn show(
@@ -33,16 +37,27 @@ pub(super) async fn show(
         }
         Err(error) => return Err(error.into()),
     };
-    let code = if snapshot.held.is_none() && snapshot.waiting.is_empty() {
-        NOT_HELD
-    } else {
-        SUCCESS
+    let (committed, transactions) = match database {
+        Some(url) => in_database(locks, key, url).await?,
+        None => (None, Ok(Vec::new())),
     };
-    let committed = match database {
-        Some(url) => super::database::result(locks, url, key, false).await?,
-        None => None,
+    let gap = transactions.as_ref().err().cloned();
+    let transactions = transactions.unwrap_or_default();
+    let is_used = snapshot.held.is_some() || !snapshot.waiting.is_empty();
+    let code = match (is_used || !transactions.is_empty(), &gap) {
+        (true, _) => SUCCESS,
+        (false, Some(_)) => NO_REPLY,
+        (false, None) => NOT_HELD,
     };
-    let result = locks.listed_result(key, false).await?.max(committed);
+    if let Some(gap) = &gap {
+        writeln!(
+            screen.complaints,
+            "lockctl: transactions are missing: {}",
+            clean(gap)
+        )?;
+    }
+    let is_claim = (committed.as_ref()).is_some_and(|it| stored::is_claim(&it.text));
+    let result = (locks.listed_result(key, false).await?).max(committed.map(|it| it.keep));
     let mark = locks.listed_mark(key).await?;
     if code == NOT_HELD && result.or(mark).is_none() {
         advice::about_pasted(key, "show", "", screen)?;
@@ -60,12 +75,22 @@ pub(super) async fn show(
                 fields.insert(name.to_owned(), report::millis(left).into());
             }
         }
+        if let Some(fields) = value.as_object_mut().filter(|_| database.is_some()) {
+            let all = gap
+                .is_none()
+                .then(|| Vec::from_iter(transactions.iter().map(Transaction::json)));
+            fields.insert("transactions".to_owned(), all.into());
+            fields.insert("claimed".to_owned(), is_claim.into());
+        }
+        transaction_table::explain_hidden(&transactions, screen.complaints)?;
         writeln!(screen.out, "{}", render::json(&value))?;
         return Ok(code);
     }
+    let holder = transactions.iter().find(|it| it.awaited().is_none());
     let (state, tone) = match (&snapshot.held, code) {
-        _ if !locks.has_storage() => ("only PostgreSQL's pg_locks shows who holds it", Tone::Faint),
         (Some(_), _) => ("held", Tone::Warning),
+        (None, _) if holder.is_some() => ("held by a transaction", Tone::Warning),
+        (None, NO_REPLY) => ("a transaction may hold it", Tone::Faint),
         (None, NOT_HELD) => ("free, and nobody waits", Tone::Good),
         (None, _) => ("free, but others wait", Tone::Warning),
     };
@@ -75,7 +100,13 @@ pub(super) async fn show(
         clean(key),
         painted(state, tone, screen.colored)
     )?;
-    if let Some(left) = result {
+    if let Some(left) = result.filter(|_| is_claim) {
+        writeln!(
+            screen.out,
+            "\nIt has a claim, and no result: its function began, and may have done all of its work, a part or nothing. Calls with `once` are refused for another {}.\nAfter you have checked its rows, to let it run again: {forget}",
+            time(left),
+        )?;
+    } else if let Some(left) = result {
         writeln!(
             screen.out,
             "\nIts function has succeeded. Calls with `once` get the stored result for another {}.\nTo let it run again: {forget}",
@@ -113,7 +144,29 @@ pub(super) async fn show(
                 .command("release", key, &format!(" --owner {}", held.owner))
         )?;
     }
+    if !transactions.is_empty() {
+        writeln!(screen.out)?;
+        transaction_table::write(&transactions, false, screen)?;
+    }
+    if let Some(holder) = holder {
+        writeln!(screen.out, "\n{}", transaction_table::advice(holder))?;
+    }
     Ok(code)
+}
+
+/// The key's result or claim, and its transactions, or why those can't be seen.
+async fn in_database(
+    locks: &LockManager,
+    key: &str,
+    url: &str,
+) -> Result<(Option<StoredResult>, Result<Vec<Transaction>, String>), Stop> {
+    let connection = Connection::to(url)?;
+    let gate = RowId::of(&locks.listed_record(key)?).gate();
+    // in this order, a transaction that commits meanwhile is seen as the holder, or by its result
+    let transactions = transactions::of_key(&connection, key, gate).await;
+    let result = connection.result(locks, key, false).await?;
+    connection.close().await;
+    Ok((result, transactions))
 }
 
 fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {

@@ -134,7 +134,8 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// The key can't be used, for example because a value in it is empty. No request was sent.
+    /// The key can't be used, for example because a value in it is empty. Or a call with `within` has no open transaction, or is inside an
+    /// unfinished call with `once` and the same key. The function didn't run.
     #[error("lock key {template:?} can't be used: {reason}")]
     #[non_exhaustive]
     InvalidKey {
@@ -170,12 +171,9 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// A call with `once`: a result is stored, so the function didn't run. But the result can't be returned. To let the function run,
-    /// delete the result with `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result).
-    #[error(
-        "lock {key:?}: a result is stored, so the function didn't run; but the result can't be returned: {reason}. To let the \
-         function run, delete the result: lockctl forget KEY, with this service's --app and --env"
-    )]
+    /// A call with `once`: a result or a claim is stored, so the function didn't run. But there is no value to return. To let the function
+    /// run, delete what is stored with `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result).
+    #[error("lock {key:?}: {}", no_result(.reason, *.claimed))]
     #[non_exhaustive]
     NoResult {
         /// The key of the call.
@@ -184,6 +182,8 @@ pub enum LockError {
         mode: Mode,
         /// Why the value can't be returned.
         reason: String,
+        /// A call with `within` or `transaction` began, and only its claim has committed. It may have done all of its work, a part or nothing.
+        claimed: bool,
     },
     /// The lease, `min_hold`, `once` or the length of an extension is too short or too long. No request was sent.
     #[error("lock {key:?} requests {}", invalid_length(.what, *.lease, *.longest))]
@@ -492,11 +492,25 @@ fn busy_details(waiting: Option<u64>, remaining: Option<Duration>) -> String {
     queue.into_iter().chain(lease).collect()
 }
 
+/// The message of [`LockError::NoResult`], after the key.
+fn no_result(reason: &str, claimed: bool) -> String {
+    match claimed {
+        true => format!(
+            "the key has a claim, so the function didn't run: {reason}. Check its rows. To let the function run, delete the claim: \
+             lockctl forget KEY --database URL, with this service's --app and --env"
+        ),
+        false => format!(
+            "a result is stored, so the function didn't run; but the result can't be returned: {reason}. To let the function run, delete \
+             the result: lockctl forget KEY, with this service's --app and --env"
+        ),
+    }
+}
+
 /// The end of the message of [`LockError::SelfDeadlock`].
 fn outer_call(held: Sharing, in_transaction: bool) -> &'static str {
     if in_transaction {
-        "can't have a transaction inside another one, because it could wait for that one's connection or rows; name all keys in the \
-         outer call, and pass `tx` down to a function without `once`, whose result would outlast a rollback"
+        "can't have a transaction inside another one, because it could wait for that one's connection or rows; pass `tx` down to a \
+         function with `within = tx`, or name all keys in the outer call"
     } else if held == Sharing::Read {
         "is held by an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
          call, or release the lock first"

@@ -264,6 +264,18 @@ impl LockManager {
         self.inner.has_storage
     }
 
+    /// What the full names of this manager's locks begin with.
+    #[cfg(feature = "cli")]
+    pub(crate) fn prefix(&self) -> &str {
+        self.inner.naming.prefix()
+    }
+
+    /// The full name of a key as lists and logs show it.
+    #[cfg(feature = "cli")]
+    pub(crate) fn listed_record(&self, key: &str) -> Result<std::sync::Arc<str>, LockError> {
+        Ok(self.inner.naming.record(&self.key_as_listed(key)?))
+    }
+
     /// This manager's `app` and `environment`.
     #[cfg(feature = "cli")]
     pub(crate) fn system(&self) -> (&str, &str) {

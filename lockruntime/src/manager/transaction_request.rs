@@ -9,7 +9,7 @@ use crate::call::{CallSpecs, nesting, run};
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::Mode;
-use crate::stored::OnceCall;
+use crate::stored::{OnceCall, StoredResult};
 use crate::transaction::{self, AsDatabase, Database, Driver, Plan, Progress};
 
 impl LockRequest<'_> {
@@ -130,7 +130,8 @@ impl LockManager {
         key: &str,
     ) -> Result<Option<Duration>, LockError> {
         let kept = self.result_in(pool.database(), self.key_by_hand(key)?, false);
-        Ok(kept.await?.max(self.stored_result(key).await?))
+        let kept = kept.await?.map(|result| result.keep);
+        Ok(kept.max(self.stored_result(key).await?))
     }
 
     /// Like [`forget_result`](Self::forget_result), for a function with `once` and `transaction`. It also deletes the result in this
@@ -158,7 +159,7 @@ impl LockManager {
         database: Database<D>,
         key: LockKey,
         forget: bool,
-    ) -> Result<Option<Duration>, LockError> {
+    ) -> Result<Option<StoredResult>, LockError> {
         let record = self.inner.naming.record(&key);
         let result = database.result(&record, forget).await;
         result.map_err(|source| LockError::from_backend(key, Mode::Queue, source))

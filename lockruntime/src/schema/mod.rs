@@ -7,7 +7,7 @@
 
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) mod checks;
-#[cfg(feature = "transaction")]
+#[cfg(any(feature = "transaction", feature = "cli"))]
 pub(crate) mod row;
 pub(crate) mod script;
 pub(crate) mod sqlstate;

@@ -22,6 +22,12 @@ impl RowId {
     pub(crate) fn of(record: &str) -> Self {
         Self(Sha256::digest(record).into())
     }
+
+    /// The number of the key's advisory lock, as `lockruntime.gate` computes it.
+    #[cfg(feature = "cli")]
+    pub(crate) fn gate(self) -> i64 {
+        i64::from_be_bytes(*self.0.first_chunk().expect("an id has 32 bytes"))
+    }
 }
 
 impl AsRef<[u8]> for RowId {

@@ -90,6 +90,11 @@ impl StoredResult {
     }
 }
 
+/// Whether the text in the place of a result is a claim of `within` or `transaction`. A result has a space after its function's name.
+pub(crate) fn is_claim(text: &[u8]) -> bool {
+    text.starts_with(b"claim-") && !text.contains(&b' ')
+}
+
 /// How an attempt with `once` has ended. See [marks](crate::backend#marks) for what the storage does then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -242,6 +247,9 @@ impl OnceCall {
 
     /// The value of an earlier call.
     pub(crate) fn value_of(&self, text: Arc<[u8]>) -> Result<StoredValue, Mismatch> {
+        if is_claim(&text) {
+            return Err(Mismatch::Claim);
+        }
         let at = text.iter().position(|byte| *byte == b'\n').unwrap_or(0);
         let head = String::from_utf8_lossy(text.get(..at).unwrap_or_default());
         let (name, fingerprint) = head.split_once(' ').unwrap_or_default();
@@ -272,6 +280,8 @@ pub(crate) enum Mismatch {
     /// It is the result of the function with this description.
     Function(String),
     Fingerprint,
+    /// It is no result, but a claim that has committed.
+    Claim,
 }
 
 /// The value of an earlier call, in JSON.

@@ -19,9 +19,9 @@ impl<D: Driver> Database<D> {
         &self,
         record: &str,
         forget: bool,
-    ) -> Result<Option<Duration>, BackendError> {
+    ) -> Result<Option<StoredResult>, BackendError> {
         match in_time(TIMEOUT, self.stored_result(record, forget)).await {
-            Ok(result) => Ok(result.map(|result| result.keep)),
+            Ok(result) => Ok(result),
             Err(error) => {
                 Err(request::explain::<D>(&self.pool, StepError::new(Step::Result, error)).await)
             }

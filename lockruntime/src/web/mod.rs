@@ -28,9 +28,9 @@
 //! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was stopped half-way: check what it did before you repeat the request |
 //! | an error with [`is_rolled_back`](LockError::is_rolled_back) | 503, or 500 if it isn't retryable | ran, and its transaction was rolled back |
 //! | [`CommitUnknown`](LockError::CommitUnknown) | 503, or 500 if it isn't retryable | ran, and its transaction may have committed |
-//! | [`InvalidKey`](LockError::InvalidKey), [`OtherRequest`](LockError::OtherRequest) | 422 | didn't run |
+//! | [`InvalidKey`](LockError::InvalidKey), [`OtherRequest`](LockError::OtherRequest) | 422, or 500 if your code has misused the call | didn't run |
 //! | [`Interrupted`](LockError::Interrupted) | 409 | was interrupted in an earlier request, and didn't run again |
-//! | [`NoResult`](LockError::NoResult) | 500 | ran for an earlier request, and didn't run again |
+//! | [`NoResult`](LockError::NoResult) | 500 | ran for an earlier request, or left only a claim, and didn't run again |
 //! | everything else: permission, configuration | 500 | didn't run |
 //!
 //! A locked function may call another one, and return its error. The status is then that of the inner error, but the outer function has
@@ -46,6 +46,8 @@
 //! A handler that is dropped leaves the queue, or releases its lock, at once. axum drops the handler when the client closes the connection.
 //! **actix-web keeps the handler running**, because the client may still read the response. The handler then waits for a lock, or holds it,
 //! even if the client has gone. To have actix-web drop the handler, use `HttpServer::new(…).h1_allow_half_closed(false)`.
+//!
+//! A dropped call with `within` stays in PostgreSQL's queue, and keeps its connection, until its `wait` is over.
 //!
 //! A function with `once` must not be dropped after it has begun. Add [`RunToEnd`] for that.
 
@@ -175,6 +177,12 @@ impl Refusal {
                 name: "lock-other-request",
                 title: "Another request",
                 detail: "An earlier request had the same key and other content, so this step didn't start.",
+            },
+            LockError::NoResult { claimed: true, .. } => Self {
+                status: 500,
+                name: "lock-no-result",
+                title: "Begun earlier",
+                detail: "An earlier attempt began, and may have done all, a part or nothing, so this step didn't start again. Somebody has to check what was done.",
             },
             LockError::AlreadyDone { .. } | LockError::NoResult { .. } => Self {
                 status: 500,

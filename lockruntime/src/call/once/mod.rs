@@ -52,5 +52,10 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
         None => "the value was too large to be stored, or JSON can't represent it, or the function's writes have committed before \
                  its end, so it may have done only a part of its work".to_owned(),
     };
-    Err(LockError::NoResult { key, mode, reason })
+    Err(LockError::NoResult {
+        key,
+        mode,
+        reason,
+        claimed: false,
+    })
 }

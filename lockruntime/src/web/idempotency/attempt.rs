@@ -139,7 +139,7 @@ impl Attempt {
         // a call without a fingerprint gets any stored value
         match self.once().try_run(async { Err::<Entry, ()>(()) }).await {
             Ok(Ok(done)) if done.value.form == self.fingerprint.form => Ok(done.value),
-            Ok(Ok(_)) | Err(LockError::NoResult { .. }) => {
+            Ok(Ok(_)) | Err(LockError::NoResult { claimed: false, .. }) => {
                 Err(LockError::OtherRequest { key, mode })
             }
             // the entry has expired just now, so the client's next request runs the handler
@@ -159,6 +159,7 @@ impl Attempt {
             key: LockKey::from_text(&self.key, usize::MAX).expect("the key is made of hashes"),
             mode: Mode::Reject,
             reason: "the response was too large to be stored, or didn't end".to_owned(),
+            claimed: false,
         })?;
         let replay = Replay::from(response).readable_for(&self.accepted);
         Ok(replay.with_header(REPLAYED, "true"))

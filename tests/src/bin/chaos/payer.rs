@@ -87,7 +87,13 @@ struct Payment {
     ending: Ending,
 }
 
-async fn call(locks: &LockManager, book: &Arc<Book>, ended: &watch::Receiver<bool>, worker: usize, random: &mut StdRng) {
+async fn call(
+    locks: &LockManager,
+    book: &Arc<Book>,
+    ended: &watch::Receiver<bool>,
+    worker: usize,
+    random: &mut StdRng,
+) {
     let mut sometimes = |percent, most| {
         (random.random_range(0..100) < percent)
             .then(|| timing::millis(random.random_range(1..most)))

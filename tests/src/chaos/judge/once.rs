@@ -94,7 +94,8 @@ fn for_an_unstored_result(
 ) -> Option<Excuse> {
     // a later manager of the payer's process has got the result from the storage
     let is_own_replay = replay.process == paid.process && !was_shut_down(evidence, paid, replay.at);
-    let is_other_manager = late.process != paid.process || was_shut_down(evidence, paid, late.begin);
+    let is_other_manager =
+        late.process != paid.process || was_shut_down(evidence, paid, late.begin);
     if !is_own_replay || !is_other_manager {
         return None;
     }
@@ -214,8 +215,10 @@ pub(super) fn no_run_after_a_success(evidence: &Evidence) -> Verdict {
             let (Some(first), Some(second)) = (later.next(), later.next()) else {
                 continue;
             };
-            let excuse = (forgotten(evidence, first, second).then_some(Excuse::LostData))
-                .or_else(|| for_a_lost_lock(evidence, first, worker, lease, entry.at, second.begin));
+            let excuse =
+                (forgotten(evidence, first, second).then_some(Excuse::LostData)).or_else(|| {
+                    for_a_lost_lock(evidence, first, worker, lease, entry.at, second.begin)
+                });
             verdict.blame(excuse, || {
                 format!(
                     "boleto {boleto}: run {} began after run {token} had succeeded, and nothing can have cost that run its lock",

@@ -1,0 +1,339 @@
+//! `lockctl show`, `ls` and `watch` name the transactions that have a key or wait for one, and tell a claim from a result.
+
+use axum::response::IntoResponse;
+use lockruntime::transaction::Connection as _;
+use lockruntime::{LockError, LockManager, distributed_lock};
+use serde_json::{Value, json};
+use sqlx::{Connection, PgConnection, Postgres, Transaction};
+use tests::lockctl::{Output, lockctl};
+use tests::{RedisServer, timing};
+use tests_postgres::{ROLE, STRANGER, book, connect};
+use tokio::task::JoinHandle;
+
+use crate::bank::{Bank, DAY, Failure, SERVERS};
+
+const NONE: &str = "none://?app=app&env=prod";
+
+/// A database of its own, because `ls` lists the transactions of all tests in a database.
+async fn bank(database: &'static str, pooled: bool) -> Bank {
+    (SERVERS.postgres.create_bank(database, "read committed")).await;
+    Bank::at(database, pooled)
+}
+
+fn run(bank: &Bank, words: &[&str]) -> Output {
+    lockctl(NONE, &[words, &["--database", &bank.url(ROLE)]].concat())
+}
+
+/// A transaction of the service under this name, and its server process.
+async fn begin(bank: &Bank, application: &str) -> (Transaction<'static, Postgres>, i64) {
+    let url = format!("{}?application_name={application}", bank.url(ROLE));
+    let options = url.parse::<sqlx::postgres::PgConnectOptions>().unwrap();
+    let pool = sqlx::PgPool::connect_lazy_with(options.extra_float_digits(None));
+    let mut tx = pool.begin().await.unwrap();
+    let pid = sqlx::query_scalar("SELECT pg_backend_pid()::bigint").persistent(false);
+    let pid = pid.fetch_one(&mut *tx).await.unwrap();
+    (tx, pid)
+}
+
+#[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks)]
+async fn pay(locks: &LockManager, tx: &mut PgConnection, key: &str) -> Result<i64, LockError> {
+    Ok(book(tx, key).await.unwrap())
+}
+
+/// Starts a request that waits for the key, and returns when it is in the queue.
+async fn wait(bank: &Bank, key: &'static str) -> (JoinHandle<i64>, i64) {
+    let (locks, (mut tx, pid)) = (bank.without_storage(), begin(bank, "waiter").await);
+    let task = tokio::spawn(async move {
+        let receipt = pay(&locks, &mut tx, key).await.unwrap();
+        tx.commit().await.unwrap();
+        receipt
+    });
+    bank.until(&waits(pid)).await;
+    (task, pid)
+}
+
+fn waits(pid: i64) -> String {
+    format!("EXISTS (SELECT FROM pg_locks WHERE pid = {pid} AND NOT granted)")
+}
+
+fn column(output: &Output, name: &str) -> Value {
+    let transactions = output.json()["transactions"].take();
+    let all = transactions.as_array().unwrap().iter();
+    all.map(|it| it[name].clone()).collect()
+}
+
+#[track_caller]
+fn says(output: &Output, code: u8, parts: &[&str]) {
+    let has_all = parts.iter().all(|part| output.out.contains(part));
+    assert!(output.code == code && has_all, "{parts:?}: {output:#?}");
+}
+
+async fn show_names_an_idle_holder_and_its_waiters_in_their_order(bank: Bank) {
+    says(&run(&bank, &["show", "a"]), 3, &["free, and nobody waits"]);
+    let (mut tx, holder) = begin(&bank, "payments").await;
+    pay(&bank.without_storage(), &mut tx, "a").await.unwrap();
+    let (tasks, [one, two, three]) = {
+        let all = [
+            wait(&bank, "a").await,
+            wait(&bank, "a").await,
+            wait(&bank, "a").await,
+        ];
+        let pids = all.each_ref().map(|(_, pid)| *pid);
+        (all.map(|(task, _)| task), pids)
+    };
+
+    let shown = run(&bank, &["show", "a", "--json"]);
+    assert_eq!(column(&shown, "pid"), json!([holder, one, two, three]));
+    let waits = json!({ "key": "a", "pid": holder });
+    assert_eq!(column(&shown, "waits"), json!([null, waits, waits, waits]));
+    assert_eq!(column(&shown, "holds"), json!([["a"], [], [], []]));
+    let first = &shown.json()["transactions"][0];
+    let who = ["application", "user", "clientAddress", "state"].map(|name| first[name].clone());
+    assert_eq!(who, ["payments", ROLE, "127.0.0.1", "idle in transaction"]);
+    assert!(first["openMs"].as_u64().unwrap() >= first["stateMs"].as_u64().unwrap());
+    says(&run(&bank, &["show", "b"]), 3, &["free, and nobody waits"]);
+
+    let shown = run(&bank, &["show", "a"]);
+    let idle = format!("Process {holder} has been idle in its transaction for ");
+    let behind = format!("waiting behind {holder} for ");
+    says(&shown, 0, &["held by a transaction", &idle, &behind]);
+    // the advised statement ends the holder, and does nothing when it is repeated
+    let advised = shown.out.lines().last().unwrap();
+    bank.sql(advised).await;
+    for task in tasks {
+        timing::soon("a waiter pays", task).await.unwrap();
+    }
+    assert_eq!(bank.count("ledger").await, 1);
+    let again = format!("({}) ended", advised.trim_end_matches(';'));
+    assert_eq!(bank.count(&again).await, 0);
+    says(&run(&bank, &["show", "a"]), 3, &["free", "has succeeded"]);
+}
+
+#[tokio::test]
+async fn show_names_an_idle_holder_and_its_waiters() {
+    show_names_an_idle_holder_and_its_waiters_in_their_order(bank("shown", false).await).await;
+}
+
+#[tokio::test]
+async fn show_names_them_behind_a_pooler() {
+    let bank = bank("shown_pooled", true).await;
+    show_names_an_idle_holder_and_its_waiters_in_their_order(bank).await;
+}
+
+#[tokio::test]
+async fn show_says_what_a_busy_holder_does_without_its_query() {
+    let bank = bank("shown_busy", false).await;
+    let mut other = connect(&bank.url(ROLE)).await;
+    let mut other = other.begin().await.unwrap();
+    let lock = sqlx::raw_sql("LOCK accounts").execute(&mut *other);
+    lock.await.unwrap();
+    for (key, sql, event, words) in [
+        (
+            "a",
+            "SELECT pg_sleep(600), 'secret'",
+            "PgSleep",
+            "has been running a statement for ",
+        ),
+        (
+            "b",
+            "SELECT 'secret' FROM accounts",
+            "relation",
+            "SELECT pg_blocking_pids(",
+        ),
+    ] {
+        let (mut tx, pid) = begin(&bank, "payments").await;
+        pay(&bank.without_storage(), &mut tx, key).await.unwrap();
+        let query = tokio::spawn(async move { sqlx::raw_sql(sql).execute(&mut *tx).await });
+        let runs = format!(
+            "EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid} AND wait_event = '{event}')"
+        );
+        bank.until(&runs).await;
+        let shown = run(&bank, &["show", key]);
+        says(&shown, 0, &["holds it, active for ", words]);
+        for output in [shown, run(&bank, &["ls", "--json"])] {
+            assert!(!output.out.contains("secret"), "{output:?}");
+        }
+        bank.sql(&format!("SELECT pg_terminate_backend({pid})"))
+            .await;
+        query.await.unwrap().unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn a_holder_with_transaction_is_shown_beside_its_lock() {
+    let (bank, redis) = (bank("shown_beside", false).await, RedisServer::start());
+    let locks = bank.manager(&redis.url());
+    let guard = locks
+        .lock(&bank.key)
+        .lease(DAY / 24)
+        .acquire()
+        .await
+        .unwrap();
+    let _open = bank.open(&guard, ROLE).await;
+    let run = |words: &[&str]| {
+        let words = [words, &["--database", &bank.url(ROLE)]].concat().join(" ");
+        lockctl(&redis.url(), &Vec::from_iter(words.split(' ')))
+    };
+    let shown = run(&["show", &bank.key]);
+    says(&shown, 0, &["fencing", "has been idle in its transaction"]);
+    says(
+        &run(&["ls"]),
+        0,
+        &[
+            "1 held, 0 waiting\n\n",
+            "in transactions: 1 held, 0 waiting",
+        ],
+    );
+    // a script that doesn't ask for transactions gets the fields that it knows
+    let plain = lockctl(&redis.url(), &["ls", "--json"]).json();
+    assert!(plain.get("transactions").is_none(), "{plain}");
+    assert_eq!(plain["locks"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn ls_lists_only_our_transactions_and_filters_the_names_that_it_can_read() {
+    let bank = bank("listed", false).await;
+    let locks = bank.without_storage();
+    says(&run(&bank, &["ls"]), 0, &["no lock is held or waited for"]);
+    let (mut tx, _) = begin(&bank, "payments").await;
+    pay(&locks, &mut tx, "old").await.unwrap();
+    tx.commit().await.unwrap();
+
+    let (mut foreign, _) = begin(&bank, "foreign").await;
+    let lock = sqlx::raw_sql("SELECT pg_advisory_xact_lock(7)").execute(&mut *foreign);
+    lock.await.unwrap();
+    let (mut old, of_old) = begin(&bank, "payments").await;
+    pay(&locks, &mut old, "old").await.unwrap();
+    let (mut new, of_new) = begin(&bank, "payments").await;
+    pay(&locks, &mut new, "new").await.unwrap();
+    // a call with several keys waits without a lock on the table
+    let (mut several, waiter) = begin(&bank, "waiter").await;
+    let gate = "SELECT pg_advisory_xact_lock(lockruntime.gate(sha256('lib_lock:app:prod:old')))";
+    let _waits = tokio::spawn(async move { sqlx::raw_sql(gate).execute(&mut *several).await });
+    bank.until(&waits(waiter)).await;
+
+    let listed = run(&bank, &["ls", "--json"]);
+    assert_eq!(column(&listed, "pid"), json!([of_old, of_new, waiter]));
+    assert_eq!(column(&listed, "holds"), json!([["old"], [null], []]));
+    assert_eq!(listed.json()["locks"], json!([]));
+    for (url, pattern) in [(NONE, "x*"), ("none://?app=app&env=other", "*")] {
+        let listed = lockctl(
+            url,
+            &["ls", pattern, "--json", "--database", &bank.url(ROLE)],
+        );
+        assert_eq!(column(&listed, "pid"), json!([of_new]), "{url} {pattern}");
+    }
+    let parts = [
+        "(new key)",
+        "can't be read",
+        "in transactions: 2 held, 1 waiting",
+    ];
+    says(&run(&bank, &["ls"]), 0, &parts);
+    says(&run(&bank, &["watch", "--times", "1"]), 0, &parts);
+}
+
+#[tokio::test]
+async fn a_role_that_may_not_see_a_session_is_told_which_right_it_lacks() {
+    let bank = bank("hidden", false).await;
+    let (mut tx, pid) = begin(&bank, "payments").await;
+    pay(&bank.without_storage(), &mut tx, "a").await.unwrap();
+    let may_see = bank.role(&[]).await;
+    let rights =
+        format!("REVOKE {ROLE} FROM {may_see}; GRANT {STRANGER}, pg_read_all_stats TO {may_see}");
+    bank.sql(&rights).await;
+    for words in [&["show", "a"][..], &["ls"]] {
+        let run = |role| lockctl(NONE, &[words, &["--database", &bank.url(role)]].concat());
+        says(&run(STRANGER), 0, &[&pid.to_string(), "pg_read_all_stats"]);
+        let seen = run(&may_see);
+        says(&seen, 0, &["idle in transaction"]);
+        assert!(!seen.out.contains("pg_read_all_stats"), "{seen:?}");
+    }
+}
+
+#[tokio::test]
+async fn names_of_keys_and_applications_stay_text() {
+    let bank = bank("as_text", false).await;
+    let (locks, key) = (bank.without_storage(), "a';--{gates}\\\"");
+    let (mut tx, _) = begin(&bank, "payments").await;
+    locks.lock(key).acquire_within(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+    let (mut tx, _) = begin(&bank, "%27%22%5C$(x)").await;
+    locks.lock(key).acquire_within(&mut tx).await.unwrap();
+    let listed = run(&bank, &["ls", "--json"]);
+    assert_eq!(column(&listed, "application"), json!(["'\"\\$(x)"]));
+    let name = column(&listed, "holds")[0][0].take();
+    says(
+        &run(&bank, &["show", name.as_str().unwrap()]),
+        0,
+        &["held by a transaction"],
+    );
+
+    let rename = "UPDATE lockruntime.commits SET key = 'lib_lock:app:prod:' || chr(27) || '[2J'";
+    tx.rollback().await.unwrap();
+    bank.sql(rename).await;
+    let (mut tx, _) = begin(&bank, "payments").await;
+    locks.lock(key).acquire_within(&mut tx).await.unwrap();
+    says(&run(&bank, &["ls"]), 0, &["\u{fffd}[2J"]);
+}
+
+#[tokio::test]
+async fn a_database_that_cannot_be_read_is_never_shown_as_without_locks() {
+    let (redis, database) = (RedisServer::start(), SERVERS.postgres.url(ROLE, "postgres"));
+    for url in [NONE, &redis.url()] {
+        let listed = lockctl(url, &["ls", "--database", &database]);
+        assert_eq!((listed.code, &*listed.out), (1, ""), "{listed:?}");
+        assert!(listed.complaints.contains("lockctl schema"), "{listed:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_committed_claim_of_either_kind_is_not_called_a_success() {
+    let bank = Bank::new();
+    let (locks, with_within) = (bank.without_storage(), format!("{}-within", bank.key));
+    let (mut tx, _) = begin(&bank, "payments").await;
+    let once = locks.lock(&with_within).once(DAY);
+    drop(once.claim_within::<i64, _>(&mut tx).await.unwrap());
+    tx.commit().await.unwrap();
+    for ending in ["COMMIT", "ROLLBACK"] {
+        let key = format!("{}-{ending}", bank.key);
+        let once = bank.locks.lock(&key).once(DAY);
+        let ended = once.transaction_in(&bank.db, async |tx| {
+            tx.run(ending).await.map_err(Failure::from)
+        });
+        ended.await.unwrap_err();
+    }
+
+    for name in ["within", "COMMIT", "ROLLBACK"] {
+        let key = format!("{}-{name}", bank.key);
+        let is_there = format!(
+            "EXISTS (SELECT FROM lockruntime.commits WHERE id = sha256('{}-{name}'))",
+            bank.record()
+        );
+        bank.until(&is_there).await;
+        let shown = run(&bank, &["show", &key]);
+        assert!(
+            shown.out.contains("a part or nothing") && !shown.out.contains("succeeded"),
+            "{shown:?}"
+        );
+        assert_eq!(
+            run(&bank, &["show", &key, "--json"]).json()["claimed"],
+            true
+        );
+
+        let (mut tx, _) = begin(&bank, "payments").await;
+        let error = pay(&locks, &mut tx, &key).await.unwrap_err();
+        tx.rollback().await.unwrap();
+        assert!(
+            matches!(error, LockError::NoResult { claimed: true, .. }),
+            "{error}"
+        );
+        assert!(error.to_string().contains("a part or nothing"), "{error}");
+        let body = axum::body::to_bytes(error.into_response().into_body(), usize::MAX).await;
+        let problem: Value = serde_json::from_slice(&body.unwrap()).unwrap();
+        assert_eq!(
+            json!([problem["status"], problem["type"], problem["title"]]),
+            json!([500, "urn:problem-type:lock-no-result", "Begun earlier"])
+        );
+        says(&run(&bank, &["forget", &key]), 0, &["forgot the claim"]);
+    }
+}
