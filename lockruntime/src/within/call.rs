@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::errors::explained;
 use super::savepoint::{self, Failure};
-use super::turns::Turn;
+use super::turns::{self, Turn};
 use super::{DriverError, LockStatement, TransactionClient, sql};
 use crate::acquisition::CallSpec;
 use crate::call::{CallSpecs, nesting, run_to_end};
@@ -24,6 +24,7 @@ use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::Watchdog;
 
 const NO_TRANSACTION: &str = "`within` got a connection that is in no transaction, so the lock would end at once; call your driver's `begin` first";
+const HAS_BEGUN: &str = "a call with `once` and this key has begun in this transaction, and hasn't ended: it is around this one, or it was dropped";
 
 /// Who drives a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -132,7 +133,7 @@ impl WithinCall {
             Some(transaction) => transaction,
             None => self.take_gates(tx).await?.ok_or_else(|| self.busy())?,
         };
-        if let Some(comes) = self.take_turn(transaction) {
+        if let Some(comes) = self.take_turn(transaction)? {
             if has_row && self.first().once.is_some() {
                 // A claim says that the function has begun. This call may be dropped while it waits, and the running one may need the claim.
                 self.take_claim_back(tx).await?;
@@ -146,7 +147,7 @@ impl WithinCall {
         for spec in &self.specs {
             if self.write_row(tx, spec).await?.is_none() {
                 return Err(self.misused(match spec.once {
-                    Some(_) => "a call with `once` and this key has begun in this transaction, and hasn't ended: it is around this one, or it was dropped",
+                    Some(_) => HAS_BEGUN,
                     None => NO_TRANSACTION,
                 }));
             }
@@ -201,16 +202,31 @@ impl WithinCall {
     }
 
     /// Invariant 8. Returns what the call has to wait for, if anything.
-    fn take_turn(&mut self, transaction: Vec<u8>) -> Option<oneshot::Receiver<()>> {
+    fn take_turn(
+        &mut self,
+        transaction: Vec<u8>,
+    ) -> Result<Option<oneshot::Receiver<()>>, LockError> {
         self.transaction = transaction.into();
+        let (chain, has_once) = (
+            nesting::within_chain(self.owner),
+            self.first().once.is_some(),
+        );
+        if has_once && turns::is_claimed_around(&self.transaction, &chain, &self.first().record) {
+            // If this call has written a claim, that claim stays, and blocks the key in place of the lost one.
+            return Err(self.misused(HAS_BEGUN));
+        }
         if self.caller == Caller::Request {
-            return None;
+            return Ok(None);
         }
         let records = self.specs.iter().map(|spec| Arc::clone(&spec.record));
-        let chain = nesting::within_chain(self.owner);
-        let (turn, comes) = Turn::take(Arc::clone(&self.transaction), chain, records.collect());
+        let (turn, comes) = Turn::take(
+            Arc::clone(&self.transaction),
+            chain,
+            records.collect(),
+            has_once,
+        );
         self.turn = Some(turn);
-        comes
+        Ok(comes)
     }
 
     async fn take_claim_back<M>(&self, tx: &mut dyn TransactionClient<M>) -> Result<(), LockError> {

@@ -154,9 +154,7 @@ impl WithinCall {
     /// Invariant 7: the function's writes may have committed without the claim, so this blocks the key.
     async fn claim_again<M>(&self, tx: &mut dyn TransactionClient<M>) -> LockError {
         if !tx.is_transaction_open() {
-            // This ends a transaction that a dropped `begin()` may have left, so that the claim commits at once. It also takes the error of
-            // a dropped query, which says less than the one that the caller gets.
-            drop(self.send_bare(tx, sql::ROLL_BACK, &[]).await);
+            self.roll_back(tx).await;
         }
         let ([id, key, claim], keep) =
             (self.claim_parameters(), interval(self.once().options.keep));
@@ -178,6 +176,19 @@ impl WithinCall {
         }
     }
 
+    /// Ends a transaction that a dropped `begin()` may have left, so that the claim commits at once.
+    ///
+    /// sqlx answers each try with one error of what the function has dropped, and only sends the statement when none is left. These errors
+    /// say less than the one that the caller gets.
+    async fn roll_back<M>(&self, tx: &mut dyn TransactionClient<M>) {
+        for _ in 0..MOST_TRIES {
+            match self.send_bare(tx, sql::ROLL_BACK, &[]).await {
+                Err(error) if error.is_from_server() && !error.ends_connection() => {}
+                Ok(_) | Err(_) => return,
+            }
+        }
+    }
+
     fn commit_unknown(&self) -> LockError {
         self.unknown(ended_by_function())
     }
@@ -192,6 +203,9 @@ impl WithinCall {
         })
     }
 }
+
+/// A dropped query leaves one error at most, and a dropped `begin()` two. The limit is for a pooler that refuses every statement.
+const MOST_TRIES: usize = 16;
 
 const NOT_STORED: &str = "the result wasn't stored";
 const NOT_REMOVED: &str = "the function has failed, and its claim wasn't removed";

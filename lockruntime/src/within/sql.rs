@@ -6,12 +6,19 @@
 //! version of the row, whatever the statement's snapshot is. Unlike a `WHERE`, it also takes no predicate lock, so serializable
 //! transactions of different keys don't conflict here.
 
-/// The name of the current transaction: its server process and its start, in hex. The start tells it from the transactions of other
-/// servers. No result looks like a name, because each result has a line break.
+/// The name of the current transaction, in hex: the name of its connection, and then its start. A connection is named by its server
+/// process, and by the server's start, which tells it from those of other servers. No result looks like a name, because each result has a
+/// line break.
 macro_rules! transaction_name {
     () => {
-        "encode(int4send(pg_backend_pid()) || timestamptz_send(now()), 'hex')::bytea"
+        "encode(int4send(pg_backend_pid()) || timestamptz_send(pg_postmaster_start_time()) || timestamptz_send(now()), 'hex')::bytea"
     };
+}
+
+/// The part of a transaction's name that names its connection.
+pub(super) fn connection_of(transaction: &[u8]) -> &[u8] {
+    const DIGITS: usize = 2 * (4 + 8);
+    transaction.get(..DIGITS).unwrap_or(transaction)
 }
 
 /// Takes the gate if it is free, and then writes the row (invariant 4). Returns the transaction's name, or no row if the gate is busy.

@@ -10,10 +10,12 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::oneshot;
 
+use super::sql;
 use crate::mutex::lock;
 use crate::token::OwnerToken;
 
@@ -32,6 +34,8 @@ struct Call {
     chain: Arc<[OwnerToken]>,
     /// The full names of its keys, sorted.
     records: Vec<Arc<str>>,
+    /// With `once`, the call claims its first key.
+    has_once: bool,
 }
 
 impl Call {
@@ -86,6 +90,26 @@ impl Calls {
     }
 }
 
+/// Whether a call of this chain has claimed the key in an earlier transaction of this connection. Its function has then ended that
+/// transaction, so the server may no longer have its claim (invariant 7).
+pub(super) fn is_claimed_around(
+    transaction: &[u8],
+    chain: &[OwnerToken],
+    record: &Arc<str>,
+) -> bool {
+    if chain.len() == 1 {
+        return false;
+    }
+    let connection = sql::connection_of(transaction);
+    let is_around = |call: &Call| call.chain.last().is_some_and(|it| chain.contains(it));
+    lock(&TRANSACTIONS)
+        .range::<[u8], _>((Bound::Included(connection), Bound::Unbounded))
+        .take_while(|(name, _)| name.starts_with(connection))
+        .filter(|(name, _)| ***name != *transaction)
+        .flat_map(|(_, calls)| &calls.running)
+        .any(|call| call.has_once && call.records.first() == Some(record) && is_around(call))
+}
+
 /// A call's place among the calls of its transaction. Dropping it ends the turn, or the wait for it.
 pub(super) struct Turn {
     transaction: Arc<[u8]>,
@@ -98,10 +122,15 @@ impl Turn {
         transaction: Arc<[u8]>,
         chain: Arc<[OwnerToken]>,
         records: Vec<Arc<str>>,
+        has_once: bool,
     ) -> (Self, Option<oneshot::Receiver<()>>) {
         let turn = Self { transaction, chain };
         let chain = Arc::clone(&turn.chain);
-        let call = Call { chain, records };
+        let call = Call {
+            chain,
+            records,
+            has_once,
+        };
         let mut transactions = lock(&TRANSACTIONS);
         let calls = (transactions.entry(Arc::clone(&turn.transaction))).or_default();
         if calls.may_run(&call) {

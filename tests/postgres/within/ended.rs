@@ -6,7 +6,7 @@ use lockruntime::{Claimed, LockError, LockManager, distributed_lock};
 use sqlx::PgConnection;
 use tests_postgres::{Kind, Pool, ROLE, Tx};
 
-use super::{commit, is_waited_for, lock_error, request, roll_back};
+use super::{commit, is_waited_for, lock_error, pay, request, roll_back};
 use crate::bank::{Bank, DAY, Failure};
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -275,4 +275,68 @@ async fn a_function_without_once_may_keep_or_consume_its_transaction() {
         .unwrap()
         .unwrap();
     assert_eq!(bank.receipts().await.len(), 1);
+}
+
+#[tokio::test]
+async fn the_claim_is_written_again_behind_several_errors_of_dropped_statements() {
+    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = locks)]
+    async fn times_out(
+        locks: &LockManager,
+        bank: &Bank,
+        tx: &mut PgConnection,
+    ) -> Result<(), Error> {
+        sqlx::raw_sql("ROLLBACK").execute(&mut *tx).await?;
+        book(tx, &bank.key).await?;
+        // outside of a transaction, both the `SAVEPOINT` and the `ROLLBACK TO` fail
+        drop_a_begin(bank, tx).await;
+        Ok(())
+    }
+    let (bank, db) = on_sqlx();
+    let locks = bank.without_storage();
+    let first = downcast(times_out(&locks, &bank, &mut db.begin().await.unwrap()).await);
+    assert!(matches!(first, LockError::CommitUnknown { .. }), "{first}");
+    let retry = downcast(times_out(&locks, &bank, &mut db.begin().await.unwrap()).await);
+    assert!(matches!(retry, LockError::NoResult { .. }), "{retry}");
+    assert_eq!(bank.receipts().await.len(), 1);
+}
+
+on_each_driver! {
+    async fn a_call_inside_itself_is_refused_also_after_a_rollback(bank: Bank) {
+        #[distributed_lock(key = "<key>", once = "24h", result_name = "pay", within = tx, manager = locks)]
+        async fn outer(locks: &LockManager, tx: &mut Tx<'_>, key: &str) -> Result<i64, Failure> {
+            tx.run("ROLLBACK").await?;
+            let inner = lock_error(pay(locks, tx, key, "").await);
+            assert!(matches!(inner, LockError::InvalidKey { .. }), "{inner}");
+            Ok(tx.book(key).await?)
+        }
+        let locks = bank.without_storage();
+        begin!(tx, &bank.db);
+        let error = lock_error(outer(&locks, &mut tx, &bank.key).await);
+        assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
+        roll_back(tx).await;
+        let again = lock_error(request(&locks, &bank.pool_of(ROLE), &bank.key).await);
+        assert!(matches!(again, LockError::NoResult { .. }), "{again}");
+        assert_eq!(bank.receipts().await.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_function_may_call_its_own_key_in_another_database() {
+    #[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks)]
+    async fn outer(
+        locks: &LockManager,
+        tx: &mut Tx<'_>,
+        key: &str,
+        other: &Pool,
+    ) -> Result<i64, Failure> {
+        request(locks, other, key).await
+    }
+    let (bank, mut other) = (Bank::new(), Bank::at("repeatable_read", false));
+    other.key.clone_from(&bank.key);
+    begin!(tx, &bank.db);
+    let receipt = outer(&bank.without_storage(), &mut tx, &bank.key, &other.db)
+        .await
+        .unwrap();
+    commit(tx).await;
+    assert_eq!(other.receipts().await, [receipt]);
 }
