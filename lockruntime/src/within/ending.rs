@@ -128,7 +128,7 @@ impl WithinCall {
         }
         let second = self.send(tx, sql, parameters).await;
         second.map_err(|second| match second.code() {
-            OTHER_TRANSACTION => EndError::TransactionEnded,
+            OTHER_TRANSACTION | NO_TRANSACTION => EndError::TransactionEnded,
             _ if second.is_from_server() || second.ends_connection() => EndError::Aborted(first),
             _ => EndError::NotDone(first),
         })
@@ -154,12 +154,21 @@ impl WithinCall {
     /// Invariant 7: the function's writes may have committed without the claim, so this blocks the key.
     async fn claim_again<M>(&self, tx: &mut dyn TransactionClient<M>) -> LockError {
         if !tx.is_transaction_open() {
-            self.roll_back(tx).await;
+            // This ends a transaction that a dropped `begin()` may have left, so that the claim commits at once.
+            let is_old = |error: &DriverError| error.is_from_server() && !error.ends_connection();
+            drop(
+                self.send_past_old_errors(tx, sql::ROLL_BACK, &[], is_old)
+                    .await,
+            );
         }
         let ([id, key, claim], keep) =
             (self.claim_parameters(), interval(self.once().options.keep));
         let parameters = [&id, &key, &claim, keep.as_bytes()];
-        let written = self.send_bare(tx, sql::CLAIM_AGAIN, &parameters).await;
+        // only a statement about a savepoint has this error
+        let is_old = |error: &DriverError| error.code() == NO_TRANSACTION;
+        let written = self
+            .send_past_old_errors(tx, sql::CLAIM_AGAIN, &parameters, is_old)
+            .await;
         let mut source = ended_by_function();
         let is_connected = !written.as_ref().is_err_and(DriverError::ends_connection);
         if let Err(error) = written {
@@ -176,17 +185,22 @@ impl WithinCall {
         }
     }
 
-    /// Ends a transaction that a dropped `begin()` may have left, so that the claim commits at once.
-    ///
     /// sqlx answers each try with one error of what the function has dropped, and only sends the statement when none is left. These errors
-    /// say less than the one that the caller gets.
-    async fn roll_back<M>(&self, tx: &mut dyn TransactionClient<M>) {
-        for _ in 0..MOST_TRIES {
-            match self.send_bare(tx, sql::ROLL_BACK, &[]).await {
-                Err(error) if error.is_from_server() && !error.ends_connection() => {}
-                Ok(_) | Err(_) => return,
+    /// say less than the one that the caller gets. `is_old` tells them from an error of the statement itself.
+    async fn send_past_old_errors<M>(
+        &self,
+        tx: &mut dyn TransactionClient<M>,
+        sql: &'static str,
+        parameters: &[&[u8]],
+        is_old: fn(&DriverError) -> bool,
+    ) -> Result<Option<Vec<u8>>, DriverError> {
+        for _ in 0..MOST_OLD_ERRORS {
+            match self.send_bare(tx, sql, parameters).await {
+                Err(error) if is_old(&error) => {}
+                reply => return reply,
             }
         }
+        self.send_bare(tx, sql, parameters).await
     }
 
     fn commit_unknown(&self) -> LockError {
@@ -204,8 +218,8 @@ impl WithinCall {
     }
 }
 
-/// A dropped query leaves one error at most, and a dropped `begin()` two. The limit is for a pooler that refuses every statement.
-const MOST_TRIES: usize = 16;
+/// A dropped query leaves one error at most, and a dropped `begin()` three. The limit is for a pooler that refuses every statement.
+const MOST_OLD_ERRORS: usize = 16;
 
 const NOT_STORED: &str = "the result wasn't stored";
 const NOT_REMOVED: &str = "the function has failed, and its claim wasn't removed";

@@ -46,13 +46,18 @@ pub(super) async fn drop_a_failing_query(bank: &Bank, tx: &mut PgConnection) {
 
 /// sqlx rolls the whole transaction back if a savepoint is dropped while it begins.
 pub(super) async fn drop_a_begin(bank: &Bank, tx: &mut PgConnection) {
+    drop_a_begin_behind(bank, tx, "").await;
+}
+
+/// Drops this query first.
+async fn drop_a_begin_behind(bank: &Bank, tx: &mut PgConnection, query: &str) {
     let db = bank.pool_of(ROLE);
     begin!(other, &db);
     let lock = format!("SELECT pg_advisory_xact_lock(2, hashtext('{}'))", bank.key);
     other.run(&lock).await.unwrap();
     // the savepoint waits behind this query
     assert!(
-        sqlx::raw_sql(sqlx::AssertSqlSafe(lock))
+        sqlx::raw_sql(sqlx::AssertSqlSafe(format!("{lock}; {query}")))
             .execute(&mut *tx)
             .now_or_never()
             .is_none()
@@ -279,25 +284,34 @@ async fn a_function_without_once_may_keep_or_consume_its_transaction() {
 
 #[tokio::test]
 async fn the_claim_is_written_again_behind_several_errors_of_dropped_statements() {
-    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = locks)]
-    async fn times_out(
-        locks: &LockManager,
-        bank: &Bank,
-        tx: &mut PgConnection,
-    ) -> Result<(), Error> {
+    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = bank.locks)]
+    async fn times_out(bank: &Bank, tx: &mut PgConnection, query: &str) -> Result<(), Error> {
         sqlx::raw_sql("ROLLBACK").execute(&mut *tx).await?;
         book(tx, &bank.key).await?;
         // outside of a transaction, both the `SAVEPOINT` and the `ROLLBACK TO` fail
-        drop_a_begin(bank, tx).await;
+        drop_a_begin_behind(bank, tx, query).await;
         Ok(())
     }
-    let (bank, db) = on_sqlx();
-    let locks = bank.without_storage();
-    let first = downcast(times_out(&locks, &bank, &mut db.begin().await.unwrap()).await);
-    assert!(matches!(first, LockError::CommitUnknown { .. }), "{first}");
-    let retry = downcast(times_out(&locks, &bank, &mut db.begin().await.unwrap()).await);
-    assert!(matches!(retry, LockError::NoResult { .. }), "{retry}");
-    assert_eq!(bank.receipts().await.len(), 1);
+    for (in_savepoint, query) in [(false, ""), (true, ""), (true, "SELECT 1 / 0")] {
+        let (bank, db) = on_sqlx();
+        let mut tx = db.begin().await.unwrap();
+        let first = downcast(match in_savepoint {
+            true => {
+                times_out(
+                    &bank,
+                    &mut sqlx::Connection::begin(&mut *tx).await.unwrap(),
+                    query,
+                )
+                .await
+            }
+            false => times_out(&bank, &mut tx, query).await,
+        });
+        assert!(matches!(first, LockError::CommitUnknown { .. }), "{first}");
+        drop(tx);
+        let retry = downcast(times_out(&bank, &mut db.begin().await.unwrap(), "").await);
+        assert!(matches!(retry, LockError::NoResult { .. }), "{retry}");
+        assert_eq!(bank.receipts().await.len(), 1);
+    }
 }
 
 on_each_driver! {
