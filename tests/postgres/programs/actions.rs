@@ -21,6 +21,11 @@ pub(crate) enum Action {
     /// Waits for the queries that were dropped before.
     Ping,
     Savepoint(SavepointEnd),
+    /// These two are around a call. Their savepoint lives between them, so `perform` doesn't take them.
+    BeginSavepoint,
+    EndSavepoint {
+        releases: bool,
+    },
     DropQuery {
         fails: bool,
     },
@@ -37,6 +42,10 @@ impl Action {
             self,
             Self::Write | Self::WriteBalance(..) | Self::Savepoint(SavepointEnd::Released)
         )
+    }
+
+    pub(crate) fn deposits_to(self, key: Key) -> bool {
+        matches!(self, Self::WriteBalance(of, _) if of == key)
     }
 
     /// Whether it drops a query, for which it needs a barrier.
@@ -78,6 +87,9 @@ impl Action {
                 "UPDATE balances SET amount = amount + 1 WHERE {}",
                 row(account)
             ),
+            Self::BeginSavepoint | Self::EndSavepoint { .. } => {
+                unreachable!("the interpreter keeps this savepoint")
+            }
             Self::Fail => FAIL.to_owned(),
             Self::Ping => "SELECT".to_owned(),
             Self::Savepoint(end) => {

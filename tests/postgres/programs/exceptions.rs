@@ -2,9 +2,11 @@
 //!
 //! An exception is only right if the library can't cure its case without sending more statements in calls where nothing fails.
 
+use tests_postgres::Kind;
+
 use crate::actions::Action;
-use crate::program::{Key, Lock};
-use crate::trace::{ActionRecord, CallRecord, EndedBy, Failure, Trace};
+use crate::program::{Key, Lock, SavepointEnd};
+use crate::trace::{ActionRecord, Actor, CallRecord, EndedBy, Failure, Trace};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Exception {
@@ -21,18 +23,21 @@ pub(crate) enum Exception {
     PlainSqlWithoutOnce,
     /// The transaction ends after `acquire_within` has returned.
     EndedAfterAcquireWithin,
+    /// A function that is called inside a savepoint of sqlx drops a `begin()`, so that sqlx rolls that savepoint back.
+    SavepointEndedBySqlx,
     /// Joined calls of `acquire_within` or `claim_within` take no turns.
     JoinedWithoutTheAttribute,
 }
 
 impl Exception {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::LostWithoutALockToo,
         Self::EndedAndInterrupted,
         Self::EndedAndOvertaken,
         Self::EndedAndBegunAgain,
         Self::PlainSqlWithoutOnce,
         Self::EndedAfterAcquireWithin,
+        Self::SavepointEndedBySqlx,
         Self::JoinedWithoutTheAttribute,
     ];
 }
@@ -53,18 +58,20 @@ pub(crate) fn for_lost_entries(
             .all(|entry| !left.contains(entry))
             .then_some(Exception::LostWithoutALockToo);
     }
+    if has_lost_a_savepoint(trace, transaction) {
+        return Some(Exception::SavepointEndedBySqlx);
+    }
     // a single end that a call could have reported leaves no excuse
-    let excuses: Option<Vec<_>> = trace
+    let excuses = trace
         .endings(transaction)
-        .map(|ending| for_unreported_end(trace, ending))
-        .collect();
-    excuses?.first().copied()
+        .map(|ending| for_unreported_end(trace, ending));
+    excuses.collect::<Option<Vec<_>>>()?.first().copied()
 }
 
 fn for_unreported_end(trace: &Trace, ending: &ActionRecord) -> Option<Exception> {
     let around = || trace.chain(ending.call).map(|call| &trace.calls[call]);
-    if around().any(|call| call.form.once) {
-        let mut with_once = around().filter(|call| call.form.once);
+    let mut with_once = around().filter(|call| call.form.once).peekable();
+    if with_once.peek().is_some() {
         return with_once
             .all(|call| has_failed_in_another(trace, call))
             .then_some(Exception::EndedAndBegunAgain);
@@ -83,82 +90,63 @@ pub(crate) fn for_lost_claim(trace: &Trace, run: usize) -> Option<Exception> {
     let ending = trace
         .endings(call.transaction)
         .find(|it| call.lasts_at(it.at))?;
-    let is_interrupted = matches!(call.outcome, Err(Failure::Panicked(_) | Failure::Dropped));
-    // after a drop, `transaction` writes the claim in the background
-    let claimed = if is_interrupted {
-        usize::MAX
-    } else {
-        call.ended
-    };
-    let actor = |call: &CallRecord| trace.transactions[call.transaction].actor;
-    let overtakes = |(number, other): (usize, &CallRecord)| {
-        let is_in_turn = actor(other) == actor(call)
-            && !trace.transactions[call.transaction].is_joined
-            && other.began > call.ended;
-        let is_beside = actor(other).is_in_first_round() && actor(call).is_in_first_round()
-            || actor(other) == actor(call);
-        let is_in_time =
-            other.began < claimed && other.ended > ending.at && is_beside && !is_in_turn;
-        number != run
-            && other.key == call.key
-            && other.form.once
-            && is_in_time
-            && !is_refused_inside(trace, number, run)
-    };
-    if is_interrupted && call.form.lock != Lock::Transaction {
+    let is_within = call.form.lock != Lock::Transaction;
+    if is_within && is_interrupted(call) {
         Some(Exception::EndedAndInterrupted)
-    } else if has_begun_another(trace, call) {
+    } else if is_within && begin_during(trace, call).is_some() || has_failed_in_another(trace, call)
+    {
         Some(Exception::EndedAndBegunAgain)
     } else {
-        trace
-            .calls
-            .iter()
-            .enumerate()
-            .any(overtakes)
+        (0..trace.calls.len())
+            .any(|other| may_overtake(trace, other, run, ending))
             .then_some(Exception::EndedAndOvertaken)
     }
 }
 
-/// An annotated call with `within` knows the calls inside its function, so they never overtake it.
-fn is_refused_inside(trace: &Trace, inner: usize, outer: usize) -> bool {
-    trace.calls[outer].form.lock == Lock::Within
-        && trace.chain(Some(inner)).any(|call| call == outer)
+/// Whether `number` may have taken the key between the end of the transaction and the new claim of `run`.
+fn may_overtake(trace: &Trace, number: usize, run: usize, ending: &ActionRecord) -> bool {
+    let (other, call) = (&trace.calls[number], &trace.calls[run]);
+    let (its, own) = (
+        &trace.transactions[other.transaction],
+        &trace.transactions[call.transaction],
+    );
+    // after a drop, `transaction` writes the claim in the background, and only the next request waits for that
+    let is_concurrent = its.actor == Actor::Beside || own.is_joined && its.actor == own.actor;
+    let is_in_time = other.ended > ending.at
+        && (other.began < call.ended || is_interrupted(call) && is_concurrent);
+    // an annotated call with `within` knows the calls inside its function
+    let is_refused =
+        call.form.lock == Lock::Within && trace.chain(Some(number)).any(|it| it == run);
+    number != run && other.key == call.key && other.form.once && is_in_time && !is_refused
 }
 
 /// Rule 4: why the balance of this key may have lost an update.
 pub(crate) fn for_lost_update(trace: &Trace, key: Key) -> Option<Exception> {
-    let deposits = || {
-        (trace.actions.iter()).filter(move |it| {
-            it.has_succeeded && matches!(it.action, Action::WriteBalance(of, _) if of == key)
-        })
-    };
+    let is_deposit = |it: &&ActionRecord| it.has_succeeded && it.action.deposits_to(key);
+    let deposits = || trace.actions.iter().filter(is_deposit);
     let call_of =
         |deposit: &ActionRecord| &trace.calls[deposit.call.expect("only functions deposit")];
-    let is_joined = |deposit: &ActionRecord| trace.transactions[deposit.transaction].is_joined;
-    let has_company = |deposit: &ActionRecord| {
+    deposits().find_map(|deposit| {
+        let (call, transaction) = (call_of(deposit), &trace.transactions[deposit.transaction]);
+        let is_joined = transaction.is_joined && !transaction.is_the_librarys;
         let overlaps = |other: &ActionRecord| {
-            call_of(other).lasts_at(deposit.at) || call_of(deposit).lasts_at(other.at)
+            other.transaction != deposit.transaction
+                && (call_of(other).lasts_at(deposit.at) || call.lasts_at(other.at))
         };
-        is_joined(deposit)
-            || deposits().any(|other| other.transaction != deposit.transaction && overlaps(other))
-    };
-    let is_unlocked = |deposit: &ActionRecord| {
-        trace
-            .endings(deposit.transaction)
-            .any(|ending| ending.at < deposit.at)
-    };
-    let has_no_turn = |deposit: &ActionRecord| {
-        is_joined(deposit)
-            && !trace.transactions[deposit.transaction].is_the_librarys
-            && call_of(deposit).form.lock == Lock::Manual
-    };
-    if deposits().any(|it| is_unlocked(it) && has_company(it)) {
-        Some(Exception::EndedAndOvertaken)
-    } else {
-        deposits()
-            .any(has_no_turn)
-            .then_some(Exception::JoinedWithoutTheAttribute)
-    }
+        let has_company = is_joined || deposits().any(overlaps);
+        if has_company
+            && trace
+                .endings(deposit.transaction)
+                .any(|it| it.at < deposit.at)
+        {
+            Some(Exception::EndedAndOvertaken)
+        } else if has_company && has_lost_a_savepoint(trace, deposit.transaction) {
+            Some(Exception::SavepointEndedBySqlx)
+        } else {
+            (is_joined && call.form.lock == Lock::Manual)
+                .then_some(Exception::JoinedWithoutTheAttribute)
+        }
+    })
 }
 
 /// Rule 5: why this call may have reported a rollback, although its entries are there.
@@ -172,12 +160,49 @@ pub(crate) fn has_ended_during(trace: &Trace, call: &CallRecord) -> bool {
         .any(|it| call.lasts_at(it.at))
 }
 
-fn has_begun_another(trace: &Trace, call: &CallRecord) -> bool {
-    (trace.actions_in(call.transaction))
-        .any(|(_, it)| it.begins_transaction && call.lasts_at(it.at))
+fn is_interrupted(call: &CallRecord) -> bool {
+    matches!(call.outcome, Err(Failure::Panicked(_) | Failure::Dropped))
 }
 
-/// The server tells nothing about an aborted transaction, so the call takes it for its own.
+/// When another transaction has begun on the connection of this call.
+fn begin_during(trace: &Trace, call: &CallRecord) -> Option<usize> {
+    let mut actions = trace.actions_in(call.transaction).map(|(_, it)| it);
+    actions
+        .find(|it| it.begins_transaction && call.lasts_at(it.at))
+        .map(|it| it.at)
+}
+
+/// Whether a statement may have failed in that other transaction. The server tells nothing about an aborted transaction, so the call takes
+/// it for its own.
 fn has_failed_in_another(trace: &Trace, call: &CallRecord) -> bool {
-    has_begun_another(trace, call)
+    let Some(begin) = begin_during(trace, call) else {
+        return false;
+    };
+    let action_fails =
+        |(_, it): (_, &ActionRecord)| it.at >= begin && (!it.has_succeeded || it.action.drops());
+    let call_fails = |it: &CallRecord| {
+        it.transaction == call.transaction
+            && it.ended > begin
+            && matches!(it.outcome, Err(Failure::Lock(_)))
+    };
+    trace.actions_in(call.transaction).any(action_fails) || trace.calls.iter().any(call_fails)
+}
+
+/// Whether sqlx may have rolled back a savepoint around a call, because a `begin()` inside it has failed or was dropped.
+fn has_lost_a_savepoint(trace: &Trace, transaction: usize) -> bool {
+    let has_not_begun = |it: &ActionRecord| {
+        matches!(
+            it.action,
+            Action::Savepoint(SavepointEnd::DroppedWhileBeginning { .. })
+        ) || !it.has_succeeded && matches!(it.action, Action::Savepoint(_) | Action::BeginSavepoint)
+    };
+    let is_in_savepoint = |it: &ActionRecord| {
+        trace
+            .chain(it.call)
+            .any(|call| trace.calls[call].savepoint.is_some())
+    };
+    matches!(trace.client, Kind::Sqlx08 | Kind::Sqlx09)
+        && trace
+            .actions_in(transaction)
+            .any(|(_, it)| has_not_begun(it) && is_in_savepoint(it))
 }

@@ -114,6 +114,7 @@ fn joins_deposits(program: &mut Program) {
 }
 
 fn remove_savepoints(call: &mut Call) {
+    call.is_in_savepoint = false;
     call.steps
         .retain(|step| !matches!(step, Step::Savepoint { .. }));
     for step in &mut call.steps {
@@ -189,12 +190,18 @@ fn call(place: Place) -> BoxedStrategy<Call> {
         1 => Just(End::Dropped),
         1 => Just(End::DroppedAfterOk),
     ];
-    (form(place), key, vec(step(place), 0..=4), end)
-        .prop_map(|(form, key, steps, end)| Call {
+    let in_savepoint = weighted(if place.is_shared || place.has_own_transaction {
+        0.0
+    } else {
+        0.15
+    });
+    (form(place), key, vec(step(place), 0..=4), end, in_savepoint)
+        .prop_map(|(form, key, steps, end, is_in_savepoint)| Call {
             form,
             key,
             steps,
             end,
+            is_in_savepoint,
         })
         .boxed()
 }
@@ -318,6 +325,7 @@ fn second_caller(last: Option<Step>) -> impl Strategy<Value = Request> {
                 key: Key::A,
                 steps,
                 end,
+                is_in_savepoint: false,
             }],
             is_joined: false,
         }

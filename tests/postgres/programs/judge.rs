@@ -17,17 +17,14 @@ use lockruntime::LockError;
 use crate::actions::Action;
 use crate::database::Rows;
 use crate::exceptions::{self, Exception};
-use crate::interpreter::MEANT;
+use crate::interpreter::{DIESEL_PANIC, MEANT};
 use crate::program::{Key, Lock};
 use crate::trace::{Actor, CallRecord, Failure, Run, Trace, TransactionEnd};
 
 /// Parts of the messages of all panics that a program may see: a function's own, the library's in a call that can't return an error, and
 /// that of diesel-async after a dropped savepoint.
-pub(crate) const EXPECTED_PANICS: [&str; 3] = [
-    MEANT,
-    "The call can't return this error",
-    "transaction manager that was previously canceled",
-];
+pub(crate) const EXPECTED_PANICS: [&str; 3] =
+    [MEANT, "The call can't return this error", DIESEL_PANIC];
 
 /// Returns the exceptions that the program has needed, or the rule that it has broken.
 pub(crate) fn judge(trace: &Trace, rows: Option<&Rows>) -> Result<BTreeSet<Exception>, String> {
@@ -146,7 +143,7 @@ impl Judge<'_> {
     }
 
     fn a_lock_locks(&mut self, key: Key, balance: i64) -> Verdict {
-        let is_deposit = |entry: &&usize| matches!(self.trace.actions[**entry].action, Action::WriteBalance(of, _) if of == key);
+        let is_deposit = |entry: &&usize| self.trace.actions[**entry].action.deposits_to(key);
         let deposits = self.rows.entries.iter().filter(is_deposit).count();
         if balance.try_into() == Ok(deposits) {
             return Ok(());

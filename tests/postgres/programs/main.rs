@@ -3,7 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `program.rs`, `generator.rs` | a program as data, and how it is chosen |
-//! | `interpreter.rs`, `functions.rs` | the callers and the locked functions that run it |
+//! | `interpreter/`, `functions.rs` | the callers and the locked functions that run it |
 //! | `actions.rs`, `clients.rs`, `database.rs` | its statements, the clients that send them, and the server |
 //! | `trace.rs` | what it has seen |
 //! | `judge.rs`, `exceptions.rs` | the rules, and where they end |

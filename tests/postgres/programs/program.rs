@@ -40,6 +40,8 @@ pub(crate) struct Call {
     pub(crate) key: Key,
     pub(crate) steps: Vec<Step>,
     pub(crate) end: End,
+    /// The code around a call with `within` begins a savepoint for it, and rolls that back after an error.
+    pub(crate) is_in_savepoint: bool,
 }
 
 /// Each key has a balance, which only its functions change.
@@ -185,6 +187,7 @@ impl Request {
             key,
             steps: vec![Step::Write],
             end: End::Ok,
+            is_in_savepoint: false,
         };
         Self {
             caller: self.caller.map(|_| Caller::default()),

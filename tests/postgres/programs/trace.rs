@@ -1,15 +1,17 @@
 //! What a program has seen while it ran. Records name each other by their place in their list.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use lockruntime::LockError;
+use tests_postgres::Kind;
 
 use crate::actions::Action;
 use crate::clients::SqlError;
 use crate::program::{Form, Key};
 
-#[derive(Default)]
 pub(crate) struct Trace {
+    pub(crate) client: Kind,
     pub(crate) transactions: Vec<TransactionRecord>,
     pub(crate) calls: Vec<CallRecord>,
     /// The place of an action is also the number of the entry that it writes.
@@ -36,7 +38,7 @@ pub(crate) struct TransactionRecord {
     pub(crate) end: TransactionEnd,
     /// The entries that the same actions leave without a lock. It is only known after a commit that has lost entries, and only if those
     /// actions and their commit show no further error.
-    pub(crate) entries_without_lock: Option<Vec<usize>>,
+    pub(crate) entries_without_lock: Option<BTreeSet<usize>>,
 }
 
 /// What the program was told.
@@ -57,8 +59,16 @@ pub(crate) struct CallRecord {
     /// `usize::MAX` until the call has ended.
     pub(crate) ended: usize,
     pub(crate) run: Run,
+    pub(crate) savepoint: Option<Savepoint>,
     /// The value is the call whose run has made it.
     pub(crate) outcome: Result<Option<usize>, Failure>,
+}
+
+/// How the program has ended the savepoint around a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Savepoint {
+    Released,
+    RolledBack,
 }
 
 /// How far the function of a call has come.
@@ -118,6 +128,23 @@ impl From<SqlError> for Failure {
 }
 
 impl Trace {
+    pub(crate) fn new(client: Kind) -> Self {
+        Self {
+            client,
+            transactions: Vec::new(),
+            calls: Vec::new(),
+            actions: Vec::new(),
+            harm: Vec::new(),
+            clock: 0,
+        }
+    }
+
+    /// Whether the program has rolled back a savepoint around this call.
+    pub(crate) fn is_undone(&self, call: usize) -> bool {
+        self.chain(Some(call))
+            .any(|it| self.calls[it].savepoint == Some(Savepoint::RolledBack))
+    }
+
     /// A time that is later than all earlier ones.
     pub(crate) fn now(&mut self) -> usize {
         self.clock += 1;
@@ -143,10 +170,13 @@ impl Trace {
             .map(|(entry, _)| entry)
     }
 
-    /// The entries that a commit promises: those of the caller, and of each run that has returned `Ok`.
+    /// The entries that a commit promises: those of the caller, and of each run that has returned `Ok` and wasn't undone.
     pub(crate) fn promised_entries(&self, transaction: usize) -> impl Iterator<Item = usize> {
         let is_promised = |it: &ActionRecord| {
-            it.has_written() && it.call.is_none_or(|call| self.calls[call].run == Run::Ok)
+            it.has_written()
+                && it
+                    .call
+                    .is_none_or(|call| self.calls[call].run == Run::Ok && !self.is_undone(call))
         };
         self.actions_in(transaction)
             .filter(move |(_, it)| is_promised(it))
@@ -213,11 +243,5 @@ impl fmt::Display for Trace {
             }
         }
         Ok(())
-    }
-}
-
-impl Actor {
-    pub(crate) fn is_in_first_round(self) -> bool {
-        matches!(self, Self::First | Self::Beside)
     }
 }
