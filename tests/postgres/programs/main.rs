@@ -41,7 +41,7 @@ use crate::exceptions::Exception;
 use crate::judge::{EXPECTED_PANICS, judge};
 
 /// How many programs run if no time is given.
-const PROGRAMS: u64 = 1_000;
+const PROGRAMS: u64 = 1_500;
 const LONG_RUN: Duration = Duration::from_secs(10 * 60);
 const LONGEST_SHRINKING: Duration = Duration::from_secs(30);
 
