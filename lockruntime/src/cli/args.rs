@@ -125,14 +125,18 @@ Example:
     #[command(after_help = "\
 Examples:
   lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"
-  lockctl schema 1 > migrations/0007_lockruntime_1.sql")]
+  lockctl schema 1 > migrations/0007_lockruntime_1.sql
+  lockctl schema --within > migrations/0007_lockruntime.sql")]
     Schema {
         /// Only the migration with this number
         number: Option<u16>,
+        /// Only the short file that is enough for `within`
+        #[arg(long, conflicts_with = "number")]
+        within: bool,
     },
     /// Check whether the storage is fit for locks: version, memory, persistence, replicas, clock, rights, expiry, round trip
     #[command(after_help = "\
-With --database, it also checks that this database has all migrations, and that somebody sweeps it.
+With --database, it also checks that this database has all migrations or within.sql, and that somebody sweeps it.
 
 Exit code 4: there is a problem, or something couldn't be checked.")]
     Doctor {

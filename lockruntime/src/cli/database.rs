@@ -89,7 +89,8 @@ mod with_sqlx {
             "SELECT string_agg(number::text, ' ') AS reply FROM lockruntime.migrations";
         let database = Database::new(pool.clone());
         let (mut applied, mut sweep) = (Vec::new(), None);
-        if !database.ask(HAS_SCHEMA).await?.is_empty() {
+        let is_migrated = !database.ask(HAS_SCHEMA).await?.is_empty();
+        if is_migrated {
             applied.extend(
                 database
                     .ask(APPLIED)
@@ -97,10 +98,16 @@ mod with_sqlx {
                     .split(' ')
                     .flat_map(str::parse::<i32>),
             );
+        }
+        let only_within = !is_migrated && !database.ask(checks::HAS_WITHIN).await?.is_empty();
+        if is_migrated || only_within {
             let days = database.ask(checks::UNSWEPT_DAYS).await?.parse().ok();
             sweep = days.map(|days| ("sweep", checks::sweep(days)));
         }
-        let schema = ("schema", checks::migrations(&checks::missing(&applied)));
+        let schema = match only_within {
+            true => ("schema", Ok(checks::ONLY_WITHIN.to_owned())),
+            false => ("schema", checks::migrations(&checks::missing(&applied))),
+        };
         let all = std::iter::once(schema)
             .chain(sweep)
             .map(|(topic, verdict)| match verdict {

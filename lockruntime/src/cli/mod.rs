@@ -154,8 +154,11 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         screen.out.write_all(&script)?;
         return Ok(SUCCESS);
     }
-    if let Command::Schema { number } = line.command {
-        return schema::schema(number, screen);
+    if let Command::Schema { number, within } = line.command {
+        return match within {
+            true => schema::within(screen),
+            false => schema::schema(number, screen),
+        };
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,7 +1,7 @@
 //! `schema`: prints the migrations for PostgreSQL.
 
 use super::{Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
-use crate::schema::{MIGRATIONS, Migration, script};
+use crate::schema::{MIGRATIONS, Migration, WITHIN, script};
 
 /// `lockctl schema`. Prints the migration with this number, or a statement that applies those that a database lacks.
 pub(super) fn schema(number: Option<u16>, screen: &mut Screen<'_>) -> Outcome {
@@ -20,6 +20,17 @@ pub(super) fn schema(number: Option<u16>, screen: &mut Screen<'_>) -> Outcome {
         write!(screen.out, "{}", migration.sql)?;
     } else {
         write!(screen.out, "{}", script::script(None))?;
+    }
+    screen.out.flush()?;
+    Ok(SUCCESS)
+}
+
+/// `lockctl schema --within`.
+pub(super) fn within(screen: &mut Screen<'_>) -> Outcome {
+    if screen.json {
+        writeln!(screen.out, "{}", serde_json::json!({ "sql": WITHIN }))?;
+    } else {
+        write!(screen.out, "{WITHIN}")?;
     }
     screen.out.flush()?;
     Ok(SUCCESS)

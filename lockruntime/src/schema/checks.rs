@@ -11,7 +11,18 @@ pub(crate) const UNSWEPT_DAYS: &str = "\
 SELECT floor(date_part('epoch', now() - least(min(expires), now())) / 86400)::integer::text AS reply \
 FROM lockruntime.commits WHERE token = 0 AND expires < now() AND isfinite(expires)";
 
-/// A daily sweep may fail once or twice before `doctor` warns.
+/// Replies with a text if the database has the table and all functions of [`WITHIN`](super::WITHIN), which records no migration.
+#[cfg(feature = "sqlx-0_9")]
+pub(crate) const HAS_WITHIN: &str = "\
+SELECT CASE WHEN count(DISTINCT proname) = 8 THEN to_regclass('lockruntime.commits')::text END AS reply FROM pg_catalog.pg_proc \
+WHERE pronamespace = to_regnamespace('lockruntime') \
+AND proname IN ('gate', 'claim', 'key_text', 'duration', 'row_end', 'take_gates', 'claim_is_gone', 'sweep_commits')";
+
+/// What `doctor` says of a database with only that file.
+#[cfg(feature = "sqlx-0_9")]
+pub(crate) const ONLY_WITHIN: &str = "within.sql is applied, which serves `within`; `transaction` and postgres:// would need the migrations";
+
+/// A small service may sweep once a day, and that may fail once or twice before `doctor` warns.
 const MOST_DAYS: u32 = 3;
 
 /// Judges the reply to [`UNSWEPT_DAYS`].
@@ -23,7 +34,7 @@ pub(crate) fn sweep(days: u32) -> Result<String, Finding> {
     }
     Err(Finding::other(format!(
         "nobody deletes the expired rows of `within`, so lockruntime.commits grows: the oldest expired {days} days ago; run \
-         `lockctl sweep --database URL` every day"
+         `lockctl sweep --database URL` every minute"
     )))
 }
 

@@ -1,7 +1,7 @@
 //! The library's tables and functions in PostgreSQL, as numbered migrations.
 //!
 //! The [guide](crate::guide::database) says how to apply them, and what each is needed for. To use your own tool for migrations, copy each of
-//! [`MIGRATIONS`] into it.
+//! [`MIGRATIONS`] into it. A service that only uses `within` needs only [`WITHIN`].
 //!
 //! Everything is in the schema `lockruntime`. A migration only adds, or gives a function a body that older versions work with.
 
@@ -48,6 +48,11 @@ pub const MIGRATIONS: &[Migration] = &[
     },
 ];
 
+/// The file `within.sql`: those definitions of the migrations that `within`, its sweep and `lockctl` need. It has no `BEGIN` and `COMMIT`.
+///
+/// It records no migration, so you can apply all [`MIGRATIONS`] on top of it later.
+pub const WITHIN: &str = include_str!("within.sql");
+
 #[cfg(test)]
 mod tests {
     use sha2::{Digest, Sha256};
@@ -67,6 +72,12 @@ mod tests {
         // git may check files out with other line ends
         let hash = |step: &Migration| const_hex::encode(Sha256::digest(step.sql.replace('\r', "")));
         assert_eq!(MIGRATIONS.iter().map(hash).collect::<Vec<_>>(), PINNED);
+    }
+
+    #[test]
+    fn the_file_for_within_has_at_most_100_lines() {
+        assert!(WITHIN.lines().count() <= 100);
+        assert!(WITHIN.is_ascii(), "a database may have any encoding");
     }
 
     #[test]

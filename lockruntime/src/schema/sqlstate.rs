@@ -58,8 +58,8 @@ impl ServerError<'_> {
 
     /// The error's kind, and advice, which may be empty. `None` for a code that says nothing about the library's needs: its meaning
     /// depends on whose statement has failed.
-    pub(crate) fn meaning(&self, task: Task, role: &str) -> Option<(Kind, String)> {
-        let role = identifier(role);
+    pub(crate) fn meaning(&self, task: Task, role: Option<&str>) -> Option<(Kind, String)> {
+        let role = grantee(role);
         let of_pooler = |start: &str| self.code == "08P01" && self.message.starts_with(start);
         let (kind, advice): (Kind, &str) = match (self.code, self.class()) {
             ("42501", _) if self.message.contains("row-level security") => (
@@ -161,9 +161,14 @@ impl ServerError<'_> {
 
     /// Whether the server or a pooler closes the connection after this error.
     pub(crate) fn ends_connection(&self) -> bool {
-        let kind = self.meaning(Task::Use, "").map(|(kind, _)| kind);
+        let kind = self.meaning(Task::Use, None).map(|(kind, _)| kind);
         kind == Some(Kind::Unreachable) && !self.is_about_prepared_statement()
     }
+}
+
+/// The role in a `GRANT`, or a placeholder if the role isn't known.
+pub(crate) fn grantee(role: Option<&str>) -> String {
+    role.map_or_else(|| "<your role>".to_owned(), identifier)
 }
 
 /// A name as an identifier of SQL.

@@ -6,7 +6,7 @@ use super::sql;
 use crate::error::{BackendError, BackendErrorKind as Kind, LockError};
 use crate::key::LockKey;
 use crate::options::Mode;
-use crate::schema::sqlstate::{ServerError, Task, identifier};
+use crate::schema::sqlstate::{ServerError, Task, grantee};
 
 /// The result of a call whose function has returned. `cause` says why its transaction couldn't commit, if it should have.
 pub(super) fn of_outcome(
@@ -119,13 +119,12 @@ impl StepError {
     pub(super) fn explained(self, address: Option<String>, role: Option<&str>) -> BackendError {
         let Self { step, error } = self;
         let at = address.map_or(String::new(), |address| format!(" at {address}"));
-        let role = role.unwrap_or("your pool's role");
         let context = format!("PostgreSQL{at}: {}", step.text());
         error.explained(&context, |error| judge(step, error, role))
     }
 }
 
-fn judge(step: Step, error: &ServerError<'_>, role: &str) -> (Kind, String) {
+fn judge(step: Step, error: &ServerError<'_>, role: Option<&str>) -> (Kind, String) {
     let task = match step {
         Step::Connect => Task::LogIn,
         Step::Migrate => Task::Migrate,
@@ -153,7 +152,7 @@ fn judge(step: Step, error: &ServerError<'_>, role: &str) -> (Kind, String) {
         (Step::Evict, "42501") if !error.message.contains("lockruntime") => format!(
             "use one role in all replicas, or run: GRANT pg_signal_backend TO {} (not enough if the other role is a superuser); to wait \
              instead, use `Database::evict(false)`",
-            identifier(role)
+            grantee(role)
         ),
         (_, "42501") if error.message.contains("row-level security") => {
             "run: ALTER TABLE lockruntime.commits DISABLE ROW LEVEL SECURITY".to_owned()

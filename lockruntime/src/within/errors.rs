@@ -16,7 +16,7 @@ pub(super) fn explained(what: &str, task: Task, error: DriverError) -> BackendEr
         } else {
             Kind::Protocol
         };
-        let known = error.meaning(task, "the transaction's role");
+        let known = error.meaning(task, None);
         let (kind, usual) = known.unwrap_or((unknown, String::new()));
         let advice = match error.code {
             READ_ONLY => "`within` writes the key's row, so it needs a transaction that isn't read-only, on the primary",
@@ -27,7 +27,8 @@ pub(super) fn explained(what: &str, task: Task, error: DriverError) -> BackendEr
             }
             _ if error.is_conflict() => "roll back, and repeat the whole transaction",
             _ if error.lacks_schema() => &format!(
-                "`within` needs the schema `lockruntime` with migration 4: as its owner, run `{APPLY}`, or call `lockruntime::within::migrate`"
+                "`within` needs the schema `lockruntime`: add the library's file within.sql to your migrations; `lockctl schema --within` prints \
+                 it. If you use the numbered migrations, apply migration 4: as the schema's owner, run `{APPLY}`"
             ),
             _ => &usual,
         };

@@ -10,6 +10,8 @@ use crate::schema::sqlstate::Task;
 
 /// Applies those of the [migrations](crate::schema) that the database lacks. Call this first in a transaction of its own, and then commit.
 ///
+/// A service with migrations of its own doesn't need this: it can copy [`WITHIN`](crate::schema::WITHIN) into them.
+///
 /// All instances of a service can call this at the same time: they take turns. If nothing is missing, the role only needs the right to read
 /// `lockruntime.migrations`.
 ///

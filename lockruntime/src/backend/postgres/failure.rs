@@ -104,7 +104,7 @@ impl Peer {
         match refusal.code().code() {
             "LR001" => (Kind::Unsupported, self.isolation_advice()),
             "25006" => (Kind::ReadOnly, format!("{USE_PRIMARY}; {ONLY_PRIMARY}")),
-            _ => (of(refusal).meaning(task, &self.role)).unwrap_or((unknown, String::new())),
+            _ => (of(refusal).meaning(task, Some(&self.role))).unwrap_or((unknown, String::new())),
         }
     }
 }
