@@ -156,7 +156,7 @@ pub(crate) const SHORTEST_LEASE: Duration = Duration::from_millis(100);
 pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A manager's settings for calls that don't set their own.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Defaults {
     pub(crate) lease: Duration,
     pub(crate) wait: Option<Duration>,

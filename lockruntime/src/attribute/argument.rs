@@ -1,12 +1,12 @@
 //! The types of the attribute's arguments `manager` and `or_else`. They are traits so that the compiler's errors say what to write.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::Call;
 use crate::error::LockError;
 use crate::manager::LockManager;
 
-/// The value of the argument `manager`: a [`LockManager`], a reference to a manager, or an `Arc<LockManager>`.
+/// The value of the argument `manager`: a [`LockManager`], or a reference, an `Arc` or a `LazyLock` of one.
 #[diagnostic::on_unimplemented(
     message = "`manager` must be a `LockManager`, and this is a `{Self}`",
     label = "not a lock manager",
@@ -32,6 +32,13 @@ impl<M: AsManager + ?Sized> AsManager for &M {
 
 #[diagnostic::do_not_recommend]
 impl<M: AsManager + ?Sized> AsManager for Arc<M> {
+    fn choose(&self, call: Call) -> Call {
+        M::choose(self, call)
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<M: AsManager, F: FnOnce() -> M> AsManager for LazyLock<M, F> {
     fn choose(&self, call: Call) -> Call {
         M::choose(self, call)
     }

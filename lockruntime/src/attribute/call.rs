@@ -152,13 +152,19 @@ impl Call {
         self
     }
 
-    /// The manager of the argument, or else the current one.
-    pub(super) fn take_manager(&mut self) -> Result<LockManager, LockError> {
+    /// The manager of the argument, or else the current one. `within` says whether the call has that argument.
+    pub(super) fn take_manager(&mut self, within: bool) -> Result<LockManager, LockError> {
         let manager = self.0.manager.take().or_else(manager::current);
         manager.ok_or_else(|| LockError::NotConfigured {
-            template: self.0.key.template.to_owned(),
+            template: self.first_key().template.to_owned(),
             mode: self.0.options.mode,
+            within,
         })
+    }
+
+    /// The key by which errors name the call. The last one may be the fingerprint.
+    fn first_key(&self) -> &CallKey {
+        self.0.before.first().unwrap_or(&self.0.key)
     }
 
     /// The `when` argument. Must come before the parts of the key, because a call without a lock doesn't format them.
@@ -171,7 +177,7 @@ impl Call {
     /// If the `when` argument is false: the template and the mode, by which errors name the call.
     #[cfg(feature = "transaction")]
     pub(super) fn name_without_lock(&self) -> Option<(crate::key::LockKey, Mode)> {
-        let key = self.0.before.first().unwrap_or(&self.0.key);
+        let key = self.first_key();
         let name = || {
             (
                 crate::key::LockKey::unfilled(key.template),
@@ -330,7 +336,7 @@ impl Call {
             }
             #[cfg(feature = "transaction")]
             self.note_templates(super::templates::LockKind::Plain);
-            let manager = self.take_manager()?;
+            let manager = self.take_manager(false)?;
             let specs = self.specs(&manager)?;
             run::enter(manager.watchdog(), specs).await
         })

@@ -23,7 +23,7 @@ pub async fn transact<D: Driver, R>(
         let outcome = Box::pin(run_plain(&database, name, plan, function)).await;
         return outcome.map_err(nesting::failed);
     }
-    let manager = call.take_manager()?;
+    let manager = call.take_manager(false)?;
     let locked = Locked {
         specs: call.specs(&manager)?,
         manager,

@@ -36,7 +36,7 @@ impl Call {
             return Ok(None);
         }
         self.note_templates(LockKind::Within);
-        let manager = self.take_manager()?;
+        let manager = self.take_manager(true)?;
         let mut call = Box::new(manager.within(self.specs(&manager)?, Caller::Attribute));
         if is_mute {
             call.mute();

@@ -134,8 +134,8 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// The key can't be used, for example because a value in it is empty. Or a call with `within` has no open transaction, or is inside an
-    /// unfinished call with `once` and the same key. The function didn't run.
+    /// The key can't be used, for example because a value in it is empty. The function didn't run. With `misused`, the call itself is
+    /// wrong: a call with `within` has no open transaction, or is inside an unfinished call with `once` and the same key.
     #[error("lock key {template:?} can't be used: {reason}")]
     #[non_exhaustive]
     InvalidKey {
@@ -201,16 +201,15 @@ pub enum LockError {
         longest: Duration,
     },
     /// No lock manager is set for this call.
-    #[error(
-        "lock {template:?} has no manager: call LockManager::from_env()?.install() at start-up, or run the call in \
-         LockManager::scope"
-    )]
+    #[error("lock {template:?} has no manager: {}", how_to_configure(*within))]
     #[non_exhaustive]
     NotConfigured {
         /// The template of the key, as written.
         template: String,
         /// The mode of the call.
         mode: Mode,
+        /// The call has `within`, so a manager without a storage is enough.
+        within: bool,
     },
     /// The lock manager is shutting down.
     #[error("lock {key:?} was not acquired: the lock manager is shutting down")]
@@ -328,6 +327,16 @@ pub enum LockError {
         /// The call has `once`, and its writes can only have committed with their result. So repeating it can't commit a second time.
         once: bool,
     },
+}
+
+/// There are no default names to fall back to: a manager that comes later would rename all keys, and forget their results.
+fn how_to_configure(within: bool) -> &'static str {
+    if within {
+        "add `manager = LOCKS` to the attribute, and declare `static LOCKS: LazyLock<LockManager> = LazyLock::new(|| \
+         LockManager::without_storage(\"billing\", \"prod\").unwrap());` with the names of your service and its environment"
+    } else {
+        "call LockManager::from_env()?.install() at start-up, or run the call in LockManager::scope"
+    }
 }
 
 impl LockError {
@@ -509,8 +518,8 @@ fn no_result(reason: &str, claimed: bool) -> String {
 /// The end of the message of [`LockError::SelfDeadlock`].
 fn outer_call(held: Sharing, in_transaction: bool) -> &'static str {
     if in_transaction {
-        "can't have a transaction inside another one, because it could wait for that one's connection or rows; pass `tx` down to a \
-         function with `within = tx`, or name all keys in the outer call"
+        "can't have a transaction inside another one, because it could wait for that one's connection or rows; name all keys in the \
+         outer call, or pass `tx` down, and give the inner function `within = tx`"
     } else if held == Sharing::Read {
         "is held by an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
          call, or release the lock first"

@@ -201,14 +201,14 @@ impl LockManagerBuilder {
     }
 
     /// Whether calls with [`within`](crate::guide::within) let your driver keep their statements prepared, as it keeps your own. `true` by
-    /// default. Set `false` behind a pooler without prepared statements, such as PgBouncer before 1.21.
+    /// default. Set `false` behind a [pooler without prepared statements](crate::guide::database#behind-a-pooler).
     #[cfg(feature = "transaction")]
     pub fn cache_statements(mut self, caches: bool) -> Self {
         self.defaults.cache_statements = caches;
         self
     }
 
-    /// Builds the manager and starts its thread.
+    /// Builds the manager. A manager with a storage starts its thread here.
     ///
     /// # Errors
     ///
@@ -267,14 +267,17 @@ impl LockManagerBuilder {
             direct: self.direct.unwrap_or(cfg!(panic = "unwind")),
             longest_lease: longest.min(LONGEST_LEASE),
         };
-        let watchdog = start(backend, settings).map_err(|error| {
+        let watchdog = match has_storage {
+            true => start(backend, settings),
+            false => Ok(Watchdog::on_demand(backend, settings)),
+        };
+        let watchdog = watchdog.map_err(|error| {
             ConfigError::new(format!(
                 "the lock manager's watchdog can't be started: {error}"
             ))
         })?;
         Ok(LockManager {
             inner: Arc::new(Inner {
-                #[cfg(feature = "cli")]
                 has_storage,
                 watchdog,
                 defaults,
@@ -321,5 +324,44 @@ impl LockManagerBuilder {
             )));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::LockError;
+
+    fn without_storage() -> LockManager {
+        LockManager::from_url("none://?app=billing&env=prod").unwrap()
+    }
+
+    #[tokio::test]
+    async fn without_a_storage_the_thread_starts_when_a_call_needs_it() {
+        let locks = without_storage();
+        locks.run_to_end(async {}).await;
+        assert!(locks.watchdog().is_unstarted());
+        let error = locks.lock("boleto:42").acquire().await.unwrap_err();
+        assert!(error.to_string().contains("has no storage"), "{error}");
+        assert!(!locks.watchdog().is_unstarted());
+    }
+
+    #[tokio::test]
+    async fn a_shutdown_without_work_starts_no_thread_and_refuses_later_calls() {
+        let locks = without_storage();
+        locks.shutdown(Duration::from_secs(3_600)).await;
+        assert!(locks.watchdog().is_unstarted());
+        let refused = locks.lock("boleto:42").acquire().await;
+        assert!(matches!(refused, Err(LockError::ShuttingDown { .. })));
+    }
+
+    #[tokio::test]
+    async fn a_shutdown_without_a_storage_still_waits_for_work() {
+        let locks = without_storage();
+        let work = crate::watchdog::Work::begin(locks.watchdog().clone());
+        let mut shutdown = Box::pin(locks.shutdown(Duration::from_secs(3_600)));
+        assert!(futures_util::FutureExt::now_or_never(&mut shutdown).is_none());
+        drop(work);
+        shutdown.await;
     }
 }

@@ -41,14 +41,19 @@ fn default() -> (
 pub struct InstallError(());
 
 pub(crate) fn install(manager: LockManager) -> Result<(), InstallError> {
-    let installed = Installed {
-        manager,
-        after_fork: OnceLock::new(),
-    };
     let (_, place) = default();
-    place
-        .set(Box::new(installed))
-        .map_err(|_second| InstallError(()))
+    let mut is_first = false;
+    let installed = place.get_or_init(|| {
+        is_first = true;
+        Box::new(Installed {
+            manager: manager.clone(),
+            after_fork: OnceLock::new(),
+        })
+    });
+    match is_first || installed.manager.is_interchangeable(&manager) {
+        true => Ok(()),
+        false => Err(InstallError(())),
+    }
 }
 
 /// The manager for a call here.
@@ -71,4 +76,31 @@ pub(crate) fn scoped<F: Future>(
 ) -> tokio::task::futures::TaskLocalFuture<LockManager, F> {
     let future = MANAGER.sync_scope(manager.clone(), make);
     MANAGER.scope(manager.clone(), future)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// No other test of this program may install a manager.
+    #[test]
+    fn only_an_equal_manager_without_a_storage_can_be_installed_again() {
+        let builder = || LockManager::builder().url("none://?app=billing&env=prod");
+        let first = builder().build().unwrap();
+        for equal in [&first, &first, &builder().build().unwrap()] {
+            equal.install().unwrap();
+        }
+        for other in [
+            builder().app("shop"),
+            builder().environment("staging"),
+            builder().wait(Duration::from_secs(1)),
+            builder().on_event(|_| {}),
+            builder().url("memory://?app=billing&env=prod"),
+        ] {
+            assert!(other.build().unwrap().install().is_err());
+        }
+        assert!(manager().unwrap().watchdog().is(first.watchdog()));
+    }
 }

@@ -54,7 +54,7 @@ use crate::watchdog::Watchdog;
 /// Cheap to clone; all clones are the same manager. An annotated function uses the manager of its task ([`scope`](Self::scope)). If the
 /// task has no manager, the function uses the default manager of the process ([`install`](Self::install)).
 ///
-/// Each manager has one thread. The thread ends when the last clone and the last guard are dropped and all locks are released. Before your
+/// A manager with a storage has one thread. The thread ends when the last clone and the last guard are dropped and all locks are released. Before your
 /// process exits, call [`shutdown`](Self::shutdown). Otherwise locks that are still held stay locked until their leases end.
 ///
 /// If your program forks, into workers or into the background, build and install the manager after the fork, in each process. A forked
@@ -95,7 +95,6 @@ struct Inner {
     defaults: Defaults,
     naming: Naming,
     capabilities: Capabilities,
-    #[cfg(feature = "cli")]
     has_storage: bool,
     redact: Redact,
 }
@@ -142,9 +141,12 @@ impl LockManager {
 
     /// Makes this manager the default of the process.
     ///
+    /// A manager without a storage can be installed again, also as a new manager with the same names and settings. So each of your tests can
+    /// run your start-up code. The first manager stays the default.
+    ///
     /// # Errors
     ///
-    /// [`InstallError`] if the process already has a default. The existing default doesn't change.
+    /// [`InstallError`] if the process already has another default. The existing default doesn't change.
     pub fn install(&self) -> Result<(), InstallError> {
         current::install(self.clone())
     }
@@ -285,6 +287,21 @@ impl LockManager {
     /// Dropping the future doesn't stop the shutdown.
     pub async fn shutdown(&self, budget: Duration) {
         self.inner.watchdog.shutdown(budget).await;
+    }
+
+    /// Whether neither has a storage, and a call would do the same with both. Two hooks can't be compared, so they count as different.
+    fn is_interchangeable(&self, other: &Self) -> bool {
+        let (one, other) = (&*self.inner, &*other.inner);
+        let (observer, others) = (one.watchdog.observer(), other.watchdog.observer());
+        let has_same_hook = match (&observer.hook, &others.hook) {
+            (Some(hook), Some(other)) => Arc::ptr_eq(hook, other),
+            (hook, other) => hook.is_none() && other.is_none(),
+        };
+        !one.has_storage
+            && !other.has_storage
+            && has_same_hook
+            && one.naming.prefix() == other.naming.prefix()
+            && (&one.defaults, one.redact) == (&other.defaults, other.redact)
     }
 
     pub(crate) fn key_limit(&self) -> usize {

@@ -191,8 +191,11 @@ impl OnceRequest<'_> {
 }
 
 impl LockManager {
-    /// A manager for a service that only uses [`within`](crate::guide::within). It opens no connection, and other calls return an error.
-    /// `app` and `environment` separate its keys from those of other services in the database. The URL `none://?app=…&env=…` gives the same.
+    /// A manager for a service that only uses [`within`](crate::guide::within). Other calls return an error. `app` and `environment`
+    /// separate its keys from those of other services in the database. The URL `none://?app=…&env=…` gives the same.
+    ///
+    /// It opens nothing and needs no runtime, so you can keep it in a `static`. It only starts a thread if a call needs one, for example to
+    /// limit its wait for another call in the same transaction.
     ///
     /// # Errors
     ///

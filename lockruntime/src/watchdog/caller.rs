@@ -296,11 +296,11 @@ impl<T> Drop for DirectRequest<'_, T> {
             (reply.await).map_or(Input::NoReply { sent }, |reply| to_input(reply, sent))
         });
         // fails if the thread has ended; then there is nothing to release
-        drop(self.watchdog.0.inbox.send(Message::AwaitReply {
+        self.watchdog.post(Message::AwaitReply {
             acquisition: Arc::clone(&self.acquisition),
             connection,
             sent,
             reply,
-        }));
+        });
     }
 }

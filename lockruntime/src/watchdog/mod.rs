@@ -13,6 +13,8 @@
 //! caller that takes a step of an [`Acquisition`] also performs its effects, in [`Shared::apply`]. The caller's side is in
 //! `caller.rs`, and the thread's in `thread/`.
 //!
+//! A manager without a storage has nothing to renew, so its thread only starts with the first message to it.
+//!
 //! # Who wakes the next waiter
 //!
 //! The storage chooses the next ticket when it executes a release: `hand_off` in `backend/redis/scripts/handoff.lua`.
@@ -35,7 +37,7 @@ mod thread;
 mod window;
 mod work;
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -44,11 +46,12 @@ use crate::acquisition::{Acquisition, Effects, Input, Request, watchdog_ended};
 use crate::backend::{Backend, BackendError, BoxFuture};
 use crate::clock::{self, Moment};
 use crate::identity::Origin;
+use crate::mutex::lock;
 use crate::telemetry::Observer;
 use crate::timing::Timing;
 use crate::token::ProcessId;
 use shared::Shared;
-use table::Changed;
+use table::{Changed, TableState};
 use thread::{Message, Thread};
 pub(crate) use work::Work;
 
@@ -73,6 +76,23 @@ struct WatchdogInner {
     inbox: mpsc::UnboundedSender<Message>,
     shared: Arc<Shared>,
     origin: Origin,
+    /// For a thread that starts on demand. It has the thread until then.
+    unstarted: Option<Box<Mutex<Option<Thread>>>>,
+}
+
+impl WatchdogInner {
+    fn new(backend: Arc<dyn Backend>, settings: Settings) -> (Self, Thread) {
+        let (inbox, messages) = mpsc::unbounded_channel();
+        let shared = Arc::new(Shared::new(settings, &*backend));
+        let thread = Thread::new(backend, Arc::clone(&shared), messages, inbox.downgrade());
+        let inner = Self {
+            inbox,
+            shared,
+            origin: Origin::here(),
+            unstarted: None,
+        };
+        (inner, thread)
+    }
 }
 
 impl Drop for WatchdogInner {
@@ -81,6 +101,7 @@ impl Drop for WatchdogInner {
     fn drop(&mut self) {
         if self.origin.is_inherited() {
             std::mem::forget((self.inbox.clone(), Arc::clone(&self.shared)));
+            std::mem::forget(self.unstarted.take());
         }
     }
 }
@@ -89,13 +110,16 @@ impl Watchdog {
     /// Starts the thread.
     pub(crate) fn start(backend: Arc<dyn Backend>, settings: Settings) -> std::io::Result<Self> {
         let (watchdog, thread) = Self::new(backend, settings);
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        std::thread::Builder::new()
-            .name("lockruntime".to_owned())
-            .spawn(move || runtime.block_on(thread.run()))?;
+        let runtime = runtime()?;
+        spawn(move || runtime.block_on(thread.run()))?;
         Ok(watchdog)
+    }
+
+    /// Opens nothing, and starts the thread with the first message to it.
+    pub(crate) fn on_demand(backend: Arc<dyn Backend>, settings: Settings) -> Self {
+        let (mut inner, thread) = WatchdogInner::new(backend, settings);
+        inner.unstarted = Some(Box::new(Mutex::new(Some(thread))));
+        Self(Arc::new(inner))
     }
 
     /// Starts the watchdog as a task of the current runtime, for tests with virtual time.
@@ -108,15 +132,21 @@ impl Watchdog {
     }
 
     fn new(backend: Arc<dyn Backend>, settings: Settings) -> (Self, Thread) {
-        let (inbox, messages) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared::new(settings, &*backend));
-        let thread = Thread::new(backend, Arc::clone(&shared), messages, inbox.downgrade());
-        let inner = WatchdogInner {
-            inbox,
-            shared,
-            origin: Origin::here(),
-        };
+        let (inner, thread) = WatchdogInner::new(backend, settings);
         (Self(Arc::new(inner)), thread)
+    }
+
+    /// Sends a message to the thread. Returns `false` if the thread has ended.
+    fn post(&self, message: Message) -> bool {
+        if let Some(unstarted) = &self.0.unstarted {
+            start_late(unstarted);
+        }
+        self.0.inbox.send(message).is_ok()
+    }
+
+    /// Whether the thread starts on demand, and nothing has needed it yet.
+    pub(crate) fn is_unstarted(&self) -> bool {
+        (self.0.unstarted.as_ref()).is_some_and(|thread| lock(thread).is_some())
     }
 
     /// Whether this process was forked after the watchdog started. The thread only exists in the other process.
@@ -187,7 +217,7 @@ impl Watchdog {
         }
         if table.wakes_thread {
             // fails if the thread has ended; then there are no timers
-            drop(self.0.inbox.send(Message::CheckTimers));
+            self.post(Message::CheckTimers);
         }
     }
 
@@ -198,7 +228,7 @@ impl Watchdog {
             request,
             sent,
         };
-        if self.0.inbox.send(message).is_err() {
+        if !self.post(message) {
             self.step(acquisition, Input::WatchdogEnded);
         }
     }
@@ -225,10 +255,9 @@ impl Watchdog {
                 drop(sender.send(called.await));
             })
         }));
-        self.0
-            .inbox
-            .send(message)
-            .map_err(|_closed| watchdog_ended())?;
+        if !self.post(message) {
+            return Err(watchdog_ended());
+        }
         reply.await.map_err(|_closed| watchdog_ended())?
     }
 
@@ -238,13 +267,41 @@ impl Watchdog {
         if self.is_inherited() {
             return;
         }
+        if self.is_unstarted() && self.0.shared.table.is_idle() {
+            return self.0.shared.table.close(TableState::Stopped);
+        }
         let (done, ended) = oneshot::channel();
         let message = Message::Shutdown { budget, done };
-        if self.0.inbox.send(message).is_ok() {
+        if self.post(message) {
             // an error means that the thread has ended: nothing is left to wait for
             drop(ended.await);
         }
     }
+}
+
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+}
+
+fn spawn(run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    let builder = std::thread::Builder::new().name("lockruntime".to_owned());
+    builder.spawn(run).map(drop)
+}
+
+/// Starts the thread unless it has started. If that fails, the [`Thread`] is dropped, which ends the calls that wait for it.
+#[cold]
+fn start_late(unstarted: &Mutex<Option<Thread>>) {
+    let Some(thread) = lock(unstarted).take() else {
+        return;
+    };
+    // The new thread builds the runtime, because dropping a runtime in the caller's task would panic.
+    drop(spawn(move || {
+        if let Ok(runtime) = runtime() {
+            runtime.block_on(thread.run());
+        }
+    }));
 }
 
 /// A handle that doesn't keep the thread alive.

@@ -25,7 +25,7 @@ impl Drop for Work {
         let Self(watchdog) = self;
         if !watchdog.is_inherited() && watchdog.0.shared.table.end_work() {
             // fails if the thread has ended; then no shutdown waits
-            drop(watchdog.0.inbox.send(Message::CheckTimers));
+            watchdog.post(Message::CheckTimers);
         }
     }
 }

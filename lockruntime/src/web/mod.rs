@@ -47,7 +47,7 @@
 //! **actix-web keeps the handler running**, because the client may still read the response. The handler then waits for a lock, or holds it,
 //! even if the client has gone. To have actix-web drop the handler, use `HttpServer::new(…).h1_allow_half_closed(false)`.
 //!
-//! A dropped call with `within` stays in PostgreSQL's queue, and keeps its connection, until its `wait` is over.
+//! A call with `within` is an exception: its statement stays in PostgreSQL's queue, and keeps its connection, until its `wait` is over.
 //!
 //! A function with `once` must not be dropped after it has begun. Add [`RunToEnd`] for that.
 
@@ -345,6 +345,7 @@ mod tests {
                 LockError::NotConfigured {
                     template: template(),
                     mode,
+                    within: false,
                 },
                 500,
             ),
