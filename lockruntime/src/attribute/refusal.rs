@@ -46,8 +46,7 @@ impl<E: From<LockError>> FromRefusal for E {
 /// returns `()`, `None`, `Ok(())` or `Ok(None)`.
 ///
 /// The call can also fail, for example if Redis is down. If the return type is a `Result`, the call then returns `Err`. The types `()` and
-/// `Option<T>` can't hold an error. For these two types, the feature `tracing` logs the error as a warning. Without that feature, you see
-/// nothing.
+/// `Option<T>` can't hold an error. For these two types, the error is logged as a warning.
 #[diagnostic::on_unimplemented(
     message = "with `mode = \"skip\"`, a function needs a return value for calls that don't run, and `{Self}` has none",
     label = "no value for a call that doesn't run",

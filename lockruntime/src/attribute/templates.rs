@@ -48,7 +48,7 @@ pub(super) fn note(template: &'static str, kind: LockKind) {
     let earlier = std::iter::successors(USED.get(), |used| used.next.get())
         .take_while(|used| used.kind != kind || used.template != template);
     if is_new {
-        let same = earlier.filter(|used| texts(used.template).eq(texts(template)));
+        let same = earlier.filter(|used| shape(used.template) == shape(template));
         let kinds = Vec::from_iter(same.map(|used| used.kind));
         if !kinds.is_empty() && !kinds.contains(&kind) {
             telemetry::advise(&format!(
@@ -59,7 +59,36 @@ pub(super) fn note(template: &'static str, kind: LockKind) {
     }
 }
 
-/// The texts between the placeholders, whose names don't matter.
-fn texts(template: &str) -> impl Iterator<Item = &str> {
-    template.split(['<', '>']).step_by(2)
+/// The characters of the key, with `None` for each placeholder. Neither its name nor its kind of bracket matters.
+fn shape(template: &str) -> Vec<Option<char>> {
+    let (mut shape, mut rest) = (Vec::new(), template.chars().peekable());
+    while let Some(next) = rest.next() {
+        // a bracket that is doubled stands for itself
+        let is_text = !"<>{}".contains(next) || rest.next_if_eq(&next).is_some();
+        if !is_text {
+            rest.find(|end| ">}".contains(*end));
+        }
+        shape.push(is_text.then_some(next));
+    }
+    shape
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn templates_that_give_the_same_keys_count_as_one() {
+        for (one, other, is_same) in [
+            ("boleto:<id>", "boleto:{id}", true),
+            ("a:{x}:<y.id()>", "a:<user>:{key}", true),
+            ("{{<id>}}", "{{{id}}}", true),
+            ("a:<<x>>", "a:<<y>>", false),
+            ("a:<<id>>", "a:{{id}}", false),
+            ("a:{{id}}", "a:{id}", false),
+            ("a:{id}:paid", "a:<id>", false),
+        ] {
+            assert_eq!(shape(one) == shape(other), is_same, "{one} {other}");
+        }
+    }
 }
