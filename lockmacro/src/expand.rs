@@ -142,7 +142,9 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         args.with
             .unused(|name| in_key(name) || in_fingerprint(name)),
     );
-    let used = |name: &Ident| in_expression(name) || in_key(name);
+    let mut used_below = parameters.bound.clone();
+    used_below.retain(|name| function.is_used_below(name));
+    let used = |name: &Ident| in_expression(name) || in_key(name) || used_below.contains(name);
     let moved = match &mut within {
         Some(within) => within.moved(&parameters, &used),
         None => parameters.moved(used),

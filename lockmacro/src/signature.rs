@@ -2,6 +2,7 @@
 
 use proc_macro2::{Delimiter, Group, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote_spanned};
+use syn::ext::IdentExt;
 use syn::parse::discouraged::Speculative;
 use syn::parse::{Parse, ParseStream};
 use syn::{Attribute, Error, Ident, ReturnType, Signature, Type, Visibility};
@@ -88,7 +89,24 @@ impl Function {
 
     /// Whether another attribute macro will process the function that we generate.
     pub(crate) fn has_macros_below(&self) -> bool {
-        self.attributes.iter().any(|attribute| {
+        self.macros_below().next().is_some()
+    }
+
+    /// Whether such an attribute has this name in an expression, or in a placeholder of a key. The body then needn't use the name.
+    pub(crate) fn is_used_below(&self, name: &Ident) -> bool {
+        self.macros_below().any(|attribute| {
+            let tokens = attribute.meta.to_token_stream();
+            let (text, name) = (tokens.to_string(), name.unraw());
+            let in_placeholder = text.split(['<', '{']).skip(1).any(|rest| {
+                let root = rest.split(['.', '>', '}']).next().unwrap_or_default();
+                name == root.trim().trim_start_matches("r#")
+            });
+            in_placeholder || mentions(tokens, &|word| word.unraw() == name)
+        })
+    }
+
+    fn macros_below(&self) -> impl Iterator<Item = &Attribute> {
+        self.attributes.iter().filter(|attribute| {
             let path = attribute.path();
             let first = path
                 .segments

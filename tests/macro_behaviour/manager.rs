@@ -1,7 +1,7 @@
 //! `manager = expr`: the expression names the manager, whatever the task's scope and the process's default are.
 
 use std::error::Error;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use lockruntime::{LockError, LockManager, distributed_lock};
 
@@ -100,4 +100,19 @@ fn no_other_manager_is_needed() {
         .build()
         .unwrap();
     runtime.block_on(argument(&LockManager::memory())).unwrap();
+}
+
+static LOCKS: LazyLock<LockManager> = LazyLock::new(LockManager::memory);
+
+#[deny(unused_variables)]
+#[distributed_lock(key = "upper", manager = LOCKS)]
+#[distributed_lock(key = "lower:<id>:{pair.0}", manager = locks)]
+async fn twice(locks: &LockManager, id: u8, pair: (u8, u8)) -> Answer {
+    assert!(is_busy(&LOCKS, "upper").await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_static_names_the_manager_and_an_argument_of_a_lower_attribute_counts_as_used() {
+    twice(&LockManager::memory(), 1, (2, 3)).await.unwrap();
 }
