@@ -4,56 +4,62 @@
 //! whole transaction in `spawn_blocking`.
 
 use std::error::Error;
-use std::future::ready;
 
-use diesel::connection::{AnsiTransactionManager, TransactionManager};
 use diesel::prelude::*;
-use diesel::sql_types::Binary;
 use futures_executor::block_on;
-use lockruntime::within::{self, DriverError, LockStatement, Reply, TransactionClient};
-use lockruntime::{BackendErrorKind, LockManager, distributed_lock};
+use lockruntime::{LockManager, distributed_lock, within};
 
-// --- the client: copy this part
+/// The client: copy this module.
+mod client {
+    use std::future::ready;
 
-/// Rust only lets you implement the trait for a type of diesel if the marker is yours.
-enum Diesel {}
+    use diesel::connection::{AnsiTransactionManager, TransactionManager};
+    use diesel::prelude::*;
+    use diesel::sql_types::Binary;
+    use lockruntime::BackendErrorKind;
+    use lockruntime::within::{DriverError, LockStatement, Reply, TransactionClient};
 
-#[derive(QueryableByName)]
-struct Row {
-    #[diesel(sql_type = Binary)]
-    reply: Vec<u8>,
-}
+    /// Rust only lets you implement the trait for a type of diesel if the marker is yours. It must be visible wherever you use `within`.
+    pub enum Diesel {}
 
-/// diesel never keeps a `sql_query` prepared, so this client ignores `may_cache`.
-impl TransactionClient<Diesel> for &mut PgConnection {
-    fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
-        let mut query = diesel::sql_query(statement.sql).into_boxed();
-        for parameter in statement.parameters {
-            query = query.bind::<Binary, _>(*parameter);
+    #[derive(QueryableByName)]
+    struct Row {
+        #[diesel(sql_type = Binary)]
+        reply: Vec<u8>,
+    }
+
+    /// diesel never keeps a `sql_query` prepared, so this client ignores `may_cache`.
+    impl TransactionClient<Diesel> for &mut PgConnection {
+        fn fetch_reply<'a>(
+            &'a mut self,
+            statement: LockStatement<'a>,
+        ) -> Reply<'a, Option<Vec<u8>>> {
+            let mut query = diesel::sql_query(statement.sql).into_boxed();
+            for parameter in statement.parameters {
+                query = query.bind::<Binary, _>(*parameter);
+            }
+            let row = query.get_result::<Row>(*self).optional().map_err(failed);
+            Box::pin(ready(row.map(|row| row.map(|row| row.reply))))
         }
-        let row = query.get_result::<Row>(*self).optional().map_err(failed);
-        Box::pin(ready(row.map(|row| row.map(|row| row.reply))))
+
+        /// diesel has the same type for a connection and for a transaction.
+        fn is_transaction_open(&mut self) -> bool {
+            let status = AnsiTransactionManager::transaction_manager_status_mut(*self);
+            matches!(status.transaction_depth(), Ok(Some(_)))
+        }
     }
 
-    /// diesel has the same type for a connection and for a transaction.
-    fn is_transaction_open(&mut self) -> bool {
-        let status = AnsiTransactionManager::transaction_manager_status_mut(*self);
-        matches!(status.transaction_depth(), Ok(Some(_)))
-    }
-}
-
-/// The library needs the SQLSTATE to tell you whether a retry can help.
-fn failed(error: diesel::result::Error) -> DriverError {
-    let diesel::result::Error::DatabaseError(_, details) = &error else {
-        return DriverError::of_client(BackendErrorKind::Protocol, error.to_string());
-    };
-    match details.sqlstate() {
-        Some(code) => DriverError::of_server(code.to_string(), details.message()),
-        None => DriverError::of_client(BackendErrorKind::Unreachable, details.message()),
+    /// The library needs the SQLSTATE to tell you whether a retry can help.
+    fn failed(error: diesel::result::Error) -> DriverError {
+        let diesel::result::Error::DatabaseError(_, details) = &error else {
+            return DriverError::of_client(BackendErrorKind::Protocol, error.to_string());
+        };
+        match details.sqlstate() {
+            Some(code) => DriverError::of_server(code.to_string(), details.message()),
+            None => DriverError::of_client(BackendErrorKind::Unreachable, details.message()),
+        }
     }
 }
-
-// --- the service
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -64,7 +70,7 @@ diesel::table! {
     }
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", within = tx, manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", wait = "5s", within = tx, manager = locks)]
 async fn pay(locks: &LockManager, tx: &mut PgConnection, id: i64) -> Result<i64, Failure> {
     let insert = diesel::insert_into(payments::table).values(payments::boleto.eq(id));
     Ok(insert.returning(payments::receipt).get_result(tx)?)

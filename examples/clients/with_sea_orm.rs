@@ -2,49 +2,53 @@
 
 use std::error::Error;
 
-use lockruntime::within::{self, DriverError, LockStatement, Reply, TransactionClient};
-use lockruntime::{BackendErrorKind, LockManager, distributed_lock};
+use lockruntime::{LockManager, distributed_lock, within};
 use sea_orm::{
-    ConnectionTrait, Database, DatabaseTransaction, DbBackend, DbErr, RuntimeErr, Statement,
-    TransactionTrait,
+    ConnectionTrait, Database, DatabaseTransaction, DbBackend, Statement, TransactionTrait,
 };
 
-// --- the client: copy this part
+/// The client: copy this module.
+mod client {
+    use lockruntime::BackendErrorKind;
+    use lockruntime::within::{DriverError, LockStatement, Reply, TransactionClient};
+    use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, RuntimeErr, Statement};
 
-/// Rust only lets you implement the trait for a type of sea-orm if the marker is yours.
-enum SeaOrm {}
+    /// Rust only lets you implement the trait for a type of sea-orm if the marker is yours. It must be visible wherever you use `within`.
+    pub enum SeaOrm {}
 
-/// sea-orm keeps every statement prepared, so this client ignores `may_cache`.
-impl TransactionClient<SeaOrm> for &DatabaseTransaction {
-    fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
-        let values = statement.parameters.iter().map(|it| it.to_vec().into());
-        let query = Statement::from_sql_and_values(DbBackend::Postgres, statement.sql, values);
-        Box::pin(async move {
-            let row = self.query_one_raw(query).await.map_err(failed)?;
-            row.map(|row| row.try_get("", "reply").map_err(failed))
-                .transpose()
-        })
-    }
-}
-
-/// The library needs the SQLSTATE to tell you whether a retry can help.
-fn failed(error: DbErr) -> DriverError {
-    let DbErr::Query(RuntimeErr::SqlxError(cause)) = &error else {
-        return DriverError::of_client(BackendErrorKind::Protocol, error.to_string());
-    };
-    match cause.as_database_error() {
-        Some(refusal) => {
-            DriverError::of_server(refusal.code().unwrap_or_default(), refusal.message())
+    /// sea-orm keeps every statement prepared, so this client ignores `may_cache`.
+    impl TransactionClient<SeaOrm> for &DatabaseTransaction {
+        fn fetch_reply<'a>(
+            &'a mut self,
+            statement: LockStatement<'a>,
+        ) -> Reply<'a, Option<Vec<u8>>> {
+            let values = statement.parameters.iter().map(|it| it.to_vec().into());
+            let query = Statement::from_sql_and_values(DbBackend::Postgres, statement.sql, values);
+            Box::pin(async move {
+                let row = self.query_one_raw(query).await.map_err(failed)?;
+                row.map(|row| row.try_get("", "reply").map_err(failed))
+                    .transpose()
+            })
         }
-        None => DriverError::of_client(BackendErrorKind::Unreachable, cause.to_string()),
+    }
+
+    /// The library needs the SQLSTATE to tell you whether a retry can help.
+    fn failed(error: DbErr) -> DriverError {
+        let DbErr::Query(RuntimeErr::SqlxError(cause)) = &error else {
+            return DriverError::of_client(BackendErrorKind::Protocol, error.to_string());
+        };
+        match cause.as_database_error() {
+            Some(refusal) => {
+                DriverError::of_server(refusal.code().unwrap_or_default(), refusal.message())
+            }
+            None => DriverError::of_client(BackendErrorKind::Unreachable, cause.to_string()),
+        }
     }
 }
-
-// --- the service
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", within = tx, manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", wait = "5s", within = tx, manager = locks)]
 async fn pay(locks: &LockManager, tx: &DatabaseTransaction, id: i64) -> Result<i64, Failure> {
     let sql = "INSERT INTO payments (boleto) VALUES ($1) RETURNING receipt";
     let insert = Statement::from_sql_and_values(DbBackend::Postgres, sql, [id.into()]);

@@ -13,7 +13,8 @@ use super::Reply;
 /// | diesel-async | `&mut AsyncPgConnection` | the crate `lockruntime-diesel-async` |
 ///
 /// For another client, implement it for a reference to that client's transaction. Rust only allows that for a type of another crate if
-/// `Marker` is a type of yours, so declare an empty one. The compiler infers it. The folder `examples/clients` has sea-orm and blocking diesel.
+/// `Marker` is a type of yours, so declare an empty one. The compiler infers it, so make it `pub`. The folder `examples/clients` has sea-orm
+/// and blocking diesel.
 #[diagnostic::on_unimplemented(
     message = "`within` must be an open transaction of a client that is enabled, and this is a `{Self}`",
     label = "not such a transaction",
