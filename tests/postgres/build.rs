@@ -1,4 +1,4 @@
-//! Takes code from the pages: the README's service, for the program `readme_service`, and the examples with `within` and `transaction`.
+//! Takes code from the pages: the programs `readme_service` and `within_service`, and the examples with `within` and `transaction`.
 
 use std::{env, fs, io};
 
@@ -15,15 +15,25 @@ fn main() -> io::Result<()> {
         fs::write(format!("{folder}/guide_{name}.rs"), block)?;
     }
     let guide = blocks("../../lockruntime/src/docs/guide/within.md")?;
-    let service = guide.into_iter().next().unwrap_or_default();
-    fs::write(format!("{folder}/guide_within.rs"), service)?;
-    // The macros of sqlx take long to build, so the test makes the database itself.
+    let [function, routes, alone, test, new_lines, ..] = guide.as_slice() else {
+        return Err(io::Error::other("within.md must have five Rust blocks"));
+    };
+    let payments = format!("{function}\n{routes}");
+    fs::write(format!("{folder}/payments.rs"), &payments)?;
+    fs::write(format!("{folder}/within_alone.rs"), alone)?;
+    let main = main.replace("    let app = axum::Router::new()\n", new_lines);
+    let after_readme = format!("mod payments;\n{handler}{main}");
+    fs::write(format!("{folder}/within_after_readme.rs"), after_readme)?;
+    let tested = payments + sqlx_test(std::slice::from_ref(test))?;
+    fs::write(format!("{folder}/guide_within.rs"), tested)?;
     let testing = blocks("../../lockruntime/src/docs/testing.md")?;
-    let test = testing
-        .iter()
-        .find_map(|it| it.strip_prefix("#[sqlx::test]"));
-    let test = test.ok_or_else(|| io::Error::other("testing.md has no #[sqlx::test]"))?;
-    fs::write(format!("{folder}/testing.rs"), test)
+    fs::write(format!("{folder}/testing.rs"), sqlx_test(&testing)?)
+}
+
+/// The function below `#[sqlx::test]`. The macros of sqlx take long to build, so our tests make its database themselves.
+fn sqlx_test(blocks: &[String]) -> io::Result<&str> {
+    let test = (blocks.iter()).find_map(|it| it.strip_prefix("#[sqlx::test]"));
+    test.ok_or_else(|| io::Error::other("a page has lost its #[sqlx::test]"))
 }
 
 /// The Rust code of a page.

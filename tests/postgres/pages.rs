@@ -44,34 +44,43 @@ async fn a_test_that_empties_its_table_pays_again_only_after_forgetting_the_resu
     assert_eq!(rows(&db).await, [3]);
 }
 
+#[test]
+fn each_install_line_keeps_the_warnings_and_all_commands_of_lockctl() {
+    let manifest = include_str!("../../lockruntime/Cargo.toml");
+    let defaults = manifest.lines().find(|line| line.starts_with("default ="));
+    assert!(defaults.unwrap().contains("tracing"));
+    let pages = [
+        include_str!("../../README.md"),
+        include_str!("../../lockruntime/README.pt-BR.md"),
+        include_str!("../../lockruntime/src/docs/guide/within.md"),
+        include_str!("../../lockruntime/src/docs/settings.md"),
+    ];
+    for (words, feature) in [
+        ("--no-default-features", "tracing"),
+        ("cargo install", "sqlx-0_9"),
+    ] {
+        let commands = pages.iter().flat_map(|page| page.split(['`', '\n']));
+        let commands = Vec::from_iter(commands.filter(|command| command.contains(words)));
+        assert!(!commands.is_empty(), "{words}");
+        for command in commands {
+            assert!(command.contains(feature), "{command}");
+        }
+    }
+}
+
 mod readme {
-    use lockruntime::{LockManager, distributed_lock};
+    use lockruntime::distributed_lock;
 
     include!(concat!(env!("OUT_DIR"), "/readme_within.rs"));
 
     #[tokio::test]
-    async fn its_function_books_once_even_if_the_storage_loses_its_data() {
-        let (_, db) = super::database("readme").await;
-        lockruntime::transaction::migrate(&db).await.unwrap();
+    async fn its_function_books_once_with_only_the_short_file() {
+        let (url, db) = super::database("readme").await;
+        tests_postgres::execute(&url, lockruntime::schema::WITHIN).await;
         for _ in 0..2 {
-            let (locks, mut tx) = (LockManager::memory(), db.begin().await.unwrap());
-            assert_eq!(locks.scope(book(&mut tx, 42)).await.unwrap(), 1);
+            let mut tx = db.begin().await.unwrap();
+            assert_eq!(book(&mut tx, 42).await.unwrap(), 1);
             tx.commit().await.unwrap();
-        }
-        assert_eq!(super::rows(&db).await, [1]);
-    }
-}
-
-mod guide_to_within {
-    include!(concat!(env!("OUT_DIR"), "/guide_within.rs"));
-
-    #[tokio::test]
-    async fn its_service_pays_once() {
-        let (_, db) = super::database("guide_to_within").await;
-        lockruntime::transaction::migrate(&db).await.unwrap();
-        let locks = lockruntime::LockManager::without_storage("billing", "prod").unwrap();
-        for _ in 0..2 {
-            assert_eq!(locks.scope(handle(&db, 42)).await.unwrap(), 1);
         }
         assert_eq!(super::rows(&db).await, [1]);
     }

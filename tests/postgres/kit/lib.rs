@@ -7,7 +7,7 @@ mod settings;
 mod steps;
 
 pub use drivers::{Any, Kind, Pool, Pooled, Tx};
-pub use postgres::{Postgres, ROLE, STRANGER, book, connect, execute, pool};
+pub use postgres::{ONLY_WITHIN, Postgres, ROLE, STRANGER, book, connect, execute, pool};
 pub use proxy::{CommitProxy, Fault};
 pub use settings::{SETTINGS, Setting};
 pub use steps::{Break, Steps};

@@ -11,6 +11,9 @@ pub const ROLE: &str = "app";
 /// Another role with the same rights.
 pub const STRANGER: &str = "stranger";
 
+/// If this variable is set, a database gets only `within.sql`, and not the migrations.
+pub const ONLY_WITHIN: &str = "LOCK_TEST_ONLY_WITHIN";
+
 /// The ledger has no unique constraint, so it shows every double payment.
 const TABLES: &str = "
     CREATE TABLE ledger (receipt bigserial, payment text NOT NULL);
@@ -74,10 +77,14 @@ impl Postgres {
     /// If the migrations fail.
     pub async fn furnish(&self, database: &str) {
         let url = self.url("postgres", database);
-        let owner = pool(&url, 1);
-        let migrated = lockruntime::transaction::migrate(&owner).await;
-        migrated.expect("the superuser may migrate");
-        owner.close().await;
+        if std::env::var_os(ONLY_WITHIN).is_some() {
+            execute(&url, lockruntime::schema::WITHIN).await;
+        } else {
+            let owner = pool(&url, 1);
+            let migrated = lockruntime::transaction::migrate(&owner).await;
+            migrated.expect("the superuser may migrate");
+            owner.close().await;
+        }
         execute(&url, TABLES).await;
     }
 }

@@ -2,8 +2,9 @@
 
 use lockruntime::schema::MIGRATIONS;
 use lockruntime::transaction::Connection;
-use lockruntime::{Claimed, LockError, LockManager, OnInterrupted, within};
-use tests::timing;
+use lockruntime::{Claimed, LockError, LockManager, OnInterrupted, distributed_lock, within};
+use sqlx::PgConnection;
+use tests::{logs, timing};
 use tests_postgres::{ROLE, SETTINGS, execute};
 
 use super::{commit, lock_error, pay, request, roll_back};
@@ -121,6 +122,49 @@ async fn app_and_env_separate_results_and_have_no_default_without_a_storage() {
         let error = LockManager::from_url(url).unwrap_err().to_string();
         assert!(error.contains("none://?app=billing&env=prod"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn without_a_manager_the_error_names_the_key_and_advises_a_static_one() {
+    #[distributed_lock(key = "boleto:<id>", once = "24h", fingerprint = cents, within = tx)]
+    async fn pay(tx: &mut PgConnection, id: u8, cents: u8) -> Result<(), LockError> {
+        Ok(())
+    }
+    let bank = Bank::new();
+    let mut tx = bank.admin.begin().await.unwrap();
+    let error = pay(&mut tx, 42, 99).await.unwrap_err();
+    assert_eq!(error.key(), "boleto:<id>");
+    let text = error.to_string();
+    assert!(text.contains("static LOCKS") && !text.contains("from_env"));
+}
+
+#[tokio::test]
+async fn a_template_with_both_kinds_of_lock_warns_whatever_its_brackets_are() {
+    #[distributed_lock(key = "brackets:<id>", within = tx, manager = locks)]
+    async fn inside(locks: &LockManager, tx: &mut PgConnection, id: u8) -> Result<(), LockError> {
+        Ok(())
+    }
+    #[distributed_lock(key = "brackets:{number}", manager = locks)]
+    async fn plain(locks: &LockManager, number: u8) -> Result<(), LockError> {
+        Ok(())
+    }
+    let bank = Bank::new();
+    let mut tx = bank.admin.begin().await.unwrap();
+    for _ in 0..2 {
+        inside(&bank.locks, &mut tx, 1).await.unwrap();
+        plain(&bank.locks, 1).await.unwrap();
+    }
+    assert_eq!(logs::warnings_about(&["brackets:{number}"]).len(), 1);
+}
+
+#[tokio::test]
+async fn advice_for_an_unknown_role_has_a_placeholder_and_no_name() {
+    let bank = Bank::new();
+    let role = format!("no_rights_{}", bank.key.replace('-', "_"));
+    bank.sql(&format!("CREATE ROLE {role} LOGIN")).await;
+    let refused = request(&bank.without_storage(), &bank.pool_of(&role), &bank.key).await;
+    let text = lock_error(refused).to_string();
+    assert!(text.contains("lockruntime TO <your role>;"), "{text}");
 }
 
 #[tokio::test]

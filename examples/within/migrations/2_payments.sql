@@ -1,0 +1,1 @@
+CREATE TABLE payments (id bigserial PRIMARY KEY, payer bigint, cents bigint);
