@@ -519,7 +519,7 @@ fn no_result(reason: &str, claimed: bool) -> String {
 fn outer_call(held: Sharing, in_transaction: bool) -> &'static str {
     if in_transaction {
         "can't have a transaction inside another one, because it could wait for that one's connection or rows; name all keys in the \
-         outer call, or pass `tx` down, and give the inner function `within = tx`"
+         outer call, and pass `tx` down to a function without `once`, whose result would outlast a rollback"
     } else if held == Sharing::Read {
         "is held by an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
          call, or release the lock first"
