@@ -74,7 +74,7 @@ impl LockManager {
 
     /// Deletes the stored result of a function with `once`, and the mark of an interrupted attempt. The next call then runs its function like
     /// a first call. Returns whether there was a result or a mark. A function that is running now will still store its result, and so
-    /// will one whose [result is late](crate::guide::once#a-result-that-is-late).
+    /// will one whose [result is late](crate::guide::failures#on-every-storage).
     ///
     /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"`, that is
     /// `&key!("boleto:<id>")`.
