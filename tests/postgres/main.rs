@@ -9,6 +9,7 @@ mod attribute;
 mod backend;
 mod chaos;
 mod commits;
+mod current_schema;
 mod drivers;
 mod dropped;
 mod ended;
