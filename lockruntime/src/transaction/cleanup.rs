@@ -8,6 +8,21 @@
 //!    after `COMMIT` was sent, because the commit may only be waiting for a replica.
 //! 3. If either connection shows that the function has ended its transaction, the task writes the claim again.
 //! 4. The task closes the connection. It also does that if neither connection has shown a sign of life for [`SILENCE`].
+//!
+//! # Example
+//!
+//! A function with `once` sends its own `ROLLBACK`, which removes its claim. It is then dropped while its next `UPDATE` waits for a row.
+//! `is_fit` is false, so the task starts. `is_before_commit` is true, because the library has sent no `COMMIT`.
+//!
+//! 1. `ask` sends a ping on the function's connection. The ping waits behind the `UPDATE`.
+//! 2. After 50 ms, `look` sees from the extra connection that the transaction is over. It cancels nothing, because it only cancels
+//!    statements of that transaction. `library_rolls_back` is false, so the function has ended the transaction.
+//! 3. `look` writes the claim on the extra connection, and sets `is_claim_written`.
+//! 4. The `UPDATE` ends, and `ask` gets its answer. `end_function` finds `is_claim_written`, and writes nothing. The replies have come, so
+//!    `was_silent` is false, and the task ends when it has closed the connection.
+//!
+//! If a statement of the function had only failed, the question would fail too. `ask` would then set `library_rolls_back`, and roll back
+//! before it asks again. That flag keeps `look` from taking this rollback for the function's.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -146,7 +161,8 @@ pub(super) async fn ask(connection: &mut dyn Connection, info: &TxInfo) -> bool 
     // An empty request can't fail by itself. So an error here belongs to something that the function has left unfinished, such as a `COPY`
     // or the unlock of a guard. The pool would close the connection for that error, but it no longer gets to see it.
     let mut is_as_expected = connection.run(sql::PING).await.is_ok();
-    // A question may get the reply of an earlier request, or be hit by the cancellation. It is then asked again.
+    // A question may get the reply of an earlier request, be hit by the cancellation, or find the transaction aborted. It is then asked
+    // again. The limit only keeps a connection that never gives an answer from being asked for ever.
     for _ in 0..8 {
         let library_rolls_back = info.library_rolls_back.load(Ordering::SeqCst);
         let answer = match library_rolls_back {

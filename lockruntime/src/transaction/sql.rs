@@ -160,6 +160,27 @@ impl<'a> Statements<'a> {
 
     /// Takes the gates, reads the rows, and writes the claim. With `once`, the two times say how long the call has waited so far, and how
     /// long its result is kept.
+    ///
+    /// For one key with the token 17 and `once = "24h"`, the query is this, with the row's id and the UUID left out:
+    ///
+    /// ```text
+    /// SELECT concat(outcome, ' ', place, ' ', kept_ms, ' ', encode(stored, 'hex'), ' ',
+    ///               CASE outcome WHEN 'run' THEN concat(
+    ///                   lockruntime.finish('{ID}', '{""}', '{17}', 'UUID', the claim, '86400.000 seconds'), the TxId) END,
+    ///               ' ', current_setting('lockruntime.session', true)) AS reply
+    /// FROM lockruntime.enter('{ID}', '{17}', 'UUID', '0.002 seconds')
+    /// ```
+    ///
+    /// `lockruntime.enter` decides the outcome. Only after `run` does `lockruntime.finish` write the claim, and it adds no text. The reply
+    /// is one text, so that a driver needs to read only one type. Its six fields have a space between them, and a NULL is an empty field.
+    /// Only the last field can contain a space.
+    ///
+    /// ```text
+    /// outcome  place  kept_ms   stored     TxId                        session
+    /// run      1                           7310,4242,1767225600000000  …        the function may run
+    /// done     1      86399000  706179…                                …        a result is stored
+    /// blocked  1                                                       …        another transaction has the gate
+    /// ```
     pub(super) async fn enter(
         &self,
         connection: &mut dyn Connection,
