@@ -10,7 +10,7 @@
 //!    committed. If another transaction has a gate, the call rolls back and tries again. After a third of the lease it *evicts* that
 //!    transaction: it ends its connection (`gate.rs`).
 //! 2. **Write first.** The same request writes the call's tokens into the rows, with a random UUID. With `once`, it also writes a *claim*:
-//!    a result without a value. So whatever commits from now on, commits with the token and blocks a second run.
+//!    a result without a value. So if this transaction commits in any way, it commits the token and blocks a second run.
 //! 3. **Run** the function, at the top level of the transaction.
 //! 4. **End** the transaction (`borrowed.rs`). After `Ok`, the call replaces the claim by the result, and sends `COMMIT`. After `Err`, it
 //!    sends `ROLLBACK`. Before either, it checks by the transaction's id that the function hasn't ended the transaction itself.
@@ -21,7 +21,8 @@
 //! # Invariants
 //!
 //! 1. **One transaction per key.** The gate ensures this, whatever the lock does. Only the order of commits depends on tokens.
-//! 2. **Writes and result are one commit.** The call reads the result after it has the gate. A failover keeps both or loses both.
+//! 2. **Writes and result are one commit**, unless the function ends the transaction (invariant 8). The call reads the result after it has
+//!    the gate. A failover keeps both or loses both.
 //! 3. **Committed tokens never go down.** If the clock of the lock's server goes back, new holders are fenced until it has caught up.
 //! 4. **An eviction is always safe.** It only decides sooner whether a transaction commits.
 //! 5. **A lost lock doesn't stop a `COMMIT` that has begun.** The gate still excludes the next holder, and the caller learns the outcome.
@@ -29,8 +30,9 @@
 //!    is only overwritten by a greater token.
 //! 7. **A process that pauses outside of the function's transaction blocks nobody.** Settling, evicting and sweeping are one request
 //!    each. Work that needs several requests gives its transaction a time limit. Only `migrate` has none.
-//! 8. **A function that ends its own transaction doesn't run again.** Its `COMMIT` commits the claim. Its `ROLLBACK` removes the claim, and
-//!    its later writes commit one by one, so the cleanup writes the claim again.
+//! 8. **With `once`, a function that ends its own transaction leaves a claim.** Its `COMMIT` commits the claim. Its `ROLLBACK` removes the
+//!    claim, and its later writes commit one by one, so the cleanup writes the claim again. Until then the function can run a second time:
+//!    the [reference](crate::guide::transactions#a-function-that-ends-its-transaction) lists those cases.
 //! 9. **A connection only returns to the pool if nothing unexpected has happened on it.** Any other connection keeps its place in the pool
 //!    while the server works for it, and is then closed. So the pool's limit holds, however calls end.
 //! 10. **A confirmed commit is durable**, whatever `synchronous_commit` says. This needs migration 3.

@@ -21,10 +21,10 @@
 //!
 //! # Invariants
 //!
-//! 1. **One transaction per key**, from the call until the caller commits or rolls back. [`transaction`](crate::transaction) takes the same
-//!    gate, so the two exclude each other.
-//! 2. **With `once`, the function's writes commit with a claim or a result.** The claim is written first, in the same transaction. Only a
-//!    function that reports a failure loses its claim. Invariant 7 covers a function that ends the transaction.
+//! 1. **One transaction per key**, from the call until that transaction ends. [`transaction`](crate::transaction) takes the same gate, so
+//!    the two exclude each other.
+//! 2. **With `once`, the function's writes commit with a claim or a result.** The claim is written first, in the same transaction. The
+//!    exceptions are a function that reports a failure, which loses its claim, and one that ends the transaction (invariant 7).
 //! 3. **A result only replaces this call's own claim, in the same transaction.** Otherwise the function has rolled back past its claim, or
 //!    has ended the transaction, and another call may have run since. Storing then fails, so that what is open can't commit.
 //! 4. **Every call writes its key's row.** At `repeatable read` and `serializable`, the caller's snapshot may be older than the last holder's
@@ -34,19 +34,20 @@
 //! 6. **A call inserts token 0, never changes a row's `token` or `attempt`, and never deletes a row.** `transaction` needs those two columns
 //!    to fence old holders, and to find out whether a `COMMIT` without a reply has succeeded.
 //! 7. **A function that ends its transaction makes the call fail**, after `Ok` and after `Err`. Its later writes have committed one by one,
-//!    so with `once` the claim is written again. Without `once` the call sends nothing, and only knows what the client reports.
+//!    so with `once` the claim is written again. The function can run a second time if it panics or is dropped instead, or if another call
+//!    takes the key first. Without `once` the call sends nothing, and only knows what the client reports.
 //! 8. **Annotated calls that share a transaction and a key take turns.** A call doesn't wait for one around it. See `turns.rs`.
-//! 9. **The caller never knows less than without the call.** PostgreSQL answers the `COMMIT` of an aborted transaction with a rollback, which
-//!    clients report as `Ok`. So a call returns each error that has aborted the transaction. A call that can't return an error sends its
-//!    statements in a savepoint, and panics if the transaction is lost all the same.
+//! 9. **A caller that awaits the call to its end knows no less than without it.** PostgreSQL answers the `COMMIT` of an aborted transaction
+//!    with a rollback, which clients report as `Ok`. So a call returns each error that it receives and that has aborted the transaction. A
+//!    call that can't return an error sends its statements in a savepoint, and panics if the transaction is lost all the same.
 //!
 //! The [reference](crate::guide::transactions#limits-of-within) lists where these invariants end.
 //!
 //! # Dropping
 //!
-//! A call can be dropped at any point, and sends nothing then. If the caller rolls back, nothing of the call is left. If the caller commits,
-//! the claim commits with the half-done writes, and later calls return [`NoResult`](crate::LockError::NoResult). The wait in PostgreSQL's
-//! queue is a statement of its own, so a call that is dropped there leaves no claim.
+//! A call can be dropped at any point, and sends nothing then. If the caller rolls back, nothing of the call is left in that transaction.
+//! If the caller commits, the claim commits with the half-done writes, and later calls return [`NoResult`](crate::LockError::NoResult). The
+//! wait in PostgreSQL's queue is a statement of its own, so a call that is dropped there leaves no claim.
 
 mod call;
 mod client;
