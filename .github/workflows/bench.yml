@@ -1,4 +1,4 @@
-# The benchmarks, apart from the tests: a machine that others share flaps, so nothing waits for this job.
+# The gates of the benchmarks: see lockruntime/benches/README.md. No pull request waits for this job.
 name: bench
 
 on:
@@ -15,12 +15,13 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server valgrind
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql valgrind
       # the benchmarks start servers of their own
-      - run: sudo systemctl stop redis-server || true
-      - run: cargo bench -p lockruntime --features quorum --bench lock -- --gate
-      - run: cargo run --release -p tests_postgres --bin payment_cost -- --gate
-      - run: cargo fetch && tests/compile_cost/run --gate
+      - run: sudo systemctl stop redis-server postgresql || true
+      - run: cargo bench -p lockruntime --features quorum --bench lock -- --gate --short
+      - run: cargo run --release -p tests_postgres --bin payment_cost -- --gate --short
+        if: ${{ !cancelled() }}
+      - run: cargo fetch && tests/compile_cost/run --gate 100
         if: ${{ !cancelled() }}
       - uses: actions/upload-artifact@v4
         if: always()

@@ -15,12 +15,18 @@ pub(crate) struct Bench {
     pub(crate) report: Report,
     /// Only checks that the benchmarks work. The numbers aren't reliable.
     pub(crate) quick: bool,
+    /// Measures well enough for the gates, but not for `results.md`.
+    pub(crate) short: bool,
 }
 
 impl Bench {
-    /// The number of measurement windows: `full`, or two in a quick run.
+    /// The number of measurement windows: `full`, a quarter of that but at least three in a short run, or two in a quick run.
     pub(crate) fn windows(&self, full: usize) -> usize {
-        if self.quick { 2 } else { full }
+        match (self.quick, self.short) {
+            (true, _) => 2,
+            (false, true) => (full / 4).max(3),
+            (false, false) => full,
+        }
     }
 
     /// The length of a window: `full` milliseconds, or a quarter of that in a quick run.

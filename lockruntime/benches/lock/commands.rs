@@ -1,4 +1,4 @@
-//! Counts the commands that clients send for a contended lock, with the server's `MONITOR`.
+//! Counts the commands that clients send for a free and for a contended lock, with the server's `MONITOR`.
 
 use std::time::Duration;
 
@@ -6,10 +6,11 @@ use tests::server::{Monitor, Seen};
 use tests::{RedisServer, timing};
 
 use crate::bench::Bench;
-use crate::contender::manager;
+use crate::contender::{annotated, manager};
 use crate::driver::Driver;
 use crate::peers::DEFAULTS;
 use crate::report::Goal;
+use crate::statistics::median;
 use crate::work::{Job, Work, count};
 
 const TASKS: usize = 16;
@@ -17,6 +18,7 @@ const TASKS: usize = 16;
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(bench: &mut Bench) {
+    free(bench);
     let mut drivers = vec![("attribute", Driver::ourselves(&["serve"]))];
     if let Some(peers) = &bench.peers {
         drivers.extend(DEFAULTS.map(|peer| (peer, peers.start())));
@@ -73,6 +75,21 @@ pub(crate) fn run(bench: &mut Bench) {
             .row(what, who, waiting, "", String::new(), goal);
     }
     crowd(bench);
+}
+
+/// The median leaves out the calls that connect, load a script, or meet a health check.
+fn free(bench: &mut Bench) {
+    let server = RedisServer::start();
+    let (manager, monitor) = (manager(&server.address()), server.monitor());
+    let one_call = |_| {
+        let mark = monitor.mark();
+        let call = annotated(&manager, "bench-free", async {});
+        bench.runtime.block_on(call).expect("the lock is free");
+        count(sent(&monitor.since(mark)))
+    };
+    let each = median((0..21).map(one_call).collect());
+    let (what, goal) = ("client commands for a free lock", Goal::at_most(2.0, 2.0));
+    (bench.report).row(what, "attribute", each, "", String::new(), Some(goal));
 }
 
 /// Waiting costs the same for each process, however many of its calls wait.

@@ -46,7 +46,7 @@ pub(crate) fn run(bench: &mut Bench) {
         let growth = median(of(verb, *most)) / median(of(verb, *least));
         let logs = count(*most).ln() / count(*least).ln();
         let what = format!("{verb}, {least} to {most} waiters, growth / log growth");
-        let goal = Some(Goal::at_most(1.0, 1.2));
+        let goal = Some(Goal::cost(1.0, 1.0));
         bench
             .report
             .row(&what, "guard", growth / logs, "", by_size.join(", "), goal);

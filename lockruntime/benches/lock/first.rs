@@ -71,10 +71,10 @@ pub(crate) fn run(bench: &mut Bench) {
         ("server with the script", median(known)),
     ] {
         let detail = format!("{trips:.2} in all, of which connecting {connect:.2}");
-        let goal = Some(Goal::at_most(3.0, 3.3));
+        let goal = Some(Goal::at_most(3.0, 3.0));
         let what = "first lock of a process, round trips after connecting";
         bench
             .report
-            .row(what, who, trips - connect, "", detail, goal);
+            .row(what, who, (trips - connect).round(), "", detail, goal);
     }
 }

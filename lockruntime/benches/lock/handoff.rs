@@ -41,8 +41,7 @@ fn burst_rows(bench: &mut Bench, windows: &Windows) {
             .report
             .row(what, name, all / pair, "raw pairs", detail, goal);
     }
-    // the peers mostly sleep, so these ratios are halved on a machine of half the speed
-    let goals = [Goal::at_least(50.0, 25.0), Goal::at_least(350.0, 175.0)];
+    let goals = [Goal::speed(50.0, 55.0), Goal::speed(350.0, 374.0)];
     for (peer, goal) in DEFAULTS.into_iter().zip(goals) {
         if windows.names().contains(&peer) {
             let [theirs, own] = [peer, "attribute"].map(|name| windows.median(name, number("all")));
@@ -62,7 +61,7 @@ fn burst_rows(bench: &mut Bench, windows: &Windows) {
     let best = best.fold(f64::INFINITY, f64::min);
     if best.is_finite() {
         let times = best / windows.median("attribute", number("all"));
-        let goal = Some(Goal::at_least(1.4, 0.9));
+        let goal = Some(Goal::speed(1.4, 1.06));
         let what = "burst of 16, against the best tuned peer";
         bench
             .report
@@ -98,7 +97,7 @@ pub(crate) fn turn_rows(bench: &mut Bench, what: &str, windows: &Windows) {
             "{:.1} % of entries by another task",
             of(|passing| passing.to_another) * 100.0
         );
-        let goal = (*name == "attribute").then_some(Goal::at_most(3.0, 4.0));
+        let goal = (*name == "attribute").then_some(Goal::cost(3.0, 2.2));
         report.row(
             &format!("longest / mean wait, {what}"),
             name,

@@ -63,6 +63,6 @@ fn growth(bench: &mut Bench, what: &str, who: &str, small: usize, call: impl Asy
         .collect();
     let ratio = median(pairs.iter().map(|(few, many)| many / few).collect());
     let longest = median(pairs.iter().map(|(_, many)| many / 1e3).collect());
-    let (detail, goal) = (format!("{longest:.1} ms"), Some(Goal::at_most(15.0, 30.0)));
+    let (detail, goal) = (format!("{longest:.1} ms"), Some(Goal::cost(15.0, 13.7)));
     bench.report.row(what, who, ratio, "times", detail, goal);
 }

@@ -61,6 +61,9 @@ const SECTIONS: [Section; 16] = [
     Section("renewing_100k", false, renewing::run_100k),
 ];
 
+/// These have no gate, or only repeat `renewing_10k` with another size.
+const NOT_IN_A_SHORT_RUN: [&str; 4] = ["memory", "overload", "renewing_1k", "renewing_100k"];
+
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     if let [verb, arguments @ ..] = &words[..] {
@@ -79,7 +82,10 @@ fn main() -> ExitCode {
 fn measure(words: &[String]) -> ExitCode {
     let has = |flag: &str| words.iter().any(|word| word == flag);
     let names: Vec<_> = words.iter().filter(|word| !word.starts_with('-')).collect();
-    let selected = |name: &str| names.is_empty() || names.iter().any(|word| name.contains(*word));
+    let selected = |name: &str| match names.is_empty() {
+        true => !(has("--short") && NOT_IN_A_SHORT_RUN.contains(&name)),
+        false => names.iter().any(|word| name.contains(*word)),
+    };
     let sections = || SECTIONS.iter().filter(|section| selected(section.0));
     let with_peers = sections().any(|section| section.1) && !has("--no-peers");
     let mut bench = Bench {
@@ -87,6 +93,7 @@ fn measure(words: &[String]) -> ExitCode {
         peers: with_peers.then(Peers::build).flatten(),
         report: Report::default(),
         quick: has("--quick"),
+        short: has("--short"),
     };
     if with_peers && bench.peers.is_none() {
         // the gates against them can't be checked, which must not pass for a success

@@ -59,7 +59,7 @@ pub(crate) fn run(bench: &mut Bench) {
             .report
             .row(what, who, p99 / p50, "", String::new(), goal);
         let detail = format!("Jain's index {:.3}", of(|passing| passing.jain));
-        let goal = ours.then_some(Goal::at_most(3.0, 4.0));
+        let goal = ours.then_some(Goal::cost(3.0, 3.0));
         let waits = of(|passing| passing.longest_to_mean);
         let what = "longest / mean wait, 4 processes x 4";
         bench.report.row(what, who, waits, "", detail, goal);

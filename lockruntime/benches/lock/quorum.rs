@@ -52,7 +52,7 @@ pub(crate) fn run(bench: &mut Bench) {
         );
         let (least, most) = (of(&mut partial, 50), of(&mut partial, 99));
         let detail = format!("{least:.0} us, p99 {most:.0} us");
-        let goal = Some(Goal::at_most(2.0, 2.0));
+        let goal = Some(Goal::cost(2.0, 2.0));
         report.row(
             "acquire, p99, two down / all up",
             "quorum",

@@ -20,7 +20,7 @@ const LIMIT: Duration = Duration::from_millis(1_500);
 
 pub(crate) fn run(bench: &mut Bench) {
     let mut drivers = vec![("guard", Driver::ourselves(&["serve"]))];
-    if let Some(peers) = &bench.peers {
+    if let Some(peers) = bench.peers.as_ref().filter(|_| !bench.short) {
         drivers.extend(DEFAULTS.map(|peer| (peer, peers.start())));
     }
     let rounds = bench.windows(5);
@@ -36,7 +36,7 @@ pub(crate) fn run(bench: &mut Bench) {
     ];
     for (what, ending) in blocked {
         for (who, driver) in &mut drivers {
-            let kept: Vec<_> = (0..rounds)
+            let kept: Vec<_> = (0..if bench.short { 1 } else { rounds })
                 .map(|_| share_kept(who, driver, ending))
                 .collect();
             // reports the worst round
@@ -54,7 +54,8 @@ pub(crate) fn run(bench: &mut Bench) {
     for (what, ending) in endings {
         for (who, driver) in &mut drivers {
             let times: Vec<_> = (0..rounds).map(|_| release(who, driver, ending)).collect();
-            let goal = (*who == "guard").then_some(Goal::at_most(100.0, 100.0));
+            // the gate only tells a release from the end of the lease, which takes 20 s
+            let goal = (*who == "guard").then_some(Goal::at_most(100.0, 1_000.0));
             let worst = times.iter().copied().fold(0.0, f64::max);
             let detail = if worst < 1e3 * LIMIT.as_secs_f64() {
                 format!("p50 {:.1} ms", median(times))

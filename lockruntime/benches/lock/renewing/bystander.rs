@@ -14,12 +14,12 @@ pub(super) struct Bystander {
 }
 
 impl Bystander {
-    pub(super) fn new(address: &str, quick: bool) -> Self {
+    pub(super) fn new(address: &str, has_short_lease: bool) -> Self {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().expect("a runtime can be made");
         let floor = runtime.block_on(Floor::connect(address));
         // two renewals of every lock
-        let length = Duration::from_secs(if quick { 4 } else { 20 });
+        let length = Duration::from_secs(if has_short_lease { 4 } else { 20 });
         Self {
             runtime,
             floor,

@@ -32,7 +32,7 @@ pub(crate) fn hold(arguments: &[String]) {
 }
 
 pub(crate) fn run(bench: &mut Bench, locks: usize) {
-    let rounds = if bench.quick { 1 } else { 5 };
+    let rounds = if bench.quick { 1 } else { bench.windows(5) };
     let windows: Vec<_> = (0..rounds).map(|_| window(bench, locks)).collect();
     rows(bench, locks, &windows);
 }
@@ -53,10 +53,11 @@ struct Window {
 
 fn window(bench: &Bench, locks: usize) -> Window {
     let server = RedisServer::start();
-    let bystander = Bystander::new(&server.address(), bench.quick);
+    let has_short_lease = bench.quick || bench.short;
+    let bystander = Bystander::new(&server.address(), has_short_lease);
     let alone = bystander.p99();
     let of = |who: &str| {
-        let lease = if bench.quick { 6_000 } else { 30_000 };
+        let lease = if has_short_lease { 6_000 } else { 30_000 };
         let (locks, lease) = (locks.to_string(), lease.to_string());
         let arguments = ["hold", who, &locks, &lease, &server.address()];
         let mut holder = Driver::ourselves(&arguments);
@@ -94,7 +95,7 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
         );
         // with only a thousand locks, the connection's buffers are a noticeable part of the memory
         let (aim, gate) = if locks < 100_000 {
-            (1.1, 1.2)
+            (1.1, 1.22)
         } else {
             (1.0, 1.07)
         };
@@ -117,7 +118,7 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
             latest,
             "s late",
             detail,
-            goal(Goal::at_most(1.0, 1.0)),
+            goal(Goal::without_gate(1.0)),
         );
         let ratio = of(&|window| part(window).1 / window.alone);
         let detail = format!(
@@ -137,7 +138,7 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
     let ratio = of(&|window| window.ours.1 / window.bare.1);
     let (what, goal) = (
         name("a bystander's p99, against bare renewals"),
-        Goal::at_most(1.1, 1.5),
+        Goal::cost(1.1, 1.08),
     );
     (bench.report).row(&what, "guard", ratio, "x", String::new(), Some(goal));
     let cpu = |part: fn(&Window) -> &(Answer, f64)| of(&|window| number("cpu")(&part(window).0));

@@ -34,6 +34,16 @@ impl Goal {
         }
     }
 
+    /// A goal for a ratio of times, of which more is better. It fails at half of `today`, its value in `results.md`.
+    pub(crate) fn speed(goal: f64, today: f64) -> Self {
+        Self::at_least(goal, today / 2.0)
+    }
+
+    /// A goal for a ratio of times, of which less is better. It fails at twice `today`, its value in `results.md`.
+    pub(crate) fn cost(goal: f64, today: f64) -> Self {
+        Self::at_most(goal, today * 2.0)
+    }
+
     /// A goal for a figure that depends on the machine, so that no value fails the run.
     pub(crate) fn without_gate(at_most: f64) -> Self {
         Self::at_most(at_most, f64::INFINITY)
