@@ -231,7 +231,8 @@ pub enum Event<'a> {
         /// The id of the connection's server process, as in PostgreSQL's log.
         process: i32,
     },
-    /// A transaction couldn't begin, was fenced, or its commit failed or is unknown. Not emitted for the function's own errors.
+    /// A transaction couldn't begin, was fenced, or its commit failed or is unknown. Or a statement of `within` has failed. Not emitted for
+    /// the function's own errors.
     #[non_exhaustive]
     TransactionFailed {
         /// Which lock.
