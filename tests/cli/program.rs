@@ -64,6 +64,7 @@ fn an_empty_variable_counts_as_unset() {
     }
     for (variables, name) in [
         (&[("LOCK_URL", "")][..], "LOCK_URL"),
+        (&[("LOCK_URL", "")], "none://"),
         (&[("LOCK_URL", "redis://:a#b@host")], "LOCK_URL"),
         (&[("LOCK_URL", "http://host")], "LOCK_URL"),
         (&[("LOCK_URL", plain), ("LOCK_APP", "a:b")], "LOCK_APP"),

@@ -238,6 +238,33 @@ async fn ls_lists_only_our_transactions_and_filters_the_names_that_it_can_read()
 }
 
 #[tokio::test]
+async fn ls_lists_a_holder_that_has_not_locked_the_table_yet() {
+    let bank = bank("only_gate", false).await;
+    let (mut tx, holder) = begin(&bank, "payments").await;
+    let gate = "SELECT pg_advisory_xact_lock(lockruntime.gate(sha256('lib_lock:app:prod:a')))";
+    sqlx::raw_sql(gate).execute(&mut *tx).await.unwrap();
+    let (_task, waiter) = wait(&bank, "a").await;
+    let listed = run(&bank, &["ls", "--json"]);
+    assert_eq!(column(&listed, "pid"), json!([holder, waiter]));
+}
+
+#[tokio::test]
+async fn show_names_the_app_and_env_in_which_it_has_found_nothing() {
+    let bank = bank("elsewhere", false).await;
+    says(&run(&bank, &["show", "a"]), 3, &["app app and env prod"]);
+}
+
+#[tokio::test]
+async fn a_role_that_may_not_read_the_locks_is_told_which_right_it_lacks() {
+    let bank = bank("no_locks", false).await;
+    bank.sql("REVOKE SELECT ON pg_locks FROM PUBLIC").await;
+    let shown = run(&bank, &["show", "a"]);
+    says(&shown, 1, &["a transaction may hold it"]);
+    let advice = "GRANT SELECT ON pg_locks TO";
+    assert!(shown.complaints.contains(advice), "{shown:?}");
+}
+
+#[tokio::test]
 async fn a_role_that_may_not_see_a_session_is_told_which_right_it_lacks() {
     let bank = bank("hidden", false).await;
     let (mut tx, pid) = begin(&bank, "payments").await;

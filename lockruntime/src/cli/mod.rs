@@ -218,7 +218,8 @@ fn all_if_empty(pattern: &str) -> &str {
 
 fn manager(storage: &StorageArguments) -> Result<LockManager, Stop> {
     let Some(url) = storage.url.as_ref().filter(|url| !url.is_empty()) else {
-        let message = "no storage given; use --url redis://host:6379, or set LOCK_URL";
+        let message = "no storage given; use --url redis://host:6379, or set LOCK_URL. If your service only uses `within`, the URL is \
+                       'none://?app=APP&env=ENV'";
         return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
     };
     let mut builder = LockManager::builder().url_of("--url or LOCK_URL", url);

@@ -119,7 +119,10 @@ pub(super) async fn show(
             time(left),
         )?;
     } else if !locks.has_storage() {
-        writeln!(screen.out, "\nIt has no stored result.")?;
+        // with wrong names, a held key looks free
+        let (app, environment) = locks.system();
+        let system = clean(&format!("app {app} and env {environment}"));
+        writeln!(screen.out, "\nIt has no stored result under {system}.")?;
     } else if code == NOT_HELD {
         hint(locks, key, "show", screen).await?;
     }

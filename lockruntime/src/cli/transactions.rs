@@ -1,7 +1,7 @@
 //! The transactions of `within` and `transaction` that have a key or wait for one, as PostgreSQL's `pg_locks` shows them.
 //!
 //! A key's advisory lock is its *gate*. PostgreSQL doesn't say whose an advisory lock is. So a transaction is ours if it has a gate and a
-//! lock on `lockruntime.commits`, or if it waits for the gate of such a transaction.
+//! lock on `lockruntime.commits`, or if it has or waits for a gate of such a transaction.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -161,12 +161,11 @@ pub(super) async fn listed(
     Ok(all)
 }
 
-/// A call with several keys locks the table only when it has all gates. So a waiter's own gates count too.
+/// A call with several keys locks the table only when it has all gates. So whoever shares a gate with one of our transactions counts too.
 fn keep_ours(all: &mut Vec<Transaction>) {
     let mut gates = HashSet::new();
     let is_ours = |transaction: &Transaction, gates: &HashSet<i64>| {
-        let awaited = transaction.awaited_gate();
-        transaction.locks_table || awaited.is_some_and(|gate| gates.contains(&gate.number))
+        transaction.locks_table || (transaction.gates.iter()).any(|it| gates.contains(&it.number))
     };
     loop {
         let ours = all.iter().filter(|it| is_ours(it, &gates));
