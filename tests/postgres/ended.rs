@@ -67,6 +67,19 @@ everywhere! {
 }
 
 on_each_driver! {
+    /// A limit that the reference names: this looks like a failure in the library's own transaction.
+    async fn a_function_that_rolls_back_and_fails_in_its_own_transaction_can_run_again(bank: Bank) {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            tx.run("ROLLBACK").await.unwrap();
+            tx.book(&bank.key).await.unwrap();
+            tx.run("BEGIN; SELECT 1 / 0").await.map_err(drop)
+        });
+        assert_eq!(call.await.unwrap(), Err(()));
+        assert_eq!(bank.receipts().await.len(), 1);
+        pay(&bank.locks, &bank.db, &bank.key).await.unwrap();
+        assert_eq!(bank.receipts().await.len(), 2);
+    }
+
     async fn a_function_that_has_committed_blocks_its_key_after_a_drop_a_panic_and_a_stop(bank: Bank) {
         for way in ["drop", "panic", "stop"] {
             let committed = Notify::new();
