@@ -48,12 +48,12 @@ pub(crate) fn run(bench: &mut Bench) {
         let of = |figure: fn(&Passing) -> f64| median(windows.iter().map(figure).collect());
         let (p50, p99) = (of(|passing| passing.p50), of(|passing| passing.p99));
         let detail = format!("{p50:.1} us, p99 {p99:.1} us; raw pair {pair:.1} us");
-        let goal = ours.then_some(Goal::without_gate(1.3));
+        let goal = ours.then_some(Goal::cost(1.3, 1.3));
         let what = "handoff, 4 processes x 4, p50";
         bench
             .report
             .row(what, who, p50 / pair, "raw pairs", detail, goal);
-        let goal = ours.then_some(Goal::without_gate(3.0));
+        let goal = ours.then_some(Goal::cost(3.0, 3.0));
         let what = "handoff, 4 processes x 4, p99 / p50";
         bench
             .report

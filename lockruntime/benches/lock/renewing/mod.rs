@@ -132,7 +132,7 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
             ratio,
             "x alone",
             detail,
-            goal(Goal::without_gate(2.0)),
+            goal(Goal::cost(2.0, 2.3)),
         );
     }
     let ratio = of(&|window| window.ours.1 / window.bare.1);
