@@ -59,6 +59,7 @@ pub(crate) fn program() -> impl Strategy<Value = Program> {
         1 => steered(&any, times_out),
         1 => steered(&any, joins_deposits),
         1 => steered(&any, goes_on_after_its_end),
+        1 => steered(&any, writes_beside_a_conflict),
     ]
 }
 
@@ -111,6 +112,25 @@ fn joins_deposits(program: &mut Program) {
         request.calls.iter_mut().for_each(remove_savepoints);
     }
     request.is_joined = true;
+}
+
+/// A function writes while the statement of a joined call fails. Neither can return an error.
+fn writes_beside_a_conflict(program: &mut Program) {
+    if program.request.caller.is_none() {
+        return;
+    }
+    has_stale_snapshot(program);
+    let request = &mut program.request;
+    request.calls.truncate(2);
+    request
+        .calls
+        .insert(0, request.probe(Key::B).calls.remove(0));
+    for call in &mut request.calls {
+        (call.form.lock, call.form.mode) = (Lock::Within, Mode::Skip(Returns::Unit));
+        remove_savepoints(call);
+    }
+    request.is_joined = true;
+    program.client = Kind::TokioPostgres;
 }
 
 fn remove_savepoints(call: &mut Call) {

@@ -2,7 +2,8 @@
 //!
 //! 1. **A success is true.** If a caller has seen no error but a function's own, and its commit says `Ok`, then its entries are there, and
 //!    those of each run that has returned `Ok`. It is excused if the same actions lose them without a lock, and show no further error.
-//!    That is no excuse once a function has ended the transaction.
+//!    That is no excuse once a function has ended the transaction. And a transaction in which a statement has failed leaves no entries,
+//!    unless the program has used a savepoint or has ended it.
 //! 2. **Once is once.** With `once`, at most one run of a key leaves entries, apart from runs that have returned `Err` to a caller who
 //!    then committed.
 //! 3. **A replay is true.** If its caller commits, its value comes from a run that has committed.
@@ -36,6 +37,7 @@ pub(crate) fn judge(trace: &Trace, rows: Option<&Rows>) -> Result<BTreeSet<Excep
     };
     for transaction in 0..trace.transactions.len() {
         judge.a_success_is_true(transaction)?;
+        judge.a_failure_is_final(transaction)?;
     }
     for (key, balance) in rows.balances {
         judge.once_is_once(key)?;
@@ -75,6 +77,24 @@ impl Judge<'_> {
             exception,
             format!("rule 1: transaction {transaction} has committed without the entries {lost:?}"),
         )
+    }
+
+    /// A function that ignores an error relies on this. Otherwise its key counts as done without its entries.
+    fn a_failure_is_final(&self, transaction: usize) -> Verdict {
+        let actions = || self.trace.actions_in(transaction);
+        let may_recover = actions().any(|(_, it)| {
+            matches!(
+                it.action,
+                Action::Savepoint(_) | Action::BeginSavepoint | Action::EndTransaction { .. }
+            )
+        });
+        let has_entries = actions().any(|(entry, _)| self.rows.entries.contains(&entry));
+        match actions().find(|(_, it)| !it.has_succeeded) {
+            Some((failed, _)) if has_entries && !may_recover => Err(format!(
+                "rule 1: transaction {transaction} has committed, although its action {failed} has failed"
+            )),
+            _ => Ok(()),
+        }
     }
 
     fn once_is_once(&mut self, key: Key) -> Verdict {
