@@ -263,12 +263,16 @@ fn quote(
     };
     let transaction = match within {
         Some(within) => {
-            let skips = matches!(args.mode, Mode::Skip) && args.or_else.is_none();
-            let is_mute = match skips && !function.returns_opaque_response() {
-                true => within::is_mute(&function.output().to_token_stream(), &output, at_output),
-                false => quote_spanned!(mixed=> false),
+            let (written, has_or_else) =
+                (function.output().to_token_stream(), args.or_else.is_some());
+            let is_mute = match args.mode {
+                Mode::Skip if has_or_else => within::is_unit_or_option(&written).to_token_stream(),
+                Mode::Skip if !function.returns_opaque_response() => {
+                    within::is_mute(&written, &output, at_output)
+                }
+                _ => quote_spanned!(mixed=> false),
             };
-            Some(within.call(&inner, once, &is_mute))
+            Some(within.call(&inner, once, &is_mute, has_or_else))
         }
         None => (args.transaction.as_ref()).map(|name| transacted(args, name, &output, &inner)),
     };

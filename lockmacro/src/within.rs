@@ -154,12 +154,13 @@ impl Within {
     }
 
     /// The future of the call. Its output is a `Result` of the function's output and a `LockError`. `is_mute` is a `bool` that says whether
-    /// the function would drop that error.
+    /// the function's return type has no room for that error.
     pub(crate) fn call(
         &self,
         body: &TokenStream,
         once: bool,
         is_mute: &TokenStream,
+        has_or_else: bool,
     ) -> TokenStream {
         let (mixed, expression, outside) = (Span::mixed_site(), &self.expression, &self.outside);
         // The compiler only prints the message of `TransactionClient` for a receiver without a lifetime, so not for a reference.
@@ -206,7 +207,7 @@ impl Within {
         quote_spanned! {mixed=>
             async move {
                 #outside
-                let mut __lockruntime_within = match __lockruntime_private::Call::within(__lockruntime_call, #is_mute) {
+                let mut __lockruntime_within = match __lockruntime_private::Call::within(__lockruntime_call, #is_mute, #has_or_else) {
                     __lockruntime_private::Ok(__lockruntime_within) => __lockruntime_within,
                     __lockruntime_private::Err(__lockruntime_error) => return __lockruntime_private::Err(__lockruntime_error),
                 };
@@ -232,10 +233,23 @@ pub(crate) fn is_mute(written: &TokenStream, erased: &TokenStream, span: Span) -
         return quote_spanned!(span=> <#erased as __lockruntime_private::FromSkipped>::IS_MUTE);
     }
     // nothing would tell the compiler the type behind `impl` here, so the name decides
-    let is_result = mentions(written.clone(), &|word| {
-        word.to_string().ends_with("Result")
-    });
-    (!is_result).to_token_stream()
+    (!outermost_name(written).ends_with("Result")).to_token_stream()
+}
+
+/// With `or_else`, a function in skip mode may return any type, so the name decides.
+pub(crate) fn is_unit_or_option(written: &TokenStream) -> bool {
+    ["()", "Option"].contains(&&*outermost_name(written))
+}
+
+/// For `std::option::Option<u8>`, that is `Option`.
+fn outermost_name(written: &TokenStream) -> String {
+    let text = written.to_string();
+    let path = text.split('<').next().unwrap_or_default();
+    path.rsplit(':')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .to_owned()
 }
 
 /// A type that `macro_rules` has passed on is in an invisible group.

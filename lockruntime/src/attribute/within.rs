@@ -31,7 +31,11 @@ impl Call {
     /// # Errors
     ///
     /// If there is no manager, or a key can't be used.
-    pub fn within(mut self, is_mute: bool) -> Result<Option<Box<WithinCall>>, LockError> {
+    pub fn within(
+        mut self,
+        is_mute: bool,
+        has_or_else: bool,
+    ) -> Result<Option<Box<WithinCall>>, LockError> {
         if self.name_without_lock().is_some() {
             return Ok(None);
         }
@@ -40,6 +44,7 @@ impl Call {
         let mut call = Box::new(manager.within(self.specs(&manager)?, Caller::Attribute));
         if is_mute {
             call.mute();
+            call.note_or_else(has_or_else);
         }
         Ok(Some(call))
     }

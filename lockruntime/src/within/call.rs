@@ -48,6 +48,8 @@ pub struct WithinCall {
     caller: Caller,
     /// The caller can't get an error of this call (invariant 9).
     is_mute: bool,
+    /// A mute call with `or_else` gives its errors to that closure, so it never has to panic.
+    has_or_else: bool,
     /// The name of the transaction, once the call has its gates.
     transaction: Arc<[u8]>,
     turn: Option<Turn>,
@@ -73,6 +75,7 @@ impl WithinCall {
             may_cache,
             caller,
             is_mute: false,
+            has_or_else: false,
             transaction: Arc::default(),
             turn: None,
             span,
@@ -280,6 +283,7 @@ impl WithinCall {
         match poll_fn(|context| self.span.run(|| reply.as_mut().poll(context))).await {
             Ok(reply) => Ok(reply),
             Err(Failure::Harmless(error)) => Err(error),
+            Err(Failure::Hidden(error)) if self.has_or_else => Err(error),
             Err(Failure::Hidden(error)) => {
                 let source = explained("a statement has failed", Task::Use, error).rolled_back();
                 unheard(&self.report(self.first().failed(source)))
@@ -327,6 +331,10 @@ impl WithinCall {
         self.is_mute = true;
     }
 
+    pub(crate) fn note_or_else(&mut self, has_or_else: bool) {
+        self.has_or_else = has_or_else;
+    }
+
     pub(super) fn is_mute(&self) -> bool {
         self.is_mute
     }
@@ -370,7 +378,7 @@ impl WithinCall {
 
     /// For an error after which the caller's commit would say `Ok` for lost rows. Panics if the call can't return it.
     pub(super) fn must_be_heard(&self, error: LockError) -> LockError {
-        match self.is_mute {
+        match self.is_mute && !self.has_or_else {
             true => unheard(&error),
             false => error,
         }

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use deadpool_postgres::tokio_postgres::Transaction;
 use futures_util::FutureExt;
 use lockruntime::transaction::Connection;
-use lockruntime::{Claimed, LockManager, distributed_lock};
+use lockruntime::{Claimed, LockError, LockManager, distributed_lock};
 use sqlx::PgConnection;
 use tests_postgres::{Kind, Pool, ROLE, Tx};
 
@@ -56,7 +56,77 @@ async fn the_savepoint_of_a_skipped_call_takes_no_joined_write_with_it() {
         tokio::join!(biased; refresh(&locks, &tx, &bank.key), tx.batch_execute(&book));
     assert_eq!(has_run, None);
     tx.commit().await.unwrap();
-    assert_eq!(bank.receipts().await.len(), usize::from(booked.is_ok()));
+    booked.unwrap();
+    assert_eq!(bank.receipts().await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_dropped_call_whose_statement_fails_leaves_a_transaction_of_tokio_postgres_usable() {
+    #[distributed_lock(key = "<key>", mode = "skip", within = tx, manager = locks)]
+    async fn refresh(locks: &LockManager, tx: &Transaction<'_>, key: &str) {}
+    let bank = Bank::on(Kind::TokioPostgres, "repeatable_read", false);
+    let Pool::TokioPostgres(db) = bank.pool_of(ROLE) else {
+        unreachable!()
+    };
+    let (locks, mut client) = (bank.without_storage(), db.get().await.unwrap());
+    let tx = client.transaction().await.unwrap();
+    let book = format!("INSERT INTO ledger (payment) VALUES ('{}')", bank.key);
+    tx.batch_execute(&book).await.unwrap();
+    hold_and_commit(&bank).await;
+    assert_eq!(refresh(&locks, &tx, &bank.key).now_or_never(), None);
+    tx.commit().await.unwrap();
+    assert_eq!(bank.receipts().await.len(), 1);
+}
+
+#[tokio::test]
+async fn or_else_and_an_opaque_type_keep_the_savepoint_of_a_skipped_call() {
+    #[distributed_lock(key = "<key>", mode = "skip", within = tx, manager = locks, or_else = drop)]
+    async fn logged(locks: &LockManager, tx: &mut Tx<'_>, key: &str) {}
+    #[distributed_lock(key = "<key>", mode = "skip", within = tx, manager = locks, or_else = |_| Some(7))]
+    async fn replaced(locks: &LockManager, tx: &mut Tx<'_>, key: &str) -> std::option::Option<u8> {
+        None
+    }
+    #[distributed_lock(key = "<key>", mode = "skip", within = tx, manager = locks)]
+    async fn opaque(
+        locks: &LockManager,
+        tx: &mut Tx<'_>,
+        key: &str,
+    ) -> Option<impl Iterator<Item = Result<u8, u8>> + use<>> {
+        Some(std::iter::empty())
+    }
+    let bank = Bank::on(Kind::Sqlx09, "repeatable_read", false);
+    let locks = bank.without_storage();
+    begin!(tx, &bank.db);
+    let receipt = tx.book(&bank.key).await.unwrap();
+    hold_and_commit(&bank).await;
+    logged(&locks, &mut tx, &bank.key).await;
+    assert_eq!(replaced(&locks, &mut tx, &bank.key).await, Some(7));
+    assert!(opaque(&locks, &mut tx, &bank.key).await.is_none());
+    commit(tx).await;
+    assert_eq!(bank.receipts().await, [receipt]);
+}
+
+#[tokio::test]
+async fn a_skipped_call_gives_or_else_the_error_instead_of_a_panic() {
+    #[distributed_lock(key = "<bank.key>", mode = "skip", within = tx, manager = bank.locks, or_else = Some)]
+    async fn job(bank: &Bank, tx: &mut PgConnection) -> Option<LockError> {
+        drop_a_begin(bank, tx).await;
+        None
+    }
+    let (bank, db) = on_sqlx();
+    let error = job(&bank, &mut db.begin().await.unwrap()).await;
+    assert!(
+        matches!(error, Some(LockError::CommitUnknown { .. })),
+        "{error:?}"
+    );
+
+    let mut tx = db.begin().await.unwrap();
+    drop_a_failing_query(&bank, &mut tx).await;
+    let error = job(&bank, &mut tx).await;
+    assert!(
+        matches!(error, Some(LockError::Backend { .. })),
+        "{error:?}"
+    );
 }
 
 #[tokio::test]
