@@ -21,7 +21,10 @@ fn main() -> io::Result<()> {
     let payments = format!("{function}\n{routes}");
     fs::write(format!("{folder}/payments.rs"), &payments)?;
     fs::write(format!("{folder}/within_alone.rs"), alone)?;
-    let main = main.replace("    let app = axum::Router::new()\n", new_lines);
+    // the attribute and the signature come before the two lines that the page replaces
+    let mut lines = Vec::from_iter(main.split_inclusive('\n'));
+    lines.splice(2..4, [new_lines.as_str()]);
+    let main = lines.concat();
     let after_readme = format!("mod payments;\n{handler}{main}");
     fs::write(format!("{folder}/within_after_readme.rs"), after_readme)?;
     let tested = payments + sqlx_test(std::slice::from_ref(test))?;
