@@ -66,6 +66,23 @@ everywhere! {
     }
 }
 
+#[tokio::test]
+async fn a_claim_that_is_written_again_refuses_another_request_as_such() {
+    let bank = Bank::new();
+    let call = async |amount: &str| {
+        let once = bank.locks.lock(&bank.key).once(DAY).fingerprint(amount);
+        let call = once.transaction_in(&bank.db, async |tx| tx.run("ROLLBACK").await);
+        call.await.unwrap_err()
+    };
+    assert_ended(&call("1").await, "the first call");
+    let (same, other) = (call("1").await, call("2").await);
+    assert!(
+        matches!(same, LockError::NoResult { claimed: true, .. }),
+        "{same}"
+    );
+    assert!(matches!(other, LockError::OtherRequest { .. }), "{other}");
+}
+
 on_each_driver! {
     /// A limit that the reference names: this looks like a failure in the library's own transaction.
     async fn a_function_that_rolls_back_and_fails_in_its_own_transaction_can_run_again(bank: Bank) {

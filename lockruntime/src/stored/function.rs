@@ -17,6 +17,12 @@ use sha2::{Digest, Sha256};
 
 /// The length of the line with the hashes.
 const BITS: usize = 64;
+/// The line of a function whose hashes are unknown. No result has it, so it marks a claim.
+pub(super) const BLANK_LINE: &[u8] = &{
+    let mut line = [b' '; 1 + BITS];
+    line[0] = b'\n';
+    line
+};
 
 /// A function with `once`. A fact that is empty or 0 is unknown, and fits every function.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

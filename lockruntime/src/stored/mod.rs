@@ -2,6 +2,10 @@
 //!
 //! A result is the function's name, a space, the call's fingerprint, a line break, and the function's value in JSON. If the value is
 //! missing, the function has succeeded, but its value couldn't be stored. [`function`] says what follows the value.
+//!
+//! A *claim* stands in the place of a result, and says that the function has begun. The database writes it as `claim-` and the names of the
+//! transaction and the call. If `transaction` has to write it again, it has the function's name and the fingerprint, no value, and a line
+//! of blanks. Older versions read that as a result without a value.
 
 mod function;
 
@@ -92,7 +96,7 @@ impl StoredResult {
 
 /// Whether the text in the place of a result is a claim of `within` or `transaction`. A result has a space after its function's name.
 pub(crate) fn is_claim(text: &[u8]) -> bool {
-    text.starts_with(b"claim-") && !text.contains(&b' ')
+    text.starts_with(b"claim-") && !text.contains(&b' ') || text.ends_with(function::BLANK_LINE)
 }
 
 /// How an attempt with `once` has ended. See [marks](crate::backend#marks) for what the storage does then.
@@ -207,6 +211,12 @@ impl OnceCall {
         text.into()
     }
 
+    /// The claim that `transaction` writes after its function has ended the transaction.
+    #[cfg(feature = "transaction")]
+    pub(crate) fn claim_text(&self) -> Arc<[u8]> {
+        [&self.text(None)[..], function::BLANK_LINE].concat().into()
+    }
+
     /// How the attempt has ended, if the function is over.
     pub(crate) fn end(&self) -> AttemptEnd {
         if self.result.get().is_some() {
@@ -247,9 +257,6 @@ impl OnceCall {
 
     /// The value of an earlier call.
     pub(crate) fn value_of(&self, text: Arc<[u8]>) -> Result<StoredValue, Mismatch> {
-        if is_claim(&text) {
-            return Err(Mismatch::Claim);
-        }
         let at = text.iter().position(|byte| *byte == b'\n').unwrap_or(0);
         let head = String::from_utf8_lossy(text.get(..at).unwrap_or_default());
         let (name, fingerprint) = head.split_once(' ').unwrap_or_default();
@@ -268,6 +275,9 @@ impl OnceCall {
             self.fingerprint.get().map_or("", String::as_str),
         ) {
             return Err(Mismatch::Fingerprint);
+        }
+        if is_claim(&text) {
+            return Err(Mismatch::Claim);
         }
         let json = at + 1..at + 1 + json.len();
         Ok(StoredValue { text, json })

@@ -125,7 +125,7 @@ impl<D: Driver> FencedTransaction<'_, D> {
 
             // Step 3: run.
             let rows_with = |result| statements.rows(session.as_ref(), result);
-            let claim = (self.once).map(|once| Some(once.kept(statements.claim(id), clock::now())));
+            let claim = (self.once).map(|once| Some(once.kept(once.claim_text(), clock::now())));
             let output = tx.run(id, claim.map(rows_with), function).await;
 
             // Step 4: end the transaction.

@@ -6,7 +6,6 @@
 //! A value that differs between calls only stands in a query, where `pg_stat_statements` ignores it. In a `SET`, it would give each call an
 //! entry of its own there, and push out those of the service.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::driver::{Connection, DriverError};
@@ -223,12 +222,6 @@ impl<'a> Statements<'a> {
             _ => return Err(unexpected()),
         };
         Ok((entry, SessionInfo::read(session)))
-    }
-
-    /// The claim that [`enter`](Self::enter) has written in the transaction `id`.
-    pub(super) fn claim(&self, id: TxId) -> Arc<[u8]> {
-        let claim = format!("claim-{}-{}\n", id.number, self.uuid);
-        claim.into_bytes().into()
     }
 
     /// The rows of this transaction, with this result.
