@@ -112,12 +112,21 @@ fn may_overtake(trace: &Trace, number: usize, run: usize, ending: &ActionRecord)
     );
     // after a drop, `transaction` writes the claim in the background, and only the next request waits for that
     let is_concurrent = its.actor == Actor::Beside || own.is_joined && its.actor == own.actor;
-    let is_in_time = other.ended > ending.at
+    let is_in_time = other.ended > loss_of_locks(trace, call, ending)
         && (other.began < call.ended || is_interrupted(call) && is_concurrent);
     // an annotated call with `within` knows the calls inside its function
     let is_refused =
         call.form.lock == Lock::Within && trace.chain(Some(number)).any(|it| it == run);
     number != run && other.key == call.key && other.form.once && is_in_time && !is_refused
+}
+
+/// PostgreSQL releases a transaction's locks as soon as a statement fails, and so before the `ROLLBACK` that follows.
+fn loss_of_locks(trace: &Trace, call: &CallRecord, ending: &ActionRecord) -> usize {
+    let may_abort = |it: &&ActionRecord| {
+        call.lasts_at(it.at) && it.at < ending.at && (!it.has_succeeded || it.action.drops())
+    };
+    let mut actions = trace.actions_in(call.transaction).map(|(_, it)| it);
+    actions.find(may_abort).unwrap_or(ending).at
 }
 
 /// Rule 4: why the balance of this key may have lost an update.
