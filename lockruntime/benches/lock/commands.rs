@@ -41,10 +41,11 @@ pub(crate) fn run(bench: &mut Bench) {
         let answer = driver.request(&job(Work::Turns, "bench-loop", TASKS, bench.length(300)));
         let sent = count(sent(&monitor.since(mark)));
         let ours = *who == "attribute";
-        let goal = ours.then_some(Goal::at_most(3.0, 3.0));
+        let goal = ours.then_some(Goal::at_most(3.0, 2.0));
         let detail = format!("{} acquisitions by 16 tasks", answer.entries.len());
         let what = "client commands per contended acquisition";
-        let each = sent / count(answer.entries.len());
+        // to a tenth, because a few heartbeats may fall into the window
+        let each = (sent / count(answer.entries.len()) * 10.0).round() / 10.0;
         bench.report.row(what, who, each, "", detail, goal);
 
         let burst = job(Work::Burst, "bench-held", TASKS, Duration::ZERO);

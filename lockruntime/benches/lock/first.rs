@@ -71,7 +71,7 @@ pub(crate) fn run(bench: &mut Bench) {
         ("server with the script", median(known)),
     ] {
         let detail = format!("{trips:.2} in all, of which connecting {connect:.2}");
-        let goal = Some(Goal::at_most(3.0, 3.0));
+        let goal = Some(Goal::at_most(3.0, 2.0));
         let what = "first lock of a process, round trips after connecting";
         bench
             .report

@@ -34,14 +34,14 @@ fn burst_rows(bench: &mut Bench, windows: &Windows) {
             continue;
         }
         let all = windows.median(name, number("all"));
-        let goal = (name == "attribute").then_some(Goal::cost(30.0, 18.0));
+        let goal = (name == "attribute").then_some(Goal::cost(30.0, 36.0));
         let detail = format!("{:.2} ms for all 16", all / 1e3);
         let what = "burst of 16";
         bench
             .report
             .row(what, name, all / pair, "raw pairs", detail, goal);
     }
-    let goals = [Goal::speed(50.0, 55.0), Goal::speed(350.0, 374.0)];
+    let goals = [Goal::speed(50.0, 39.0), Goal::speed(350.0, 230.0)];
     for (peer, goal) in DEFAULTS.into_iter().zip(goals) {
         if windows.names().contains(&peer) {
             let [theirs, own] = [peer, "attribute"].map(|name| windows.median(name, number("all")));
@@ -86,7 +86,7 @@ pub(crate) fn turn_rows(bench: &mut Bench, what: &str, windows: &Windows) {
         let of = |figure: fn(&Passing) -> f64| median(passings.iter().map(figure).collect());
         let (p50, p99) = (of(|passing| passing.p50), of(|passing| passing.p99));
         let detail = format!("{p50:.1} us, p99 {p99:.1} us; raw pair {pair:.1} us");
-        let (row, goal) = (format!("handoff, {what}, p50"), Goal::cost(1.0, 0.9));
+        let (row, goal) = (format!("handoff, {what}, p50"), Goal::cost(1.0, 1.7));
         let goal = (*name == "attribute").then_some(goal);
         report.row(&row, name, p50 / pair, "raw pairs", detail, goal);
     }

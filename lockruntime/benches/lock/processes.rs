@@ -48,7 +48,7 @@ pub(crate) fn run(bench: &mut Bench) {
         let of = |figure: fn(&Passing) -> f64| median(windows.iter().map(figure).collect());
         let (p50, p99) = (of(|passing| passing.p50), of(|passing| passing.p99));
         let detail = format!("{p50:.1} us, p99 {p99:.1} us; raw pair {pair:.1} us");
-        let goal = ours.then_some(Goal::cost(1.3, 1.3));
+        let goal = ours.then_some(Goal::cost(1.3, 2.2));
         let what = "handoff, 4 processes x 4, p50";
         bench
             .report

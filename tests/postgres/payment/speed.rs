@@ -40,8 +40,10 @@ pub(crate) struct Load {
     pool: u32,
     /// How long the function takes besides its `INSERT`.
     pause: Duration,
-    /// The ratios in `results.md`, in the order of its columns. A ratio fails below half of that.
-    today: Option<[f64; 3]>,
+    /// The lowest ratios in `results.md`, in the order of its columns. A ratio fails below half of that.
+    today: [f64; 3],
+    /// The ratios that we want, in the same order.
+    goals: Option<[f64; 3]>,
 }
 
 /// The pool has more connections than there are tasks, because a connection takes a moment to return.
@@ -56,16 +58,21 @@ const STEADY: Load = Load {
     copies: 1,
     pool: 24,
     pause: Duration::ZERO,
-    today: Some([0.78, 0.35, 0.27]),
+    today: [0.76, 0.33, 0.25],
+    goals: None,
 };
 pub(crate) const LOADS: [Load; 7] = [
     Load {
         name: "16 tasks, `fsync = off`",
         fsync: "fsync=off",
-        today: Some([0.75, 0.27, 0.22]),
+        today: [0.69, 0.30, 0.22],
+        goals: Some([0.55, 0.26, 0.20]),
         ..STEADY
     },
-    STEADY,
+    Load {
+        goals: Some([0.62, 0.29, 0.22]),
+        ..STEADY
+    },
     Load {
         name: "a storm of retries",
         tasks: 8,
@@ -73,7 +80,8 @@ pub(crate) const LOADS: [Load; 7] = [
         copies: 8,
         pool: 10,
         pause: Duration::from_millis(50),
-        today: Some([0.87, 2.15, 1.35]),
+        today: [0.94, 2.4, 1.5],
+        goals: Some([0.74, 2.12, 1.46]),
         ..STEADY
     },
     // with more tasks, the processors would be the limit, and not the round trips
@@ -82,28 +90,28 @@ pub(crate) const LOADS: [Load; 7] = [
         is_far: true,
         tasks: 4,
         turns: 12,
-        today: None,
+        today: [0.94, 0.54, 0.46],
         ..STEADY
     },
     Load {
         name: "tokio-postgres",
         client: Client::TokioPostgres,
         turns: 12,
-        today: None,
+        today: [0.35, 0.29, 0.21],
         ..STEADY
     },
     Load {
         name: "repeated calls",
         work: Work::RepeatedCalls,
         turns: 12,
-        today: None,
+        today: [0.61, 0.35, 0.21],
         ..STEADY
     },
     Load {
         name: "one hot key, against `FOR UPDATE`",
         work: Work::HotKey,
         turns: 4,
-        today: None,
+        today: [0.72, 0.42, 0.24],
         ..STEADY
     },
 ];
@@ -137,20 +145,20 @@ async fn print_row(redis: &RedisServer, load: Load, windows: usize) -> Outcome<M
         spread(&|[by_hand, _, ours, _]| by_hand.div_duration_f64(ours)),
         spread(&|[by_hand, _, _, ours]| by_hand.div_duration_f64(ours)),
     ];
-    let [within, in_redis, in_postgres] =
-        ratios.map(|[least, _, median, _, most]| format!("{median:.2} ({least:.2} to {most:.2})"));
-    let name = load.name;
-    println!("| {name} | {by_hand:.0} | {within} | {in_redis} | {in_postgres} |");
-    let gates = load.today.into_iter().flatten().map(|today| today / 2.0);
-    let gated = NAMES.iter().skip(1).zip(ratios).zip(gates);
-    let mut misses = Misses::new();
-    for ((who, [_, _, median, _, _]), gate) in gated {
+    let (name, mut row, mut misses) = (load.name, String::new(), Misses::new());
+    let columns = NAMES.iter().skip(1).zip(ratios).zip(load.today);
+    for (column, ((who, [least, _, median, _, most]), today)) in columns.enumerate() {
+        let goal = load.goals.and_then(|goals| goals.get(column).copied());
+        let goal = goal.map_or(String::new(), |goal| format!(", goal {goal:.2}"));
+        let gate = today / 2.0;
+        row += &format!(" {median:.2} ({least:.2} to {most:.2}){goal}, gate {gate:.2} |");
         if median < gate {
             misses.push(format!(
                 "{name}: {who} has {median:.2}, and needs {gate:.2}"
             ));
         }
     }
+    println!("| {name} | {by_hand:.0} |{row}");
     Ok(misses)
 }
 
