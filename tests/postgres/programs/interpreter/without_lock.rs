@@ -69,7 +69,7 @@ impl Interpreter<'_> {
                 continue;
             }
             let barrier = self.database.barrier().await;
-            let done = without_stale_error(action)
+            let done = without_stale_error(action, has_succeeded)
                 .perform(tx, scope, entry, Some(&barrier))
                 .await;
             barrier.lift().await;
@@ -80,13 +80,13 @@ impl Interpreter<'_> {
 }
 
 /// sqlx gives the error of a dropped savepoint to the next statement, although the transaction is unharmed. The library may keep such an
-/// error to itself.
-fn without_stale_error(action: Action) -> Action {
+/// error to itself. A `COMMIT` or `ROLLBACK` that has got it was never sent, so it isn't sent here either.
+fn without_stale_error(action: Action, has_succeeded: bool) -> Action {
     let dropped =
         |query_fails| Action::Savepoint(SavepointEnd::DroppedWhileRunning { query_fails });
-    if action == dropped(true) {
-        dropped(false)
-    } else {
-        action
+    match action {
+        Action::EndTransaction { .. } if !has_succeeded => Action::Ping,
+        _ if action == dropped(true) => dropped(false),
+        _ => action,
     }
 }
