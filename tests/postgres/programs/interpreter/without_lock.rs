@@ -84,9 +84,11 @@ impl Interpreter<'_> {
 fn without_stale_error(action: Action, has_succeeded: bool) -> Action {
     let dropped =
         |query_fails| Action::Savepoint(SavepointEnd::DroppedWhileRunning { query_fails });
-    match action {
-        Action::EndTransaction { .. } if !has_succeeded => Action::Ping,
-        _ if action == dropped(true) => dropped(false),
-        _ => action,
+    if matches!(action, Action::EndTransaction { .. }) && !has_succeeded {
+        Action::Ping
+    } else if action == dropped(true) {
+        dropped(false)
+    } else {
+        action
     }
 }
