@@ -123,7 +123,15 @@ impl WithinCall {
             OTHER_TRANSACTION | NO_TRANSACTION => return Err(EndError::TransactionEnded),
             ABORTED => return Err(EndError::AlreadyAborted(first)),
             _ if first.ends_connection() => return Err(EndError::Disconnected(first)),
-            _ if !first.is_from_server() || self.is_mute() => return Err(EndError::NotDone(first)),
+            _ if !first.is_from_server() => return Err(EndError::NotDone(first)),
+            // The savepoint has kept the transaction usable. But it may be another one, which the function has begun.
+            _ if self.is_mute() => {
+                let name = self.send(tx, sql::NAME, &[]).await;
+                return Err(match name {
+                    Ok(Some(name)) if !self.is_own(&name) => EndError::TransactionEnded,
+                    _ => EndError::NotDone(first),
+                });
+            }
             _ => {}
         }
         let second = self.send(tx, sql, parameters).await;

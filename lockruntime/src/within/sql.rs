@@ -21,6 +21,9 @@ pub(super) fn connection_of(transaction: &[u8]) -> &[u8] {
     transaction.get(..DIGITS).unwrap_or(transaction)
 }
 
+/// Returns the transaction's name.
+pub(super) const NAME: &str = concat!("SELECT ", transaction_name!(), " AS reply");
+
 /// Takes the gate if it is free, and then writes the row (invariant 4). Returns the transaction's name, or no row if the gate is busy.
 ///
 /// `$1` is the row's id, and `$2` the key.

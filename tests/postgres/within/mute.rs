@@ -130,6 +130,25 @@ async fn a_skipped_call_gives_or_else_the_error_instead_of_a_panic() {
 }
 
 #[tokio::test]
+async fn a_skipped_call_notices_another_transaction_in_which_its_last_statement_fails() {
+    #[distributed_lock(key = "<bank.key>", once = "24h", mode = "skip", within = tx, manager = bank.locks)]
+    async fn job(bank: &Bank, tx: &mut Tx<'_>, sql: &str) {
+        tx.run(sql).await.unwrap();
+    }
+    for (sql, has_ended) in [
+        ("SET TRANSACTION READ ONLY", false),
+        ("ROLLBACK; BEGIN READ ONLY", true),
+    ] {
+        let bank = Bank::new();
+        begin!(tx, &bank.db);
+        let ended = AssertUnwindSafe(job(&bank, &mut tx, sql))
+            .catch_unwind()
+            .await;
+        assert_eq!(ended.is_err(), has_ended, "{sql}");
+    }
+}
+
+#[tokio::test]
 async fn a_skipped_call_only_panics_if_it_alone_knows_that_writes_are_lost() {
     #[distributed_lock(key = "<bank.key>", mode = "skip", within = tx, manager = bank.locks)]
     async fn job(bank: &Bank, tx: &mut PgConnection) {
