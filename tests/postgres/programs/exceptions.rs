@@ -163,10 +163,11 @@ pub(crate) fn for_false_rollback(trace: &Trace, call: &CallRecord) -> Option<Exc
     has_failed_in_another(trace, call).then_some(Exception::EndedAndBegunAgain)
 }
 
+/// A joined function may end the transaction while this call only waits for its last reply. That comes after this call's function.
 pub(crate) fn has_ended_during(trace: &Trace, call: &CallRecord) -> bool {
     trace
         .endings(call.transaction)
-        .any(|it| call.lasts_at(it.at))
+        .any(|it| call.lasts_at(it.at) && it.at < call.returned)
 }
 
 fn is_interrupted(call: &CallRecord) -> bool {

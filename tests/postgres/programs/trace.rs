@@ -59,6 +59,8 @@ pub(crate) struct CallRecord {
     /// `usize::MAX` until the call has ended.
     pub(crate) ended: usize,
     pub(crate) run: Run,
+    /// `usize::MAX` until its function has returned.
+    pub(crate) returned: usize,
     pub(crate) savepoint: Option<Savepoint>,
     /// The value is the call whose run has made it.
     pub(crate) outcome: Result<Option<usize>, Failure>,

@@ -120,6 +120,7 @@ impl Interpreter<'_> {
                 began,
                 ended: usize::MAX,
                 run: Run::None,
+                returned: usize::MAX,
                 savepoint: None,
                 outcome: Err(Failure::Dropped),
             });

@@ -26,6 +26,7 @@ impl Work<'_> {
     pub(crate) async fn run(self, tx: &mut dyn Client) -> Result<usize, Failure> {
         self.record(Run::Begun);
         let done = Box::pin(self.steps(tx)).await;
+        self.record_return();
         match &done {
             Ok(()) => self.record(Run::Ok),
             Err(_) if !self.call.form.is_mute() => self.record(Run::Err),
@@ -34,6 +35,11 @@ impl Work<'_> {
             Err(_) => resume_unwind(Box::new(MEANT)),
         }
         done.map(|()| self.number)
+    }
+
+    fn record_return(self) {
+        let mut trace = self.interpreter.trace.borrow_mut();
+        trace.calls[self.number].returned = trace.now();
     }
 
     fn record(self, run: Run) {
