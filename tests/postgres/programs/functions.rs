@@ -1,13 +1,14 @@
 //! A locked function of each form. They all run the steps of their [`Work`].
 
+use std::panic::resume_unwind;
 use std::time::Duration;
 
 use lockruntime::transaction::AsDatabase;
-use lockruntime::{Claimed, LockManager, distributed_lock};
+use lockruntime::{Claimed, LockError, LockManager, distributed_lock};
 use tests_postgres::Pool;
 
 use crate::clients::{Client, client};
-use crate::interpreter::Work;
+use crate::interpreter::{MEANT, Work};
 use crate::program::{Form, Lock, Mode, Returns};
 use crate::trace::Failure;
 
@@ -62,6 +63,13 @@ impl Output for () {
     }
 }
 
+/// Ignores an error that a later call may not have. Any other makes the caller roll back, as `expect` does.
+fn leave_for_later(error: LockError) {
+    if !error.is_retryable() {
+        resume_unwind(Box::new(MEANT));
+    }
+}
+
 /// Each line has a form, its return type and its arguments. All functions have one `result_name`, so that they replay each other's results.
 macro_rules! functions {
     (within: $($once:literal, $mode:pat => $output:ty, [$($argument:tt)*];)*) => {
@@ -100,6 +108,8 @@ functions! {
     false, Mode::Queue => Result<usize, Failure>, [];
     false, Mode::Reject => Result<usize, Failure>, [mode = "reject"];
     false, Mode::Skip(Returns::Unit) => (), [mode = "skip"];
+    false, Mode::Skip(Returns::UnitOrElse) => (), [mode = "skip", or_else = leave_for_later];
+    true, Mode::Skip(Returns::UnitOrElse) => (), [once = "24h", result_name = "pay", mode = "skip", or_else = leave_for_later];
     false, Mode::Skip(Returns::Option) => Option<usize>, [mode = "skip"];
     false, Mode::Skip(Returns::ResultOfUnit) => Result<(), Failure>, [mode = "skip"];
     false, Mode::Skip(Returns::ResultOfOption) => Result<Option<usize>, Failure>, [mode = "skip"];

@@ -204,9 +204,10 @@ fn caller() -> impl Strategy<Value = Caller> {
 fn call(place: Place) -> BoxedStrategy<Call> {
     let key = prop_oneof![4 => Just(Key::A), 1 => Just(Key::B)];
     let end = prop_oneof![
-        20 => Just(End::Ok),
-        5 => Just(End::Err),
+        24 => Just(End::Ok),
+        6 => Just(End::Err),
         1 => Just(End::Panic),
+        1 => Just(End::DroppedAtOnce),
         1 => Just(End::Dropped),
         1 => Just(End::DroppedAfterOk),
     ];
@@ -238,10 +239,12 @@ fn form(place: Place) -> impl Strategy<Value = Form> {
         1 => Just(Mode::Skip(Returns::ResultOfUnit)),
         2 => Just(Mode::Skip(Returns::Unit)),
         1 => Just(Mode::Skip(Returns::Option)),
+        1 => Just(Mode::Skip(Returns::UnitOrElse)),
     ];
     (lock, any::<bool>(), mode).prop_map(|(lock, once, mode)| {
         let mode = match (lock, once, mode) {
             (Lock::Manual, _, Mode::Skip(_)) => Mode::Queue,
+            (Lock::Transaction, _, Mode::Skip(Returns::UnitOrElse)) => Mode::Skip(Returns::Unit),
             // neither `once` nor `transaction` allows an `Option`
             (Lock::Transaction, _, Mode::Skip(Returns::Option))
             | (_, true, Mode::Skip(Returns::Option)) => Mode::Skip(Returns::Unit),

@@ -119,10 +119,15 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// A later function's `COMMIT` counts as the caller's.
+    /// A later function's `COMMIT` counts as the caller's. So does the one that sqlx sends for a savepoint, once it has lost count of them.
     fn was_committed_after_err(&self, call: &CallRecord) -> bool {
         let commits_later = (self.trace.endings(call.transaction)).any(|it| {
-            it.at > call.began && matches!(it.action, Action::EndTransaction { commits: true, .. })
+            it.at > call.began
+                && matches!(
+                    it.action,
+                    Action::EndTransaction { commits: true, .. }
+                        | Action::EndSavepoint { releases: true }
+                )
         });
         let has_committed =
             self.trace.transactions[call.transaction].end != TransactionEnd::RolledBack;

@@ -79,6 +79,8 @@ pub(crate) enum Mode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Returns {
     Unit,
+    /// `()`, with an `or_else` that ignores retryable errors. Only `within` has it.
+    UnitOrElse,
     Option,
     ResultOfUnit,
     ResultOfOption,
@@ -139,6 +141,8 @@ pub(crate) enum End {
     /// A function that can't return an error just returns.
     Err,
     Panic,
+    /// The call is dropped at its first await. Its function has no steps, and mostly doesn't begin.
+    DroppedAtOnce,
     /// The call is dropped while its function awaits.
     Dropped,
     /// The function returns `Ok`, and the call is dropped if it awaits after that.
@@ -168,12 +172,18 @@ pub(crate) enum Beside {
 impl Form {
     /// Whether the return type has no room for an error.
     pub(crate) fn is_mute(self) -> bool {
-        matches!(self.mode, Mode::Skip(Returns::Unit | Returns::Option))
+        matches!(
+            self.mode,
+            Mode::Skip(Returns::Unit | Returns::UnitOrElse | Returns::Option)
+        )
     }
 
     /// Whether the return type has room for a value.
     pub(crate) fn has_value(self) -> bool {
-        !matches!(self.mode, Mode::Skip(Returns::Unit | Returns::ResultOfUnit))
+        !matches!(
+            self.mode,
+            Mode::Skip(Returns::Unit | Returns::UnitOrElse | Returns::ResultOfUnit)
+        )
     }
 }
 

@@ -19,7 +19,7 @@ use crate::actions::Action;
 use crate::clients::{Client, SqlError};
 use crate::database::{Database, Pools, Rows, Scope};
 use crate::functions::{Outcome, call_with_transaction, call_within};
-use crate::program::{Beside, Call, Key, Program};
+use crate::program::{Beside, Call, End, Key, Program};
 use crate::trace::{ActionRecord, Actor, CallRecord, EndedBy, Failure, Run, Savepoint, Trace};
 use beside::{State, until};
 pub(crate) use work::Work;
@@ -148,6 +148,9 @@ impl Interpreter<'_> {
                 Box::pin(call_with_transaction(call.form, locks, &key, pool, work))
             }
         };
+        if call.end == End::DroppedAtOnce {
+            drops.notify_one();
+        }
         let outcome = tokio::select! {
             biased;
             outcome = AssertUnwindSafe(locked).catch_unwind() => outcome.unwrap_or_else(|panic| Err(Failure::Panicked(message(&*panic)))),

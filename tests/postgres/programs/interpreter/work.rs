@@ -47,6 +47,10 @@ impl Work<'_> {
     }
 
     async fn steps(self, tx: &mut dyn Client) -> Result<(), Failure> {
+        if self.call.end == End::DroppedAtOnce {
+            // the trace can't say what becomes of an action that is dropped half-way
+            return pending().await;
+        }
         for step in &self.call.steps {
             self.interpreter.pass_point(self.site.actor).await;
             let ignores = matches!(
@@ -71,7 +75,7 @@ impl Work<'_> {
             End::Ok => Ok(()),
             End::Err => Err(Failure::Own),
             End::Panic => resume_unwind(Box::new(MEANT)),
-            End::Dropped => {
+            End::DroppedAtOnce | End::Dropped => {
                 self.drops.notify_one();
                 pending().await
             }
