@@ -95,7 +95,7 @@ fn it_is_enough_for_the_tests_of_within() {
     let with_transaction = [
         "within::mixed::",
         "a_caller_that_commits_after_a_panic_or_a_drop_blocks_the_key",
-        "a_late_claim_of_either_kind_never_replaces",
+        "a_late_claim_of_either_kind",
     ];
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.env(ONLY_WITHIN, "1").arg("within::");

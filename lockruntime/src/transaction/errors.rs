@@ -86,7 +86,7 @@ impl Step {
 }
 
 /// A snapshot that is too old, or a deadlock. The server has rolled back, and another attempt may succeed.
-pub(super) fn is_conflict(error: &DriverError) -> bool {
+pub(crate) fn is_conflict(error: &DriverError) -> bool {
     error
         .of_the_server()
         .is_some_and(|error| error.is_conflict())

@@ -68,6 +68,7 @@ mod warnings;
 
 pub use database::{AsDatabase, Database};
 pub use driver::{Connection, Driver, DriverError, Reply};
+pub(crate) use errors::is_conflict;
 pub(crate) use fenced::check;
 pub use migrate::migrate;
 pub(crate) use outcome::{Progress, ended_by_function};

@@ -5,7 +5,7 @@ use super::{DriverError, TransactionClient, WithinCall, sql};
 use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::schema::row::{RowId, interval};
 use crate::schema::sqlstate::{ABORTED, NO_TRANSACTION, OTHER_TRANSACTION, Task};
-use crate::transaction::ended_by_function;
+use crate::transaction::{ended_by_function, is_conflict};
 
 /// How a function with `once` has ended.
 #[doc(hidden)]
@@ -124,22 +124,34 @@ impl WithinCall {
             ABORTED => return Err(EndError::AlreadyAborted(first)),
             _ if first.ends_connection() => return Err(EndError::Disconnected(first)),
             _ if !first.is_from_server() => return Err(EndError::NotDone(first)),
-            // The savepoint has kept the transaction usable. But it may be another one, which the function has begun.
+            // the savepoint has kept the transaction usable
             _ if self.is_mute() => {
-                let name = self.send(tx, sql::NAME, &[]).await;
-                return Err(match name {
-                    Ok(Some(name)) if !self.is_own(&name) => EndError::TransactionEnded,
-                    _ => EndError::NotDone(first),
-                });
+                return Err(self.unless_ended(tx, EndError::NotDone(first)).await);
             }
             _ => {}
         }
-        let second = self.send(tx, sql, parameters).await;
-        second.map_err(|second| match second.code() {
+        let second = match self.send(tx, sql, parameters).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        Err(match second.code() {
             OTHER_TRANSACTION | NO_TRANSACTION => EndError::TransactionEnded,
-            _ if second.is_from_server() || second.ends_connection() => EndError::Aborted(first),
+            code if code == ABORTED || second.ends_connection() => EndError::Aborted(first),
+            _ if second.is_from_server() => self.unless_ended(tx, EndError::Aborted(first)).await,
             _ => EndError::NotDone(first),
         })
+    }
+
+    /// The last statement can also fail after the function has ended the transaction, for example with a conflict or a `lock_timeout`.
+    async fn unless_ended<M>(
+        &self,
+        tx: &mut dyn TransactionClient<M>,
+        error: EndError,
+    ) -> EndError {
+        match self.send(tx, sql::NAME, &[]).await {
+            Ok(Some(name)) if !self.is_own(&name) => EndError::TransactionEnded,
+            _ => error,
+        }
     }
 
     /// The error for the caller. `what` says what hasn't happened.
@@ -164,18 +176,15 @@ impl WithinCall {
         if !tx.is_transaction_open() {
             // This ends a transaction that a dropped `begin()` may have left, so that the claim commits at once.
             let is_old = |error: &DriverError| error.is_from_server() && !error.ends_connection();
-            drop(
-                self.send_past_old_errors(tx, sql::ROLL_BACK, &[], is_old)
-                    .await,
-            );
+            drop(self.send_until_done(tx, sql::ROLL_BACK, &[], is_old).await);
         }
         let ([id, key, claim], keep) =
             (self.claim_parameters(), interval(self.once().options.keep));
         let parameters = [&id, &key, &claim, keep.as_bytes()];
-        // only a statement about a savepoint has this error
-        let is_old = |error: &DriverError| error.code() == NO_TRANSACTION;
+        // The first error belongs to a dropped savepoint. A conflict comes at the strict levels, if the claim has waited for another call.
+        let may_pass = |error: &DriverError| error.code() == NO_TRANSACTION || is_conflict(error);
         let written = self
-            .send_past_old_errors(tx, sql::CLAIM_AGAIN, &parameters, is_old)
+            .send_until_done(tx, sql::CLAIM_AGAIN, &parameters, may_pass)
             .await;
         let mut source = ended_by_function();
         let is_connected = !written.as_ref().is_err_and(DriverError::ends_connection);
@@ -194,17 +203,17 @@ impl WithinCall {
     }
 
     /// sqlx answers each try with one error of what the function has dropped, and only sends the statement when none is left. These errors
-    /// say less than the one that the caller gets. `is_old` tells them from an error of the statement itself.
-    async fn send_past_old_errors<M>(
+    /// say less than the one that the caller gets. So this tries again after each error that `may_pass` accepts.
+    async fn send_until_done<M>(
         &self,
         tx: &mut dyn TransactionClient<M>,
         sql: &'static str,
         parameters: &[&[u8]],
-        is_old: fn(&DriverError) -> bool,
+        may_pass: fn(&DriverError) -> bool,
     ) -> Result<Option<Vec<u8>>, DriverError> {
-        for _ in 0..MOST_OLD_ERRORS {
+        for _ in 0..MOST_REPEATS {
             match self.send_bare(tx, sql, parameters).await {
-                Err(error) if is_old(&error) => {}
+                Err(error) if may_pass(&error) => {}
                 reply => return reply,
             }
         }
@@ -226,8 +235,9 @@ impl WithinCall {
     }
 }
 
-/// A dropped query leaves one error at most, and a dropped `begin()` three. The limit is for a pooler that refuses every statement.
-const MOST_OLD_ERRORS: usize = 16;
+/// A dropped query leaves one error at most, and a dropped `begin()` three. The limit is for a pooler that refuses every statement,
+/// and for a key that other calls take all the time.
+const MOST_REPEATS: usize = 16;
 
 const NOT_STORED: &str = "the result wasn't stored";
 const NOT_REMOVED: &str = "the function has failed, and its claim wasn't removed";

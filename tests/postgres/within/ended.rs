@@ -5,6 +5,7 @@ use lockruntime::transaction::Connection;
 use lockruntime::{Claimed, LockError, LockManager, distributed_lock};
 use sqlx::PgConnection;
 use tests_postgres::{Kind, Pool, ROLE, Tx};
+use tokio::sync::Barrier;
 
 use super::{commit, is_waited_for, lock_error, pay, request, roll_back};
 use crate::bank::{Bank, DAY, Failure};
@@ -242,6 +243,90 @@ async fn a_late_claim_of_either_kind_never_replaces_the_result_of_a_waiting_call
         let replay = request(&bank.without_storage(), &bank.pool_of(ROLE), &bank.key).await;
         assert_eq!(vec![replay.unwrap()], bank.receipts().await);
     }
+}
+
+#[tokio::test]
+async fn a_late_claim_of_either_kind_outlasts_a_conflict_with_a_holder_without_once() {
+    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", within = tx, manager = bank.locks)]
+    async fn in_callers(
+        bank: &Bank,
+        tx: &mut PgConnection,
+        meeting: &Barrier,
+    ) -> Result<(), Error> {
+        drop_a_begin(bank, tx).await;
+        book(tx, &bank.key).await?;
+        meeting.wait().await;
+        meeting.wait().await;
+        Ok(())
+    }
+    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", transaction = tx, pool = bank.db, manager = bank.locks)]
+    async fn in_own(bank: &Bank, meeting: &Barrier) -> Result<i64, Failure> {
+        tx.run("ROLLBACK").await?;
+        let receipt = tx.book(&bank.key).await?;
+        meeting.wait().await;
+        meeting.wait().await;
+        Ok(receipt)
+    }
+    for is_within in [true, false] {
+        let (bank, meeting) = (
+            Bank::on(Kind::Sqlx09, "repeatable_read", false),
+            Barrier::new(2),
+        );
+        let (locks, db) = (bank.without_storage(), bank.pool_of(ROLE));
+        // takes the key between the two meetings, and commits when the claim waits for its row
+        let holds = async {
+            meeting.wait().await;
+            begin!(other, &db);
+            let lock = locks.lock(&bank.key);
+            lock.acquire_within(&mut other).await.unwrap();
+            meeting.wait().await;
+            let holder = format!(
+                "(SELECT pid FROM pg_locks WHERE locktype = 'advisory' \
+                 AND (classid::bigint << 32 | objid::bigint) = lockruntime.gate(sha256('{}')) AND granted)",
+                bank.record()
+            );
+            let blocks = format!(
+                "EXISTS (SELECT FROM pg_locks WHERE NOT granted AND {holder} = ANY (pg_blocking_pids(pid)))"
+            );
+            bank.until(&blocks).await;
+            commit(other).await;
+        };
+        let pays = async {
+            let Pool::Sqlx09(own) = &bank.db else {
+                unreachable!()
+            };
+            match is_within {
+                true => {
+                    downcast(in_callers(&bank, &mut own.begin().await.unwrap(), &meeting).await)
+                }
+                false => lock_error(in_own(&bank, &meeting).await),
+            }
+        };
+        let (error, ()) = tokio::join!(pays, holds);
+        assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
+        let again = lock_error(request(&locks, &db, &bank.key).await);
+        assert!(matches!(again, LockError::NoResult { .. }), "{again}");
+        assert_eq!(bank.receipts().await.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn an_ended_transaction_is_reported_also_if_the_last_statement_times_out() {
+    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = bank.locks)]
+    async fn ends(bank: &Bank, tx: &mut Tx<'_>, other: &mut Tx<'_>) -> Result<i64, Failure> {
+        tx.run("ROLLBACK").await?;
+        tx.run("SET lock_timeout = '10ms'").await?;
+        let lock = bank.locks.lock(&bank.key);
+        lock.acquire_within(other).await?;
+        Ok(tx.book(&bank.key).await?)
+    }
+    let bank = Bank::new();
+    let db = bank.pool_of(ROLE);
+    begin!(other, &db);
+    begin!(tx, &bank.db);
+    let error = lock_error(ends(&bank, &mut tx, &mut other).await);
+    assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
+    assert_eq!(bank.receipts().await.len(), 1);
 }
 
 /// Without `once`, a function may consume its transaction, return what borrows it, or return what isn't `Send`.
