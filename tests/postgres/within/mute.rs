@@ -43,21 +43,30 @@ async fn the_savepoint_of_a_skipped_call_takes_no_joined_write_with_it() {
     async fn refresh(locks: &LockManager, tx: &Transaction<'_>, key: &str) -> Option<()> {
         Some(())
     }
-    let bank = Bank::on(Kind::TokioPostgres, "repeatable_read", false);
-    let Pool::TokioPostgres(db) = bank.pool_of(ROLE) else {
-        unreachable!()
-    };
-    let (locks, mut client) = (bank.without_storage(), db.get().await.unwrap());
-    let tx = client.transaction().await.unwrap();
-    tx.batch_execute("SELECT 1").await.unwrap();
-    hold_and_commit(&bank).await;
-    let book = format!("INSERT INTO ledger (payment) VALUES ('{}')", bank.key);
-    let (has_run, booked) =
-        tokio::join!(biased; refresh(&locks, &tx, &bank.key), tx.batch_execute(&book));
-    assert_eq!(has_run, None);
-    tx.commit().await.unwrap();
-    booked.unwrap();
-    assert_eq!(bank.receipts().await.len(), 1);
+    for is_pooled in [false, true] {
+        let bank = Bank::on(Kind::TokioPostgres, "repeatable_read", is_pooled);
+        let Pool::TokioPostgres(db) = bank.pool_of(ROLE) else {
+            unreachable!()
+        };
+        let (locks, mut client) = (bank.without_storage(), db.get().await.unwrap());
+        let tx = client.transaction().await.unwrap();
+        tx.batch_execute("SELECT 1").await.unwrap();
+        hold_and_commit(&bank).await;
+        let book = format!("INSERT INTO ledger (payment) VALUES ('{}')", bank.key);
+        let (has_run, booked) =
+            tokio::join!(biased; refresh(&locks, &tx, &bank.key), tx.batch_execute(&book));
+        assert_eq!(has_run, None);
+        tx.commit().await.unwrap();
+        booked.unwrap();
+        assert_eq!(bank.receipts().await.len(), 1);
+        let tx = client.transaction().await.unwrap();
+        let (has_run, booked) =
+            tokio::join!(biased; refresh(&locks, &tx, &bank.key), tx.batch_execute(&book));
+        assert_eq!(has_run, Some(()));
+        tx.commit().await.unwrap();
+        booked.unwrap();
+        assert_eq!(bank.receipts().await.len(), 2);
+    }
 }
 
 #[tokio::test]
