@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
@@ -42,12 +43,7 @@ impl Server {
     pub fn postgres(port: u16, settings: &[&str]) -> io::Result<Self> {
         let mut server = Self::new("postgres", port)?;
         let initdb = program("initdb", "postgresql")?;
-        let arguments = "-D data -U postgres -A trust -E UTF8 --locale=C --no-sync";
-        let made = server.command(&initdb).args(arguments.split(' ')).output();
-        let made = made.map_err(|error| server.failed(&error.to_string()))?;
-        if !made.status.success() {
-            return Err(server.failed(&String::from_utf8_lossy(&made.stderr)));
-        }
+        (server.make_data(&initdb)).map_err(|error| server.failed(&error.to_string()))?;
         let line = format!("-D data -h 127.0.0.1 -p {port} --unix_socket_directories=");
         let settings = settings.iter().map(|setting| format!("--{setting}"));
         let arguments = line.split(' ').map(str::to_owned).chain(settings);
@@ -143,6 +139,32 @@ impl Server {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
+        Ok(())
+    }
+
+    /// `initdb` takes most of a second, so the later servers of a process get a copy of the first one's files.
+    fn make_data(&self, initdb: &Path) -> io::Result<()> {
+        static ARCHIVE: Mutex<Option<Vec<u8>>> = Mutex::new(None);
+        let run = |program: &Path, arguments: &str| {
+            let output = self.command(program).args(arguments.split(' ')).output()?;
+            match output.status.success() {
+                true => Ok(output.stdout),
+                false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr))),
+            }
+        };
+        let (tar, copy) = (Path::new("tar"), self.folder.join("data.tar"));
+        let mut archive = ARCHIVE.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(archive) = &*archive {
+            fs::write(&copy, archive)?;
+            self.hand_over(&copy)?;
+            run(tar, "-xf data.tar")?;
+            return fs::remove_file(copy);
+        }
+        run(
+            initdb,
+            "-D data -U postgres -A trust -E UTF8 --locale=C --no-sync",
+        )?;
+        *archive = Some(run(tar, "-cf - data")?);
         Ok(())
     }
 

@@ -14,10 +14,11 @@ use crate::error::{LockError, LossReason};
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_kept_for_a_thousand_virtual_hours() {
+async fn a_lock_is_kept_for_days_of_virtual_time() {
     let ours = TestLocks::new();
     let theirs = ours.another_process();
-    let hours = MINUTE * 60_000;
+    let is_long = std::env::var_os("LOCK_TEST_LONG").is_some_and(|value| value == "1");
+    let hours = MINUTE * 60 * if is_long { 1_000 } else { 100 };
     let lock = ours.manager().lock("boleto:42").lease(MINUTE * 5);
     let guard = lock.acquire().await.unwrap();
     let start = Instant::now();
@@ -27,7 +28,7 @@ async fn a_lock_is_kept_for_a_thousand_virtual_hours() {
     };
     let held = async {
         tokio::time::sleep(hours).await;
-        assert!(guard.is_held(), "12,000 leases later");
+        assert!(guard.is_held(), "more than a thousand leases later");
         guard.release().await.unwrap();
     };
     let (next, ()) = tokio::join!(next, held);
