@@ -164,7 +164,8 @@ impl Server {
             initdb,
             "-D data -U postgres -A trust -E UTF8 --locale=C --no-sync",
         )?;
-        *archive = Some(run(tar, "-cf - data")?);
+        // without `tar`, each server runs `initdb`
+        *archive = run(tar, "-cf - data").ok();
         Ok(())
     }
 
