@@ -181,7 +181,7 @@ impl WithinCall {
         let ([id, key, claim], keep) =
             (self.claim_parameters(), interval(self.once().options.keep));
         let parameters = [&id, &key, &claim, keep.as_bytes()];
-        // The first error belongs to a dropped savepoint. A conflict comes at the strict levels, if the claim has waited for another call.
+        // Only a dropped savepoint leaves `NO_TRANSACTION`. At the strict levels, a claim that has waited for another call gets a conflict.
         let may_pass = |error: &DriverError| error.code() == NO_TRANSACTION || is_conflict(error);
         let written = self
             .send_until_done(tx, sql::CLAIM_AGAIN, &parameters, may_pass)

@@ -310,23 +310,24 @@ async fn a_late_claim_of_either_kind_outlasts_a_conflict_with_a_holder_without_o
     }
 }
 
-#[tokio::test]
-async fn an_ended_transaction_is_reported_also_if_the_last_statement_times_out() {
-    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = bank.locks)]
-    async fn ends(bank: &Bank, tx: &mut Tx<'_>, other: &mut Tx<'_>) -> Result<i64, Failure> {
-        tx.run("ROLLBACK").await?;
-        tx.run("SET lock_timeout = '10ms'").await?;
-        let lock = bank.locks.lock(&bank.key);
-        lock.acquire_within(other).await?;
-        Ok(tx.book(&bank.key).await?)
+on_each_driver! {
+    async fn an_ended_transaction_is_reported_also_if_the_last_statement_times_out(bank: Bank) {
+        #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = bank.locks)]
+        async fn ends(bank: &Bank, tx: &mut Tx<'_>, other: &mut Tx<'_>) -> Result<i64, Failure> {
+            tx.run("ROLLBACK").await?;
+            let receipt = tx.book(&bank.key).await?;
+            bank.locks.lock(&bank.key).acquire_within(other).await?;
+            // last, because other tests write to the ledger too
+            tx.run("SET lock_timeout = '10ms'").await?;
+            Ok(receipt)
+        }
+        let db = bank.pool_of(ROLE);
+        begin!(other, &db);
+        begin!(tx, &bank.db);
+        let error = lock_error(ends(&bank, &mut tx, &mut other).await);
+        assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
+        assert_eq!(bank.receipts().await.len(), 1);
     }
-    let bank = Bank::new();
-    let db = bank.pool_of(ROLE);
-    begin!(other, &db);
-    begin!(tx, &bank.db);
-    let error = lock_error(ends(&bank, &mut tx, &mut other).await);
-    assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
-    assert_eq!(bank.receipts().await.len(), 1);
 }
 
 /// Without `once`, a function may consume its transaction, return what borrows it, or return what isn't `Send`.
