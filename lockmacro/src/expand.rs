@@ -16,7 +16,7 @@ use crate::parameter::{Parameters, mentions, quiet};
 use crate::response::OpaqueResponse;
 use crate::signature::{Body, ErrorReturn, Function};
 use crate::value::{Access, Fingerprint, Length, Mode};
-use crate::within::{self, Within};
+use crate::within::Within;
 use crate::{warnings, words};
 
 /// Returns the locked function. If something is wrong, returns the unchanged item and one error for each mistake.
@@ -262,18 +262,7 @@ fn quote(
         inner
     };
     let transaction = match within {
-        Some(within) => {
-            let (written, has_or_else) =
-                (function.output().to_token_stream(), args.or_else.is_some());
-            let is_mute = match args.mode {
-                Mode::Skip if has_or_else => within::is_unit_or_option(&written).to_token_stream(),
-                Mode::Skip if !function.returns_opaque_response() => {
-                    within::is_mute(&written, &output, at_output)
-                }
-                _ => quote_spanned!(mixed=> false),
-            };
-            Some(within.call(&inner, once, &is_mute, has_or_else))
-        }
+        Some(within) => Some(within.call(&inner, args, function, &output)),
         None => (args.transaction.as_ref()).map(|name| transacted(args, name, &output, &inner)),
     };
     let boxed = quote_spanned!(mixed=> __lockruntime_private::Box::pin(#inner));

@@ -1,107 +1,183 @@
-//! Decides whether a function with `within` still has its transaction after its body.
+//! Generates the check after the body of a function with `within` and without `once`, which asks
+//! the client whether its transaction is still open.
 //!
-//! With `once`, it must. Without `once`, a body may consume the transaction, or return something that borrows it. The generated code only
-//! asks the transaction again if the syntax shows that this compiles, and that it evaluates nothing twice.
+//! Such a body may consume the transaction, commit it through a wrapper, or return something that
+//! borrows it, and the check must never break those programs. The syntax rules out moves, written
+//! lifetimes and expressions with side effects. For all that depends on a type, the generated code
+//! asks the compiler, see `attribute/probe.rs` in lockruntime.
 
-use proc_macro2::{Ident, TokenStream, TokenTree};
-use quote::ToTokens;
-use syn::{Expr, FnArg, Lifetime, Pat, Type, UnOp};
+use proc_macro2::{Ident, Span, TokenStream, TokenTree};
+use quote::{ToTokens, quote_spanned};
+use syn::{Expr, FnArg, Lifetime, Pat, ReceiverKind, Type, UnOp};
 
 use crate::parameter::mentions;
+use crate::pattern;
 use crate::signature::Function;
 use crate::within::ungrouped;
 
-/// Words in a return type that may hide a lifetime.
-const BORROWING: &[&str] = &[
-    "impl",
-    "Transaction",
-    "PgTransaction",
-    "Cow",
-    "BoxStream",
-    "LocalBoxStream",
-    "BoxFuture",
-    "LocalBoxFuture",
-    "Iter",
-    "IterMut",
-];
-
+/// Whether the syntax allows evaluating the expression again after the body.
 pub(crate) fn outlasts_body(expression: &Expr, function: &Function) -> bool {
     let (Some(root), Some(body)) = (root(expression), &function.body) else {
         return false;
     };
-    if may_borrow(function.output().to_token_stream()) {
+    if shows_a_borrow(function.output()) {
         return false;
     }
-    let mut is_lent_self = false;
+    let mut is_self_reference = false;
     for input in &function.signature.inputs {
         match input {
-            FnArg::Typed(typed) => {
-                if let (Pat::Ident(pattern), Type::Reference(ty)) =
-                    (&*typed.pat, ungrouped(&typed.ty))
-                    && pattern.ident == *root
-                {
+            FnArg::Typed(typed) if pattern::names(&typed.pat).contains(root) => {
+                match (&*typed.pat, ungrouped(&typed.ty)) {
+                    (_, Type::Reference(ty)) if is_named(ty.lifetime.as_ref()) => return false,
                     // the body only gets a new borrow of such an argument
-                    return ty.lifetime.as_ref().is_none_or(is_anonymous);
+                    (Pat::Ident(_), Type::Reference(_)) => return true,
+                    (_, Type::Reference(_)) => {}
+                    (_, ty) if has_named_lifetime(ty.to_token_stream()) => return false,
+                    _ => {}
                 }
             }
-            FnArg::Receiver(receiver) => {
-                let first = receiver.to_token_stream().into_iter().next();
-                is_lent_self = root == "self" && is(first.as_ref(), "&");
+            FnArg::Receiver(receiver) if root == "self" => {
+                let lifetime = match &receiver.kind {
+                    ReceiverKind::Reference(_, lifetime, _) => lifetime,
+                    ReceiverKind::Typed(_, ty) => match ungrouped(ty) {
+                        Type::Reference(ty) => &ty.lifetime,
+                        _ => continue,
+                    },
+                    _ => continue,
+                };
+                if is_named(lifetime.as_ref()) {
+                    return false;
+                }
+                is_self_reference = true;
+            }
+            _ => {}
+        }
+    }
+    let block = match &function.boxed {
+        Some(_) if !is_self_reference => return false,
+        Some(boxed) => boxed.block.stream(),
+        None => body.block.stream(),
+    };
+    // `#[async_trait]` calls `self` by another name
+    let name = if is_self_reference && mentions(block.clone(), &|word| word == "__self") {
+        "__self".to_owned()
+    } else {
+        root.to_string()
+    };
+    // Locking consumes a client that is passed by value. A body that uses the variable proves that
+    // it isn't such a client, and any other body can't have ended the transaction.
+    mentions(block.clone(), &|word| *word == name) && only_borrows(block, &name, is_self_reference)
+}
+
+/// Runs `check` unless the output borrows, or the expression would run a wrapper's `Deref`.
+pub(crate) fn guard_by_types(
+    expression: &Expr,
+    output: &TokenStream,
+    check: &TokenStream,
+) -> TokenStream {
+    let mixed = Span::mixed_site();
+    let type_of = |place: &Expr| quote_spanned!(mixed=> __lockruntime_private::TypeOf::value(&#place).follow_pointer().follow_pointer().follow_pointer());
+    let mut place = strip_borrows(expression);
+    let client = type_of(place);
+    let mut is_direct = quote_spanned!(mixed=> #client.is_client_itself());
+    while let Expr::Field(field) = place {
+        place = strip_borrows(&field.base);
+        let owner = type_of(place);
+        is_direct = quote_spanned!(mixed=> #owner.has_own_fields() && #is_direct);
+    }
+    quote_spanned! {mixed=>
+        #[allow(unreachable_code, unused_variables, clippy::type_complexity)]
+        {
+            use __lockruntime_private::probes::*;
+            let __lockruntime_signature = __lockruntime_private::TypeOf::<fn(&()) -> __lockruntime_private::TypeOf<#output>>::named();
+            if __lockruntime_signature.ask().is_owned_output() {
+                __lockruntime_signature.ask().assume_owned_output();
+                if #is_direct {
+                    #check
+                }
             }
         }
     }
-    // `#[async_trait]` has its own block with `move` around the user's, and calls `self` by another name
-    let (block, name) = match &function.boxed {
-        Some(_) if !is_lent_self => return false,
-        Some(boxed) => (boxed.block.stream(), "__self".to_owned()),
-        None => (body.block.stream(), root.to_string()),
-    };
-    !mentions(block.clone(), &|word| word == "move") && only_borrows(block, &name, is_lent_self)
+}
+
+/// For `&mut *self.tx`, that is `self.tx`.
+fn strip_borrows(expression: &Expr) -> &Expr {
+    match expression {
+        Expr::Reference(reference) => strip_borrows(&reference.expr),
+        Expr::Unary(unary) if matches!(unary.op, UnOp::Deref(_)) => strip_borrows(&unary.expr),
+        Expr::Paren(inner) => strip_borrows(&inner.expr),
+        Expr::Group(inner) => strip_borrows(&inner.expr),
+        _ => expression,
+    }
 }
 
 /// The variable of an expression that only has fields, borrows and dereferences.
 fn root(expression: &Expr) -> Option<&Ident> {
-    match expression {
+    match strip_borrows(expression) {
         Expr::Path(path) => path.path.get_ident(),
         Expr::Field(field) => root(&field.base),
-        Expr::Reference(reference) => root(&reference.expr),
-        Expr::Unary(unary) if matches!(unary.op, UnOp::Deref(_)) => root(&unary.expr),
-        Expr::Paren(inner) => root(&inner.expr),
-        Expr::Group(inner) => root(&inner.expr),
         _ => None,
     }
 }
 
-/// `#[async_trait]` names each elided lifetime `'life0`, `'life1` and so on.
-fn is_anonymous(lifetime: &Lifetime) -> bool {
-    let name = lifetime.ident.to_string();
-    name == "_" || (name.strip_prefix("life")).is_some_and(|rest| rest.parse::<u8>().is_ok())
-}
-
-/// Whether a value of this type may borrow from an argument.
-fn may_borrow(ty: TokenStream) -> bool {
-    let tokens = Vec::from_iter(ty);
-    tokens.iter().enumerate().any(|(place, token)| match token {
-        TokenTree::Group(group) => may_borrow(group.stream()),
-        TokenTree::Punct(punct) if punct.as_char() == '&' => !is(tokens.get(place + 1), "'"),
-        TokenTree::Punct(punct) if punct.as_char() == '\'' => !is(tokens.get(place + 1), "static"),
-        TokenTree::Ident(word) => BORROWING.iter().any(|name| word == name),
-        TokenTree::Punct(_) | TokenTree::Literal(_) => false,
+/// The body can lend the transaction for all of a named lifetime, for example to a closure.
+fn is_named(lifetime: Option<&Lifetime>) -> bool {
+    lifetime.is_some_and(|lifetime| {
+        // `#[async_trait]` names each elided lifetime `'life0`, `'life1` and so on.
+        let name = lifetime.ident.to_string();
+        let number = name.strip_prefix("life");
+        name != "_" && number.is_none_or(|number| number.parse::<u8>().is_err())
     })
 }
 
-/// Whether each use of the variable is `&mut *name`, or for a reference also `name.`, so that none moves it.
+fn has_named_lifetime(ty: TokenStream) -> bool {
+    any_pair(ty, &|token, next| {
+        is(token, "'") && !is(next, "_") && !is(next, "static")
+    })
+}
+
+/// Whether the type has `impl`, or a reference or lifetime that isn't `'static`.
+fn shows_a_borrow(ty: TokenStream) -> bool {
+    any_pair(ty, &|token, next| {
+        is(token, "impl")
+            || is(token, "&") && !is(next, "'")
+            || is(token, "'") && !is(next, "static")
+    })
+}
+
+/// Whether a token at any depth, and the one after it, meet the condition.
+fn any_pair(
+    tokens: TokenStream,
+    condition: &impl Fn(Option<&TokenTree>, Option<&TokenTree>) -> bool,
+) -> bool {
+    let tokens: Vec<TokenTree> = tokens.into_iter().collect();
+    tokens.iter().enumerate().any(|(place, token)| match token {
+        TokenTree::Group(group) => any_pair(group.stream(), condition),
+        _ => condition(Some(token), tokens.get(place + 1)),
+    })
+}
+
+/// Whether each use of the variable is `&mut *name`, or for a reference also `name.`, and none is
+/// in a `move` closure or block.
 fn only_borrows(block: TokenStream, name: &str, is_reference: bool) -> bool {
-    let tokens = Vec::from_iter(block);
+    let tokens: Vec<TokenTree> = block.into_iter().collect();
     tokens.iter().enumerate().all(|(place, token)| match token {
         TokenTree::Group(group) => only_borrows(group.stream(), name, is_reference),
+        TokenTree::Ident(word) if word == "move" => {
+            // As text, because a format string captures variables too.
+            let mut statement = tokens
+                .iter()
+                .skip(place)
+                .take_while(|it| !is(Some(it), ";"));
+            !statement.any(|token| token.to_string().contains(name))
+        }
         TokenTree::Ident(word) if word == name => {
+            if is(tokens.get(place + 1), ".") {
+                return is_reference;
+            }
             let mut before = tokens.iter().take(place).rev();
             let borrow = before.find(|token| !is(Some(token), "*") && !is(Some(token), "mut"));
-            match is(tokens.get(place + 1), ".") {
-                true => is_reference,
-                false => is(borrow, "&") || name == "__self" && is(borrow, "let"),
-            }
+            is(borrow, "&") || name == "__self" && is(borrow, "let")
         }
         TokenTree::Ident(_) | TokenTree::Punct(_) | TokenTree::Literal(_) => true,
     })
@@ -109,4 +185,39 @@ fn only_borrows(block: TokenStream, name: &str, is_reference: bool) -> bool {
 
 fn is(token: Option<&TokenTree>, text: &str) -> bool {
     token.is_some_and(|token| !matches!(token, TokenTree::Group(_)) && token.to_string() == text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_moves_written_borrows_and_calls_rule_the_check_out() {
+        for (within, function, expected) in [
+            ("tx", "(tx: &mut C) -> Transaction { drop(tx) }", true),
+            ("tx", "(tx: &mut C) -> Cow<'static, str> {}", true),
+            ("tx", "(tx: &mut C) -> (&str,) {}", false),
+            ("tx", "(tx: &mut C) -> impl Sized {}", false),
+            ("tx", "(tx: &'a mut C) {}", false),
+            ("tx", "(tx: C<'_>) { g(&mut *tx) }", true),
+            ("tx", "(tx: C<'a>) { g(&mut *tx) }", false),
+            ("tx", "(tx: C) {}", false),
+            ("tx", "(tx: C) { tx.commit() }", false),
+            ("self.tx", "(&mut self) { g(move || 1); self.h() }", true),
+            ("self.tx", "(&mut self) { g(move || self.h()) }", false),
+            (
+                "self.tx",
+                r#"(&mut self) { self.h(move || m!("{self}")) }"#,
+                false,
+            ),
+            ("self.tx", "(&mut self) { g(self) }", false),
+            ("self.tx", "(&'a mut self) { self.h() }", false),
+            ("self.tx()", "(&mut self) { self.h() }", false),
+        ] {
+            let item = format!("async fn f{function}").parse().unwrap();
+            let expression = syn::parse_str(within).unwrap();
+            let outlasts = outlasts_body(&expression, &Function::read(item).unwrap());
+            assert_eq!(outlasts, expected, "{within}: {function}");
+        }
+    }
 }

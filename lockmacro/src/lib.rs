@@ -11,6 +11,8 @@
 //! | `key`, `computed` | connect the key's placeholders with the function's arguments, and with expressions |
 //! | `key_macro` | fills a template outside of the attribute |
 //! | `expand`, `output`, `response` | generate the new function |
+//! | `within`, `lending` | generate a call with `within`, and its check after the body |
+//! | `warnings` | warns of arguments that are probably a mistake |
 #![forbid(unsafe_code)]
 #![expect(
     clippy::wildcard_enum_match_arm,

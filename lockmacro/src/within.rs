@@ -8,10 +8,12 @@ use quote::{ToTokens, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Error, Expr, FnArg, Pat, PatType, Signature, Type};
 
+use crate::args::Args;
 use crate::boxed::regrouped;
 use crate::lending;
 use crate::parameter::{Parameters, mentions};
 use crate::signature::Function;
+use crate::value::Mode;
 
 /// The transactions that roll back when their owner drops them.
 const OWNED: [&str; 3] = ["Transaction", "PgTransaction", "DatabaseTransaction"];
@@ -153,103 +155,128 @@ impl Within {
         regrouped(block, rest)
     }
 
-    /// The future of the call. Its output is a `Result` of the function's output and a `LockError`. `is_mute` is a `bool` that says whether
-    /// the function's return type has no room for that error.
+    /// The future of the call. Its output is a `Result` of the function's output and a `LockError`.
+    /// `output` is the return type with `_` for each `impl`.
     pub(crate) fn call(
         &self,
         body: &TokenStream,
-        once: bool,
-        is_mute: &TokenStream,
-        has_or_else: bool,
+        args: &Args,
+        function: &Function,
+        output: &TokenStream,
     ) -> TokenStream {
-        let (mixed, expression, outside) = (Span::mixed_site(), &self.expression, &self.outside);
-        // The compiler only prints the message of `TransactionClient` for a receiver without a lifetime, so not for a reference.
-        let deref = self.is_reference.then(|| quote_spanned!(self.span=> *));
-        // the same span as the expression, so that an error shows all of it
-        let lent = quote_spanned!(self.span=> (#deref #expression).within_needs_a_transaction_of_an_enabled_client());
-        let with_client = |call: TokenStream| {
-            quote_spanned! {mixed=>
-                #[allow(unused_parens)]
-                let __lockruntime_reply = { use __lockruntime_private::Lend as _; #call.await };
-            }
-        };
-        let enter = with_client(quote_spanned!(mixed=> __lockruntime_within.enter(#lent)));
-        let refused = match once {
-            true => {
-                quote_spanned!(mixed=> __lockruntime_private::replay_within(__lockruntime_format, __lockruntime_error))
-            }
-            false => quote_spanned!(mixed=> __lockruntime_private::Err(__lockruntime_error)),
-        };
-        let end = once.then(|| {
-            let end = with_client(quote_spanned!(mixed=> __lockruntime_within.end(__lockruntime_ending, #lent)));
-            quote_spanned! {mixed=>
-                if let __lockruntime_private::Some(__lockruntime_within) = __lockruntime_within {
-                    let __lockruntime_ending = __lockruntime_private::ending(__lockruntime_format, &__lockruntime_output);
-                    #end
-                    if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
-                        return __lockruntime_private::Err(__lockruntime_error);
-                    }
-                }
-            }
-        });
-        // This doesn't await, so the function's output needn't be `Send`.
-        let check = (!once && self.outlasts_body).then(|| {
-            quote_spanned! {mixed=>
-                if let __lockruntime_private::Some(__lockruntime_within) = __lockruntime_within {
-                    #[allow(unused_parens)]
-                    let __lockruntime_reply = { use __lockruntime_private::Lend as _; __lockruntime_within.check_open(#lent) };
-                    if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
-                        return __lockruntime_private::Err(__lockruntime_error);
-                    }
-                }
-            }
-        });
+        let mixed = Span::mixed_site();
+        let outside = &self.outside;
+        let once = args.once.is_some();
+        let error_route = error_route(args, function, output);
+        let before = self.before_body(once);
+        let after = self.after_body(once, output);
         quote_spanned! {mixed=>
             async move {
                 #outside
-                let mut __lockruntime_within = match __lockruntime_private::Call::within(__lockruntime_call, #is_mute, #has_or_else) {
+                let __lockruntime_type = __lockruntime_private::TypeOf::<#output>::named();
+                let mut __lockruntime_within = match __lockruntime_private::Call::within(__lockruntime_call, #error_route) {
                     __lockruntime_private::Ok(__lockruntime_within) => __lockruntime_within,
                     __lockruntime_private::Err(__lockruntime_error) => return __lockruntime_private::Err(__lockruntime_error),
                 };
                 if let __lockruntime_private::Some(__lockruntime_within) = __lockruntime_within.as_deref_mut() {
-                    #enter
-                    if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
-                        return #refused;
-                    }
+                    #before
                 }
                 let __lockruntime_output =
                     __lockruntime_private::run_within(__lockruntime_within.as_deref(), __lockruntime_private::Box::pin(#body)).await;
-                #end
-                #check
+                __lockruntime_type.infer_from(&__lockruntime_output);
+                if let __lockruntime_private::Some(__lockruntime_within) = __lockruntime_within {
+                    #after
+                }
                 __lockruntime_private::Ok(__lockruntime_output)
+            }
+        }
+    }
+
+    /// Without `once`, this evaluates the expression only once, so it may consume its client.
+    fn before_body(&self, once: bool) -> TokenStream {
+        let mixed = Span::mixed_site();
+        let client = self.client();
+        let enter = step(&quote_spanned!(mixed=> enter(#client).await), once);
+        let wait = step(&quote_spanned!(mixed=> wait_for_turn().await), false);
+        let enter_again = once.then_some(&enter);
+        quote_spanned! {mixed=>
+            #enter
+            if __lockruntime_within.needs_turn() {
+                #wait
+                #enter_again
+            }
+        }
+    }
+
+    /// Without `once`, this never awaits, so the function's output needn't be `Send`.
+    fn after_body(&self, once: bool, output: &TokenStream) -> Option<TokenStream> {
+        let mixed = Span::mixed_site();
+        let client = self.client();
+        if once {
+            let end = step(
+                &quote_spanned!(mixed=> end(__lockruntime_ending, #client).await),
+                false,
+            );
+            return Some(quote_spanned! {mixed=>
+                let __lockruntime_ending = __lockruntime_private::ending(__lockruntime_format, &__lockruntime_output);
+                #end
+            });
+        }
+        self.outlasts_body.then(|| {
+            let expression = syn::parse2(self.expression.clone()).expect("it was an expression");
+            let check = step(&quote_spanned!(mixed=> check_open(#client)), false);
+            lending::guard_by_types(&expression, output, &check)
+        })
+    }
+
+    fn client(&self) -> TokenStream {
+        let expression = &self.expression;
+        // The compiler only prints the message of `TransactionClient` for a receiver without a lifetime, so not for a reference.
+        let deref = self.is_reference.then(|| quote_spanned!(self.span=> *));
+        // the same span as the expression, so that an error shows all of it
+        quote_spanned!(self.span=> (#deref #expression).within_needs_a_transaction_of_an_enabled_client())
+    }
+}
+
+/// Calls a method of the `WithinCall`, and returns its error, or with `replays` the stored result.
+/// The `let` drops the expression's temporaries, such as a mutex guard, before the next step.
+fn step(method: &TokenStream, replays: bool) -> TokenStream {
+    let mixed = Span::mixed_site();
+    let returned = if replays {
+        quote_spanned!(mixed=> __lockruntime_private::replay_within(__lockruntime_format, __lockruntime_error))
+    } else {
+        quote_spanned!(mixed=> __lockruntime_private::Err(__lockruntime_error))
+    };
+    quote_spanned! {mixed=>
+        {
+            use __lockruntime_private::Lend as _;
+            #[allow(unused_parens)]
+            let __lockruntime_reply = __lockruntime_within.#method;
+            if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
+                return #returned;
             }
         }
     }
 }
 
-/// A `bool` that says whether this return type of a function in skip mode has no room for an error.
-pub(crate) fn is_mute(written: &TokenStream, erased: &TokenStream, span: Span) -> TokenStream {
-    if !mentions(written.clone(), &|word| word == "impl") {
-        return quote_spanned!(span=> <#erased as __lockruntime_private::FromSkipped>::IS_MUTE);
+/// An expression for the call's `ErrorRoute`, which decides whether it uses a savepoint.
+fn error_route(args: &Args, function: &Function, output: &TokenStream) -> TokenStream {
+    let span = output.span().resolved_at(Span::mixed_site());
+    let is_optional = match args.mode {
+        Mode::Skip => true,
+        Mode::Reject => args.or_else.is_some() && args.once.is_none(),
+        Mode::Queue => false,
+    };
+    // The compiler can't pick a probe for a bare `impl`, whose type it only learns from the body.
+    let is_unknown = args.or_else.is_some() && output.to_string() == "_";
+    if !is_optional || is_unknown || function.returns_opaque_response() {
+        quote_spanned!(span=> __lockruntime_private::ErrorRoute::Returned)
+    } else if args.or_else.is_some() {
+        quote_spanned!(Span::mixed_site()=> { use __lockruntime_private::probes::*; __lockruntime_type.ask().or_else_route() })
+    } else {
+        let route = quote_spanned!(span=> __lockruntime_private::TypeOf::<#output>::skip_route);
+        quote_spanned!(Span::mixed_site()=> #route(&__lockruntime_type))
     }
-    // nothing would tell the compiler the type behind `impl` here, so the name decides
-    (!outermost_name(written).ends_with("Result")).to_token_stream()
-}
-
-/// With `or_else`, a function in skip mode may return any type, so the name decides.
-pub(crate) fn is_unit_or_option(written: &TokenStream) -> bool {
-    ["()", "Option"].contains(&&*outermost_name(written))
-}
-
-/// For `std::option::Option<u8>`, that is `Option`.
-fn outermost_name(written: &TokenStream) -> String {
-    let text = written.to_string();
-    let path = text.split('<').next().unwrap_or_default();
-    path.rsplit(':')
-        .next()
-        .unwrap_or_default()
-        .trim()
-        .to_owned()
 }
 
 /// A type that `macro_rules` has passed on is in an invisible group.

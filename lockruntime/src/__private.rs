@@ -17,6 +17,8 @@ use std::pin::Pin;
 
 pub use crate::attribute::Call;
 pub use crate::attribute::argument::{AsManager, OrElse};
+#[cfg(feature = "transaction")]
+pub use crate::attribute::probe::{Pointer, TypeOf, probes};
 pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
 #[cfg(feature = "transaction")]
 pub use crate::attribute::transaction::transact;
@@ -33,6 +35,8 @@ pub use crate::key::KeyText;
 pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
 #[cfg(feature = "transaction")]
 pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};
+#[cfg(feature = "transaction")]
+pub use crate::within::ErrorRoute;
 #[cfg(feature = "macros")]
 pub use lockmacro::fill_key;
 

@@ -53,3 +53,15 @@ impl QueryId for Cached<'_> {
 impl Query for Cached<'_> {
     type SqlType = Binary;
 }
+
+// `connection.transaction(…)` lends the pool's own type, which must keep the check after the body.
+#[cfg(feature = "deadpool")]
+impl lockruntime::__private::Pointer<DieselAsync>
+    for diesel_async::pooled_connection::deadpool::Object<AsyncPgConnection>
+{
+}
+#[cfg(feature = "bb8")]
+impl lockruntime::__private::Pointer<DieselAsync>
+    for diesel_async::pooled_connection::bb8::PooledConnection<'_, AsyncPgConnection>
+{
+}

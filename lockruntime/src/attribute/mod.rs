@@ -4,6 +4,8 @@ pub(crate) mod argument;
 mod call;
 #[cfg(feature = "macros")]
 mod key_macro;
+#[cfg(feature = "transaction")]
+pub(crate) mod probe;
 pub(crate) mod refusal;
 #[cfg(feature = "transaction")]
 mod templates;

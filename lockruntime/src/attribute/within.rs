@@ -7,7 +7,7 @@ use super::Call;
 use super::templates::LockKind;
 use crate::call::once::{Format, replay};
 use crate::error::LockError;
-use crate::within::{Caller, Ending, TransactionClient, WithinCall};
+use crate::within::{Caller, Ending, ErrorRoute, TransactionClient, WithinCall};
 
 /// Has a method, so that the compiler borrows and dereferences the argument `within` until it finds a client.
 pub trait Lend<Marker>: Sized {
@@ -26,26 +26,19 @@ impl Call {
         self.with_once(|once| once.stores_with_lock = false)
     }
 
-    /// The call, or `None` if its `when` argument is false. `is_mute` says that the function's return type has no room for an error.
+    /// The call, or `None` if its `when` argument is false.
     ///
     /// # Errors
     ///
     /// If there is no manager, or a key can't be used.
-    pub fn within(
-        mut self,
-        is_mute: bool,
-        has_or_else: bool,
-    ) -> Result<Option<Box<WithinCall>>, LockError> {
+    pub fn within(mut self, error_route: ErrorRoute) -> Result<Option<Box<WithinCall>>, LockError> {
         if self.name_without_lock().is_some() {
             return Ok(None);
         }
         self.note_templates(LockKind::Within);
         let manager = self.take_manager(true)?;
         let mut call = Box::new(manager.within(self.specs(&manager)?, Caller::Attribute));
-        if is_mute {
-            call.mute();
-            call.note_or_else(has_or_else);
-        }
+        call.error_route = error_route;
         Ok(Some(call))
     }
 }

@@ -10,7 +10,7 @@ use crate::call::once::{OnceOutput, Storable, replay};
 use crate::error::{ConfigError, LockError};
 use crate::options::{AcquireOptions, Mode, OnInterrupted};
 use crate::stored::OnceCall;
-use crate::within::{Caller, Ending, TransactionClient, WithinCall};
+use crate::within::{Caller, Ending, ErrorRoute, TransactionClient, WithinCall};
 
 /// What [`OnceRequest::claim_within`] has found.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl<T: Storable> Claim<T> {
     /// If it receives the error of a query that you have dropped, and that query has aborted the transaction.
     #[deprecated(since = "0.1.3", note = "call `try_remove`, which returns its error")]
     pub async fn remove<M>(mut self, tx: impl TransactionClient<M>) {
-        self.0.mute();
+        self.0.error_route = ErrorRoute::Logged;
         // the call has emitted the error as an event, which is logged
         drop(self.0.give_up(tx).await);
     }

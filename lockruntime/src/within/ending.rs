@@ -1,6 +1,6 @@
 //! What a call does after its function: it stores the value or removes the claim, and notices if the transaction has ended.
 
-use super::errors::explained;
+use super::errors::{ended_by_client, explain_error};
 use super::{DriverError, TransactionClient, WithinCall, sql};
 use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::schema::row::{RowId, interval};
@@ -37,10 +37,10 @@ impl WithinCall {
     ///
     /// If the client knows that the function has ended the transaction (invariant 7).
     pub fn check_open<M>(&self, mut tx: impl TransactionClient<M>) -> Result<(), LockError> {
-        match tx.is_transaction_open() {
-            true => Ok(()),
-            false => Err(self.must_be_heard(self.commit_unknown())),
+        if tx.is_transaction_open() {
+            return Ok(());
         }
+        Err(self.return_or_panic(self.commit_unknown(ended_by_client())))
     }
 
     /// After a function with `once`: stores its value, or removes the claim.
@@ -76,7 +76,9 @@ impl WithinCall {
         match self.remove(&mut tx).await {
             Ok(()) | Err(EndError::AlreadyAborted(_)) => Ok(()),
             // A released program may call `remove` after its own rollback, which must leave the key free.
-            Err(EndError::TransactionEnded) if self.is_mute() => Err(self.commit_unknown()),
+            Err(EndError::TransactionEnded) if self.uses_savepoint() => {
+                Err(self.commit_unknown(ended_by_function()))
+            }
             Err(error) => Err(self.fail(&mut tx, NOT_REMOVED, error).await),
         }
     }
@@ -98,7 +100,7 @@ impl WithinCall {
         let parameters = self.claim_parameters();
         let parameters = parameters.each_ref().map(Vec::as_slice);
         match self.send_last(tx, sql::REMOVE, &parameters).await? {
-            Some(transaction) if self.is_own(&transaction) => Ok(()),
+            Some(transaction) if self.transaction.is(&transaction) => Ok(()),
             Some(_) => Err(EndError::TransactionEnded),
             None => Err(unexpected()),
         }
@@ -125,7 +127,7 @@ impl WithinCall {
             _ if first.ends_connection() => return Err(EndError::Disconnected(first)),
             _ if !first.is_from_server() => return Err(EndError::NotDone(first)),
             // the savepoint has kept the transaction usable
-            _ if self.is_mute() => {
+            _ if self.uses_savepoint() => {
                 return Err(self.unless_ended(tx, EndError::NotDone(first)).await);
             }
             _ => {}
@@ -149,7 +151,7 @@ impl WithinCall {
         error: EndError,
     ) -> EndError {
         match self.send(tx, sql::NAME, &[]).await {
-            Ok(Some(name)) if !self.is_own(&name) => EndError::TransactionEnded,
+            Ok(Some(name)) if !self.transaction.is(&name) => EndError::TransactionEnded,
             _ => error,
         }
     }
@@ -165,15 +167,16 @@ impl WithinCall {
             EndError::TransactionEnded => return self.claim_again(tx).await,
             EndError::AlreadyAborted(error)
             | EndError::Aborted(error)
-            | EndError::Disconnected(error) => explained(what, Task::Use, error).rolled_back(),
-            EndError::NotDone(error) => explained(what, Task::Use, error),
+            | EndError::Disconnected(error) => explain_error(what, Task::Use, error).rolled_back(),
+            EndError::NotDone(error) => explain_error(what, Task::Use, error),
         };
         self.report(self.first().failed(source))
     }
 
     /// Invariant 7: the function's writes may have committed without the claim, so this blocks the key.
     async fn claim_again<M>(&self, tx: &mut dyn TransactionClient<M>) -> LockError {
-        if !tx.is_transaction_open() {
+        let seems_open = tx.is_transaction_open();
+        if !seems_open {
             // This ends a transaction that a dropped `begin()` may have left, so that the claim commits at once.
             let is_old = |error: &DriverError| error.is_from_server() && !error.ends_connection();
             drop(self.send_until_done(tx, sql::ROLL_BACK, &[], is_old).await);
@@ -186,20 +189,26 @@ impl WithinCall {
         let written = self
             .send_until_done(tx, sql::CLAIM_AGAIN, &parameters, may_pass)
             .await;
-        let mut source = ended_by_function();
-        let is_connected = !written.as_ref().is_err_and(DriverError::ends_connection);
+        let mut source = if seems_open {
+            ended_by_function()
+        } else {
+            ended_by_client()
+        };
+        // A client that has given its transaction up sends no `COMMIT`, so it wouldn't notice.
+        let commit_will_fail =
+            seems_open && written.as_ref().is_err_and(DriverError::ends_connection);
         if let Err(error) = written {
-            source = source.with_source(explained(
+            source = source.with_source(explain_error(
                 "the claim wasn't written again",
                 Task::Use,
                 error,
             ));
         }
-        let error = self.unknown(source);
-        match is_connected {
-            true => self.must_be_heard(error),
-            false => error,
+        let error = self.commit_unknown(source);
+        if commit_will_fail {
+            return error;
         }
+        self.return_or_panic(error)
     }
 
     /// sqlx answers each try with one error of what the function has dropped, and only sends the statement when none is left. These errors
@@ -220,11 +229,7 @@ impl WithinCall {
         self.send_bare(tx, sql, parameters).await
     }
 
-    fn commit_unknown(&self) -> LockError {
-        self.unknown(ended_by_function())
-    }
-
-    fn unknown(&self, source: BackendError) -> LockError {
+    fn commit_unknown(&self, source: BackendError) -> LockError {
         let spec = self.first();
         self.report(LockError::CommitUnknown {
             key: spec.key.clone(),

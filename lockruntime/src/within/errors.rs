@@ -5,7 +5,7 @@ use crate::error::{BackendError, BackendErrorKind as Kind};
 use crate::schema::sqlstate::{ABORTED, APPLY, OUT_OF_MEMORY, READ_ONLY, Task};
 
 /// `what` says what hasn't happened.
-pub(super) fn explained(what: &str, task: Task, error: DriverError) -> BackendError {
+pub(super) fn explain_error(what: &str, task: Task, error: DriverError) -> BackendError {
     error.explained(&format!("PostgreSQL: {what}"), |error| {
         if error.is_about_prepared_statement() {
             let advice = "if your pooler has no prepared statements, build the manager with `cache_statements(false)`";
@@ -34,4 +34,13 @@ pub(super) fn explained(what: &str, task: Task, error: DriverError) -> BackendEr
         };
         (kind, advice.to_owned())
     })
+}
+
+/// The client reports no open transaction after the function. sqlx also does so after a `begin()`
+/// that has failed, and its `commit()` then sends nothing and says `Ok`.
+pub(super) fn ended_by_client() -> BackendError {
+    let message = "the function has ended its transaction, or its connection has died, so some of its writes may have committed without \
+                   the others; check them. A function must not commit or roll back. sqlx also gives up the transaction if a `begin()` is \
+                   dropped or fails, as it does on a dead connection";
+    BackendError::new(Kind::Protocol, message)
 }

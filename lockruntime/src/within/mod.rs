@@ -3,7 +3,7 @@
 //!
 //! # Algorithm
 //!
-//! A call sends its statements through the caller's [`TransactionClient`], and nothing to the manager's storage. Each key has a row in
+//! A call sends its statements through the caller's [`TransactionClient`], and nothing to the manager's backend. Each key has a row in
 //! `lockruntime.commits`, and a *gate*: an advisory lock that PostgreSQL releases when the transaction ends. The SQL is in `sql.rs`.
 //!
 //! ```text
@@ -36,8 +36,8 @@
 //! 7. **A function that ends its transaction makes the call fail**, after `Ok` and after `Err`. Its later writes have committed one by one,
 //!    so with `once` the claim is written again. The function can run a second time if it panics or is dropped instead, or if another call
 //!    takes the key first. Without `once` the call sends nothing, and only knows what the client reports.
-//! 8. **Annotated calls that share a transaction and a key take turns.** A call doesn't wait for one around it. See `turns.rs`.
-//! 9. **A caller that awaits the call to its end knows no less than without it.** PostgreSQL answers the `COMMIT` of an aborted transaction
+//! 8. **Annotated calls that share a transaction and a key take turns.** A nested call never waits for its caller. See `turns/`.
+//! 9. **The lock never hides an aborted transaction** from a caller that awaits it. PostgreSQL answers the `COMMIT` of an aborted transaction
 //!    with a rollback, which clients report as `Ok`. So a call returns each error that it receives and that has aborted the transaction. A
 //!    call that can't return an error sends its statements in a savepoint, and panics if the transaction is lost all the same.
 //!
@@ -53,8 +53,10 @@ mod call;
 mod client;
 mod clients;
 mod ending;
+mod entering;
 mod errors;
 mod savepoint;
+mod sending;
 mod sql;
 mod turns;
 mod upkeep;
@@ -63,6 +65,7 @@ pub(crate) use call::Caller;
 pub use call::WithinCall;
 pub use client::{LockStatement, TransactionClient};
 pub use ending::Ending;
+pub use sending::ErrorRoute;
 pub use upkeep::{migrate, sweep};
 
 pub use crate::transaction::{DriverError, Reply};

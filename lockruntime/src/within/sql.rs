@@ -6,19 +6,52 @@
 //! version of the row, whatever the statement's snapshot is. Unlike a `WHERE`, it also takes no predicate lock, so serializable
 //! transactions of different keys don't conflict here.
 
+use std::sync::Arc;
+
 /// The name of the current transaction, in hex: the name of its connection, and then its start. A connection is named by its server
-/// process, and by the server's start, which tells it from those of other servers. No result looks like a name, because each result has a
-/// line break.
+/// process, and by the server's start, which tells it from those of other servers.
 macro_rules! transaction_name {
     () => {
         "encode(int4send(pg_backend_pid()) || timestamptz_send(pg_postmaster_start_time()) || timestamptz_send(now()), 'hex')::bytea"
     };
 }
 
-/// The part of a transaction's name that names its connection.
-pub(super) fn connection_of(transaction: &[u8]) -> &[u8] {
-    const DIGITS: usize = 2 * (4 + 8);
-    transaction.get(..DIGITS).unwrap_or(transaction)
+/// What `transaction_name!` returns.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TxName(Arc<[u8]>);
+
+impl TxName {
+    pub(super) fn new(reply: Vec<u8>) -> Self {
+        Self(reply.into())
+    }
+
+    pub(super) fn is(&self, reply: &[u8]) -> bool {
+        *self.0 == *reply
+    }
+
+    pub(super) fn shares_connection(&self, other: &Self) -> bool {
+        const DIGITS: usize = 2 * (4 + 8);
+        self.0.get(..DIGITS) == other.0.get(..DIGITS)
+    }
+}
+
+/// The reply to [`LOCK`] or [`CLAIM`].
+pub(super) enum RowReply {
+    Written(TxName),
+    Stored(Arc<[u8]>),
+    /// The gate is busy, or an unfinished call of this transaction has the claim.
+    NotWritten,
+}
+
+impl RowReply {
+    pub(super) fn parse(reply: Option<Vec<u8>>) -> Self {
+        match reply {
+            // Every result has a line break, and a name has none.
+            Some(result) if result.contains(&b'\n') => Self::Stored(result.into()),
+            Some(name) => Self::Written(TxName::new(name)),
+            None => Self::NotWritten,
+        }
+    }
 }
 
 /// Returns the transaction's name.

@@ -1,4 +1,4 @@
-//! Calls that run at once in one transaction, which tokio-postgres lends by `&`.
+//! Calls that run at once in one transaction, which is shared by `&` or through a mutex.
 
 use std::future::pending;
 
@@ -6,10 +6,11 @@ use deadpool_postgres::tokio_postgres::Transaction;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use lockruntime::{LockError, distributed_lock};
+use tests::{logs, timing};
 use tests_postgres::{Kind, Pool, ROLE};
-use tokio::sync::{Barrier, oneshot};
+use tokio::sync::{Barrier, Mutex, oneshot};
 
-use super::ended::Error;
+use super::ended::{Error, on_sqlx};
 use crate::bank::Bank;
 
 type Work<'a> = BoxFuture<'a, Result<(), Error>>;
@@ -89,7 +90,8 @@ async fn joined_duplicates_get_the_result_also_beside_a_call_without_once() {
 }
 
 #[tokio::test]
-async fn a_call_whose_turn_would_deadlock_goes_in() {
+async fn a_call_whose_turn_would_deadlock_goes_in_and_the_first_warns() {
+    logs::listen();
     let balance = balance_after(async |tx, key| {
         let (other, both_hold) = (format!("{key}-other"), Barrier::new(2));
         let cross = async |outer, inner| {
@@ -99,9 +101,12 @@ async fn a_call_whose_turn_would_deadlock_goes_in() {
             };
             queued(tx, outer, work.boxed()).await.unwrap();
         };
-        tokio::join!(cross(key, &*other), cross(&other, key));
+        for _ in 0..2 {
+            tokio::join!(cross(key, &*other), cross(&other, key));
+        }
     });
-    assert_eq!(balance.await, 2);
+    assert_eq!(balance.await, 4);
+    assert_eq!(logs::warnings_about(&["out of turn", "both keys"]).len(), 1);
 }
 
 #[tokio::test]
@@ -146,4 +151,85 @@ async fn a_call_is_not_held_up_by_the_same_key_in_another_database() {
         .without_storage()
         .scope(join_all(banks.iter().map(holds)));
     assert!(both.await.iter().all(Result::is_ok));
+}
+
+#[tokio::test]
+async fn joined_calls_for_different_keys_run_concurrently() {
+    balance_after(async |tx, key| {
+        let both_run = Barrier::new(2);
+        let meet = || both_run.wait().map(|_| Ok(())).boxed();
+        let other = format!("{key}-other");
+        tokio::try_join!(once(tx, key, meet()), queued(tx, &other, meet())).unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_call_that_is_no_longer_polled_causes_one_warning_and_keeps_its_turn() {
+    logs::listen();
+    let balance = balance_after(async |tx, key| {
+        let (starts, has_started) = oneshot::channel();
+        let hangs = async {
+            starts.send(()).unwrap();
+            pending().await
+        };
+        let mut unpolled = queued(tx, key, hangs.boxed()).boxed();
+        tokio::select! {
+            ended = &mut unpolled => panic!("{ended:?}"),
+            _ = has_started => {}
+        }
+        let warnings = || logs::warnings_about(&[key, "no longer polled"]).len();
+        let drops_it = async {
+            timing::until("a warning", timing::timeout(), || warnings() > 0).await;
+            assert_eq!(balance(tx).await, 0);
+            drop(unpolled);
+        };
+        tokio::join!(all(|| rejecting(tx, key, add(tx))), drops_it)
+            .0
+            .unwrap();
+        assert_eq!(warnings(), 1);
+    });
+    assert_eq!(balance.await, 20);
+}
+
+#[tokio::test]
+async fn a_call_waits_for_its_turn_without_the_mutex_of_its_transaction() {
+    type Shared = Mutex<sqlx::PgTransaction<'static>>;
+    async fn add(tx: &Shared) -> Result<i32, Error> {
+        let read = sqlx::query_scalar("SELECT current_setting('bank.balance')::integer + 1");
+        let balance: i32 = read.fetch_one(&mut **tx.lock().await).await?;
+        let write = sqlx::query("SELECT set_config('bank.balance', $1::text, true)");
+        write.bind(balance).execute(&mut **tx.lock().await).await?;
+        Ok(balance)
+    }
+    #[distributed_lock(key = "<key>", mode = "reject", within = tx.lock().await)]
+    async fn deposit(tx: &Shared, key: &str) -> Result<i32, Error> {
+        add(tx).await
+    }
+    #[distributed_lock(key = ["<key>", "<key>-other"], within = tx.lock().await)]
+    async fn transfer(tx: &Shared, key: &str) -> Result<i32, Error> {
+        add(tx).await
+    }
+    #[distributed_lock(key = "<key>", once = "24h", within = tx.lock().await)]
+    async fn pay(tx: &Shared, key: &str) -> Result<i32, Error> {
+        add(tx).await
+    }
+    let (bank, db) = on_sqlx();
+    let tx = &Mutex::new(
+        db.begin_with("BEGIN; SET LOCAL bank.balance = 0")
+            .await
+            .unwrap(),
+    );
+    let key = &bank.key;
+    let three = || {
+        [
+            deposit(tx, key).boxed(),
+            pay(tx, key).boxed(),
+            transfer(tx, key).boxed(),
+        ]
+    };
+    let calls = join_all(three().into_iter().chain(three()));
+    let balances = timing::soon("all calls", bank.without_storage().scope(calls)).await;
+    let balances: Vec<_> = balances.into_iter().map(Result::unwrap).collect();
+    assert_eq!(balances, [1, 2, 3, 4, 2, 5]);
 }

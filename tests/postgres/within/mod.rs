@@ -32,8 +32,9 @@ mod errors;
 mod forms;
 mod joined;
 mod mixed;
-mod mute;
+mod savepoints;
 mod set_up;
+mod signatures;
 mod steps;
 mod waiting;
 

@@ -249,3 +249,69 @@ async fn a_skipped_function_may_return_an_opaque_value() {
     let value = job(&bank, &mut db.begin().await.unwrap()).await;
     assert_eq!(value.unwrap().to_string(), "7");
 }
+
+#[tokio::test]
+async fn or_else_gets_a_savepoint_by_its_type_in_skip_and_reject_mode() {
+    type Maybe<T> = Option<T>;
+    type MaybeResult<T> = Option<T>;
+    let bank = Bank::on(Kind::Sqlx09, "repeatable_read", false);
+    begin!(tx, &bank.db);
+    let receipt = tx.book(&bank.key).await.unwrap();
+    hold_and_commit(&bank).await;
+    macro_rules! meet_a_conflict {
+        ($output:ty, $value:expr, $($argument:tt)*) => {{
+            #[distributed_lock(key = "<bank.key>", within = tx, manager = bank.locks, $($argument)*)]
+            async fn step(bank: &Bank, tx: &mut Tx<'_>, runs: &mut u8) -> $output {
+                *runs += 1;
+                $value
+            }
+            let mut runs = 0;
+            step(&bank, &mut tx, &mut runs).await;
+            assert_eq!(runs, 0);
+            tx.run("SELECT").await.expect(stringify!($output));
+        }};
+    }
+    meet_a_conflict!(bool, true, mode = "skip", or_else = |_| false);
+    meet_a_conflict!(bool, true, mode = "reject", or_else = |_| false);
+    meet_a_conflict!((), (), mode = "reject", or_else = drop);
+    meet_a_conflict!(Maybe<u8>, Some(1), mode = "skip", or_else = |_| None);
+    meet_a_conflict!(
+        Maybe<impl Sized + use<>>,
+        Some(1),
+        mode = "reject",
+        or_else = |_| None
+    );
+    meet_a_conflict!(MaybeResult<impl Sized + use<>>, Some(1), mode = "skip");
+    commit(tx).await;
+    assert_eq!(bank.receipts().await, [receipt]);
+}
+
+#[tokio::test]
+async fn a_skipped_call_panics_if_sqlx_would_commit_nothing_on_a_dead_connection() {
+    async fn die_and_begin(tx: &mut PgConnection) {
+        let ends = sqlx::raw_sql("SELECT pg_terminate_backend(pg_backend_pid())");
+        ends.execute(&mut *tx).await.unwrap_err();
+        sqlx::Connection::begin(tx).await.unwrap_err();
+    }
+    #[distributed_lock(key = "<bank.key>", mode = "skip", within = tx, manager = bank.locks)]
+    async fn plain(bank: &Bank, tx: &mut PgConnection) {
+        die_and_begin(tx).await;
+    }
+    #[distributed_lock(key = "<bank.key>-once", once = "1h", mode = "skip", within = tx, manager = bank.locks)]
+    async fn once(bank: &Bank, tx: &mut PgConnection) {
+        die_and_begin(tx).await;
+    }
+    let (bank, db) = on_sqlx();
+    for has_once in [false, true] {
+        let mut tx = db.begin().await.unwrap();
+        let call = if has_once {
+            once(&bank, &mut tx).boxed()
+        } else {
+            plain(&bank, &mut tx).boxed()
+        };
+        let panic = AssertUnwindSafe(call).catch_unwind().await.unwrap_err();
+        let message = panic.downcast::<String>().unwrap();
+        assert!(message.contains("its connection has died"), "{message}");
+        tx.commit().await.expect("sqlx sends nothing");
+    }
+}

@@ -1,0 +1,98 @@
+//! Random calls, nested and with several keys, that start, finish and are dropped.
+
+use super::*;
+use crate::token::ProcessId;
+
+struct Simulated {
+    turn: Turn,
+    keys: Vec<Key>,
+    admission: Admission,
+}
+
+impl Simulated {
+    fn start(&self) -> Option<Start> {
+        match self.admission {
+            Admission::Now(start) => Some(start),
+            Admission::Later(_) => None,
+        }
+    }
+
+    fn is_in(&self, caller: &Self) -> bool {
+        self.turn.chain.contains(&caller.turn.owner)
+    }
+
+    fn competes_with(&self, other: &Self) -> bool {
+        !self.is_in(other) && self.keys.iter().any(|key| other.keys.contains(key))
+    }
+}
+
+fn assert_invariants(calls: &[Simulated]) {
+    let running = || calls.iter().filter(|it| it.start().is_some());
+    let in_turn = || running().filter(|it| it.start() == Some(Start::InTurn));
+    for call in in_turn() {
+        assert!(!in_turn().any(|it| call.competes_with(it) && it.competes_with(call)));
+    }
+    for call in calls {
+        match call.start() {
+            None => assert!(running().any(|it| call.competes_with(it))),
+            Some(Start::OutOfTurn) => assert!(call.turn.chain.len() > 1),
+            Some(Start::InTurn) => {}
+        }
+    }
+}
+
+#[test]
+fn calls_exclude_each_other_never_deadlock_and_leave_nothing_behind() {
+    let transaction = TxName::new(b"turns".to_vec());
+    let process = ProcessId::random();
+    let mut state = 1_usize;
+    let mut below = |end: usize| {
+        state = state.wrapping_mul(1_103_515_245).wrapping_add(12_345);
+        (state >> 16) % end
+    };
+    let mut has_run_out_of_turn = false;
+    for _ in 0..300 {
+        let mut calls: Vec<Simulated> = Vec::new();
+        let mut arrivals = 30;
+        while arrivals > 0 || !calls.is_empty() {
+            let chosen = calls.get(below(calls.len() + 1));
+            if arrivals > 0 && (calls.is_empty() || below(3) > 0) {
+                arrivals -= 1;
+                let caller = chosen.filter(|it| it.start().is_some());
+                let callers = caller.iter().flat_map(|it| it.turn.chain.iter().copied());
+                let chain = callers.chain([OwnerToken::new(process)]).collect();
+                let names: BTreeSet<_> = (0..=below(2)).map(|_| below(4).to_string()).collect();
+                let keys: Vec<Key> = names
+                    .into_iter()
+                    .map(|it| (transaction.clone(), it.into()))
+                    .collect();
+                let (turn, admission) = Turn::request(chain, keys.clone(), false);
+                calls.push(Simulated {
+                    turn,
+                    keys,
+                    admission,
+                });
+            } else {
+                let can_finish = |call: &&Simulated| {
+                    call.start().is_some() && calls.iter().filter(|it| it.is_in(call)).count() == 1
+                };
+                let finished = calls.iter().find(can_finish).expect("no deadlock");
+                let dropped = chosen.filter(|_| below(5) == 0);
+                let ended = dropped.unwrap_or(finished).turn.owner;
+                calls.retain(|it| !it.turn.chain.contains(&ended));
+            }
+            for call in &mut calls {
+                if let Admission::Later(woken) = &mut call.admission
+                    && let Ok(start) = woken.try_recv()
+                {
+                    call.admission = Admission::Now(start);
+                }
+                has_run_out_of_turn |= call.start() == Some(Start::OutOfTurn);
+            }
+            assert_invariants(&calls);
+        }
+    }
+    assert!(has_run_out_of_turn);
+    let turns = lock(&TURNS);
+    assert!(turns.calls.is_empty() && turns.holds.is_empty() && turns.waiting_inside.is_empty());
+}
