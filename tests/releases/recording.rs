@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lockruntime::schema::{MIGRATIONS, WITHIN};
 use serde::Deserialize;
 use serde_json::Value;
 use tests::{RedisServer, wire};
@@ -41,9 +42,11 @@ struct Row {
 impl Recording {
     /// All releases, in all their storages.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        let in_redis = ["50c7129", "cfaa66f", "5d0f2e8", "e00d9c2", "5b06ac1"]
-            .into_iter()
-            .map(Self::in_redis);
+        let in_redis = [
+            "50c7129", "cfaa66f", "5d0f2e8", "e00d9c2", "5b06ac1", "9be78c1",
+        ]
+        .into_iter()
+        .map(Self::in_redis);
         in_redis.chain(Self::in_postgres())
     }
 
@@ -55,7 +58,13 @@ impl Recording {
 
     /// Each release on its own schema, and with today's migrations on top of its rows.
     pub(crate) fn in_postgres() -> impl Iterator<Item = Self> {
-        let folders = ["5d0f2e8/postgres", "e00d9c2/postgres", "5b06ac1/postgres"].into_iter();
+        let folders = [
+            "5d0f2e8/postgres",
+            "e00d9c2/postgres",
+            "5b06ac1/postgres",
+            "9be78c1/postgres",
+        ]
+        .into_iter();
         let cases = folders.flat_map(|folder| [(folder, false), (folder, true)]);
         cases.map(|(folder, upgrades)| {
             let database = restore_rows(&read(folder, "rows.jsonl"));
@@ -64,6 +73,26 @@ impl Recording {
             }
             let state = if upgrades { ", upgraded" } else { "" };
             Self::new(folder, state, Storage::new(None, Some(database)))
+        })
+    }
+
+    /// A database that only has the released `within.sql`: as it is, after today's file, and
+    /// after today's migrations.
+    pub(crate) fn with_only_within_sql() -> [Self; 3] {
+        let folder = "9be78c1/within";
+        let upgrades = [
+            ("", Vec::new()),
+            (", with today's file", vec![WITHIN]),
+            (", migrated", MIGRATIONS.iter().map(|it| it.sql).collect()),
+        ];
+        upgrades.map(|(state, scripts)| {
+            let database = Database::with_schema([&*read(folder, "within.sql")]);
+            let rows: Vec<Row> = parse_rows(&read(folder, "rows.jsonl")).collect();
+            insert_rows(&database, &rows);
+            for script in scripts {
+                database.sql().run(script);
+            }
+            Self::new(folder, state, Storage::without_backend(database))
         })
     }
 
@@ -124,37 +153,50 @@ fn restore_keys(server: &RedisServer, keys: &str) {
     }
 }
 
+fn parse_rows(lines: &str) -> impl Iterator<Item = Row> {
+    lines
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+}
+
 /// Creates a database with the recorded migrations and rows. All times go on from now.
 fn restore_rows(lines: &str) -> Database {
-    let rows = lines
-        .lines()
-        .map(|line| serde_json::from_str(line).expect("JSON"));
-    let (migrations, rows): (Vec<Row>, _) = rows.partition(|row: &Row| row.table == "migrations");
+    let (migrations, rows): (Vec<Row>, _) =
+        parse_rows(lines).partition(|row| row.table == "migrations");
     let database = Database::at(migrations.len());
-    let mut sql = database.sql();
-    for Row { table, row, .. } in &rows {
-        sql.run(&format!(
-            "INSERT INTO lockruntime.{table} SELECT * FROM json_populate_record(NULL::lockruntime.{table}, $row${row}$row$)"
-        ));
-    }
-    let age = sql.value::<i64>(&format!(
-        "SELECT lockruntime.clock() - {}",
-        rows.first().expect("rows").at
-    ));
+    let age = insert_rows(&database, &rows);
     // the queue's few seconds could pass before a busy machine looks at it
-    sql.run(&format!(
+    database.sql().run(&format!(
         "SET search_path = lockruntime;
-         UPDATE commits SET expires = expires + {age} * interval '1 microsecond', result_until = result_until + {age} * interval '1 microsecond';
          UPDATE locks SET expires = expires + {age};
          UPDATE holders SET until = until + {age};
          UPDATE presence SET until = until + {age} + 600000000;
          UPDATE results SET until = until + {age}, expires = expires + {age};
          UPDATE marks SET expires = expires + {age}"
     ));
+    database
+}
+
+/// Returns the age of the rows in microseconds, by which it has moved the times in `commits`.
+fn insert_rows(database: &Database, rows: &[Row]) -> i64 {
+    let mut sql = database.sql();
+    for Row { table, row, .. } in rows {
+        sql.run(&format!(
+            "INSERT INTO lockruntime.{table} SELECT * FROM json_populate_record(NULL::lockruntime.{table}, $row${row}$row$)"
+        ));
+    }
+    let age = sql.value::<i64>(&format!(
+        "SELECT (extract(epoch FROM now()) * 1000000)::bigint - {}",
+        rows.first().expect("rows").at
+    ));
+    sql.run(&format!(
+        "UPDATE lockruntime.commits SET expires = expires + {age} * interval '1 microsecond',
+             result_until = result_until + {age} * interval '1 microsecond'"
+    ));
     // A claim names its transaction, and this server counts transactions from the start. None of the test's may get that number.
     let last_claim = sql.value::<i64>(
         "SELECT coalesce(max(substring(encode(result, 'escape') FROM '^claim-([0-9]+)-')::bigint), 0) FROM lockruntime.commits",
     );
     while sql.value::<i64>("SELECT txid_current()") <= last_claim {}
-    database
+    age
 }

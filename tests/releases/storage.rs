@@ -20,16 +20,21 @@ static POSTGRES: LazyLock<PostgresServer> = LazyLock::new(|| PostgresServer::sta
 pub(crate) struct Database(String);
 
 impl Database {
-    /// With this many migrations. The role gets its rights now, and none after an upgrade.
+    /// With this many migrations.
     pub(crate) fn at(migrations: usize) -> Self {
+        Self::with_schema(MIGRATIONS.iter().take(migrations).map(|it| it.sql))
+    }
+
+    /// The role gets its privileges after these scripts, and none after an upgrade.
+    pub(crate) fn with_schema<'a>(scripts: impl IntoIterator<Item = &'a str>) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("release_{}", COUNT.fetch_add(1, Ordering::Relaxed));
         POSTGRES
             .sql("postgres")
             .run(&format!("CREATE DATABASE {name}"));
         let mut sql = POSTGRES.sql(&name);
-        for migration in MIGRATIONS.iter().take(migrations) {
-            sql.run(migration.sql);
+        for script in scripts {
+            sql.run(script);
         }
         sql.run(&format!(
             "CREATE TABLE ledger (payment text NOT NULL);
@@ -76,6 +81,7 @@ pub(crate) struct Storage {
     /// Without one, the locks are in the database.
     pub(crate) redis: Option<RedisServer>,
     pub(crate) database: Option<Database>,
+    has_backend: bool,
 }
 
 impl Storage {
@@ -86,10 +92,26 @@ impl Storage {
     ];
 
     pub(crate) fn new(redis: Option<RedisServer>, database: Option<Database>) -> Self {
-        Self { redis, database }
+        Self {
+            redis,
+            database,
+            has_backend: true,
+        }
+    }
+
+    /// For a service that only uses `within`.
+    pub(crate) fn without_backend(database: Database) -> Self {
+        Self {
+            redis: None,
+            database: Some(database),
+            has_backend: false,
+        }
     }
 
     pub(crate) fn url(&self) -> String {
+        if !self.has_backend {
+            return "none://?app=tests&env=kit".to_owned();
+        }
         let in_postgres = || format!("{}&app=tests&env=kit", self.database().url());
         (self.redis.as_ref()).map_or_else(in_postgres, RedisServer::url)
     }

@@ -106,7 +106,7 @@ fn stored_results_and_responses_are_replayed() {
     });
     assert_eq!(
         replayed.collect::<Vec<_>>(),
-        [0, 16, 16, 16, 16, 18, 18, 19, 19, 21, 21]
+        [0, 16, 16, 16, 16, 16, 18, 18, 19, 19, 21, 21, 21, 21]
     );
 }
 
@@ -124,7 +124,10 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
         }
         begun.len()
     });
-    assert_eq!(found.collect::<Vec<_>>(), [0, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4]);
+    assert_eq!(
+        found.collect::<Vec<_>>(),
+        [0, 0, 2, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4]
+    );
 }
 
 #[test]
@@ -141,7 +144,27 @@ fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
         today.release("a");
         storage.ledger()
     });
-    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 2]);
+    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 4]);
+}
+
+#[test]
+fn a_database_with_only_within_sql_keeps_its_results_and_claims() {
+    for Recording {
+        name,
+        storage,
+        answers,
+    } in Recording::with_only_within_sql()
+    {
+        let mut today = Peer::today(&storage);
+        for command in ["once within within 100", "once claim claim 100"] {
+            today.assert_replays(command, &answers[command]);
+        }
+        let blocked = today.ask("once within dropped-claim 100");
+        assert_eq!(blocked.get("value").unwrap(), "no result", "{name}");
+        today.assert_pays("once within removed-claim 100");
+        assert_eq!(today.ask("try-within locked"), "free", "{name}");
+        assert_eq!(storage.ledger(), ["removed-claim"], "{name}");
+    }
 }
 
 #[test]

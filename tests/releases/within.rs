@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use sqlx::{Connection, PgConnection};
 use tests::RedisServer;
 
-use crate::process::Peer;
+use crate::process::{BOTH_DIRECTIONS, Peer};
+use crate::recording::Recording;
 use crate::storage::{Database, Storage};
 use crate::transactions::without_a_common_lock;
 
@@ -57,6 +58,22 @@ fn a_committed_claim_of_each_version_blocks_the_other_unless_it_was_removed() {
         second.assert_pays("once within removed 100");
     });
     assert_eq!(ledgers, [["removed"]; 2]);
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn both_versions_share_a_database_that_only_has_within_sql() {
+    for Recording { name, storage, .. } in Recording::with_only_within_sql() {
+        for (id, versions) in BOTH_DIRECTIONS.into_iter().enumerate() {
+            let [mut first, mut second] = versions.map(|start| start(&storage));
+            let pay = format!("once within {id} 100");
+            second.assert_replays(&pay, &first.ask(&pay));
+            first.token("hold a within held");
+            assert_eq!(second.ask("try-within held"), "busy", "{name}");
+            first.release("a");
+        }
+        assert_eq!(storage.ledger(), ["0", "1", "held", "held"], "{name}");
+    }
 }
 
 #[tokio::test]

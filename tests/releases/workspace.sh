@@ -1,7 +1,7 @@
 # Shared by the scripts in this folder, which source it in the repository's root.
 
 # The last release.
-release=5b06ac1
+release=9be78c1
 root=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 mkdir -p "$CARGO_TARGET_DIR/releases"
@@ -77,7 +77,7 @@ test = [{ name = "old_macro_pass", path = "macro_pass/main.rs" }]
 $(dependencies "$old/tests")
 async-trait = "0.1"
 END
-  sed -E '/^mod (backend|chaos|guide|lockctl);/d' "$old/tests/postgres/main.rs" > "$workspace/released/tests/postgres/main.rs"
+  sed -E '/^mod (backend|chaos|current_schema|guide|lockctl|pages|service);/d' "$old/tests/postgres/main.rs" > "$workspace/released/tests/postgres/main.rs"
   cat > "$workspace/released/tests/postgres/Cargo.toml" << END
 package = { name = "old_tests_postgres", edition = "2024" }
 lib = { name = "tests_postgres", path = "kit/lib.rs" }
