@@ -13,7 +13,8 @@ const FAIL: &str = "SELECT 1 / 0";
 pub(crate) enum Action {
     Write,
     ReadBalance(Key),
-    /// Also writes an entry, in the same statement.
+    /// Also writes an entry, in the same statement. The balance is appended, because at the strict
+    /// isolation levels PostgreSQL itself would refuse a stale `UPDATE`, and hide a broken lock.
     WriteBalance(Key, i64),
     Read(&'static str),
     Update(&'static str),
@@ -71,7 +72,7 @@ impl Action {
         let row = |account: &str| format!("scope = {scope} AND account = '{account}'");
         let read = |account: &str| {
             format!(
-                "SELECT amount AS number FROM balances WHERE {}",
+                "SELECT max(amount) AS number FROM balances WHERE {}",
                 row(account)
             )
         };
@@ -79,8 +80,7 @@ impl Action {
             Self::Write => write,
             Self::ReadBalance(key) => return tx.number(&read(&format!("{key:?}"))).await,
             Self::WriteBalance(key, amount) => format!(
-                "WITH entry AS ({write}) UPDATE balances SET amount = {amount} WHERE {}",
-                row(&format!("{key:?}"))
+                "WITH entry AS ({write}) INSERT INTO balances VALUES ({scope}, '{key:?}', {amount})"
             ),
             Self::Read(account) => read(account),
             Self::Update(account) => format!(

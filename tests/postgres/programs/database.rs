@@ -14,7 +14,8 @@ use crate::program::{Isolation, Key};
 const TABLES: &str = "
     CREATE TABLE entries (scope bigint NOT NULL, entry bigint NOT NULL);
     CREATE INDEX ON entries (scope);
-    CREATE TABLE balances (scope bigint, account text, amount bigint NOT NULL, PRIMARY KEY (scope, account));
+    CREATE TABLE balances (scope bigint, account text, amount bigint NOT NULL);
+    CREATE INDEX ON balances (scope, account);
     GRANT ALL ON entries, balances TO PUBLIC";
 
 const SETTINGS: [&str; 4] = [
@@ -152,7 +153,7 @@ impl Database {
     pub(crate) async fn rows(&self, Scope(scope): Scope) -> Rows {
         let query = format!(
             "SELECT array(SELECT entry FROM entries WHERE scope = {scope}), \
-                    array(SELECT amount FROM balances WHERE scope = {scope} AND account IN ('A', 'B') ORDER BY account)"
+                    array(SELECT max(amount) FROM balances WHERE scope = {scope} AND account IN ('A', 'B') GROUP BY account ORDER BY account)"
         );
         let row = self.row(&query).await;
         let (entries, amounts): (Vec<i64>, Vec<i64>) = (row.get(0), row.get(1));

@@ -5,7 +5,7 @@
 use tests_postgres::Kind;
 
 use crate::actions::Action;
-use crate::program::{Key, Lock, SavepointEnd};
+use crate::program::{Lock, SavepointEnd};
 use crate::trace::{ActionRecord, Actor, CallRecord, EndedBy, Failure, Trace};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,15 +30,17 @@ pub(crate) enum Exception {
 }
 
 impl Exception {
-    pub(crate) const ALL: [Self; 8] = [
-        Self::LostWithoutALockToo,
-        Self::EndedAndInterrupted,
-        Self::EndedAndOvertaken,
-        Self::EndedAndBegunAgain,
-        Self::PlainSqlWithoutOnce,
-        Self::EndedAfterAcquireWithin,
-        Self::SavepointEndedBySqlx,
-        Self::JoinedWithoutTheAttribute,
+    /// How many of the programs with fixed seeds may need each exception. A bug that hides behind an
+    /// exception raises its count. The margin is for joined calls, whose order varies.
+    pub(crate) const CEILINGS: [(Self, u32); 8] = [
+        (Self::LostWithoutALockToo, 84),
+        (Self::EndedAndInterrupted, 8),
+        (Self::EndedAndOvertaken, 8),
+        (Self::EndedAndBegunAgain, 3),
+        (Self::PlainSqlWithoutOnce, 38),
+        (Self::EndedAfterAcquireWithin, 5),
+        (Self::SavepointEndedBySqlx, 2),
+        (Self::JoinedWithoutTheAttribute, 23),
     ];
 }
 
@@ -58,12 +60,16 @@ pub(crate) fn for_lost_entries(
             .all(|entry| !left.contains(entry))
             .then_some(Exception::LostWithoutALockToo);
     }
-    if has_lost_a_savepoint(trace, transaction) {
+    if lost
+        .iter()
+        .all(|entry| is_lost_with_a_savepoint(trace, &trace.actions[*entry]))
+    {
         return Some(Exception::SavepointEndedBySqlx);
     }
     // a single end that a call could have reported leaves no excuse
     let excuses = trace
         .endings(transaction)
+        .filter(|ending| !matches!(ending.action, Action::EndSavepoint { .. }))
         .map(|ending| for_unreported_end(trace, ending));
     excuses.collect::<Option<Vec<_>>>()?.first().copied()
 }
@@ -91,7 +97,7 @@ pub(crate) fn for_lost_claim(trace: &Trace, run: usize) -> Option<Exception> {
         .endings(call.transaction)
         .find(|it| call.lasts_at(it.at))?;
     let is_within = call.form.lock != Lock::Transaction;
-    if is_within && is_interrupted(call) {
+    if is_within && call.is_interrupted() {
         Some(Exception::EndedAndInterrupted)
     } else if is_within && begin_during(trace, call).is_some() || has_failed_in_another(trace, call)
     {
@@ -113,7 +119,7 @@ fn may_overtake(trace: &Trace, number: usize, run: usize, ending: &ActionRecord)
     // after a drop, `transaction` writes the claim in the background, and only the next request waits for that
     let is_concurrent = its.actor == Actor::Beside || own.is_joined && its.actor == own.actor;
     let is_in_time = other.ended > loss_of_locks(trace, call, ending)
-        && (other.began < call.ended || is_interrupted(call) && is_concurrent);
+        && (other.began < call.ended || call.is_interrupted() && is_concurrent);
     // an annotated call with `within` knows the calls inside its function
     let is_refused =
         call.form.lock == Lock::Within && trace.chain(Some(number)).any(|it| it == run);
@@ -122,36 +128,37 @@ fn may_overtake(trace: &Trace, number: usize, run: usize, ending: &ActionRecord)
 
 /// PostgreSQL releases a transaction's locks as soon as a statement fails, and so before the `ROLLBACK` that follows.
 fn loss_of_locks(trace: &Trace, call: &CallRecord, ending: &ActionRecord) -> usize {
-    let may_abort = |it: &&ActionRecord| {
-        call.lasts_at(it.at) && it.at < ending.at && (!it.has_succeeded || it.action.drops())
-    };
+    let may_abort =
+        |it: &&ActionRecord| call.lasts_at(it.at) && it.at < ending.at && it.may_abort();
     let mut actions = trace.actions_in(call.transaction).map(|(_, it)| it);
     actions.find(may_abort).unwrap_or(ending).at
 }
 
-/// Rule 4: why the balance of this key may have lost an update.
-pub(crate) fn for_lost_update(trace: &Trace, key: Key) -> Option<Exception> {
-    let is_deposit = |it: &&ActionRecord| it.has_succeeded && it.action.deposits_to(key);
-    let deposits = || trace.actions.iter().filter(is_deposit);
-    let call_of =
-        |deposit: &ActionRecord| &trace.calls[deposit.call.expect("only functions deposit")];
-    deposits().find_map(|deposit| {
-        let (call, transaction) = (call_of(deposit), &trace.transactions[deposit.transaction]);
-        let is_joined = transaction.is_joined && !transaction.is_the_librarys;
-        let overlaps = |other: &ActionRecord| {
-            other.transaction != deposit.transaction
-                && (call_of(other).lasts_at(deposit.at) || call.lasts_at(other.at))
-        };
-        let has_company = is_joined || deposits().any(overlaps);
-        if has_company
-            && trace
-                .endings(deposit.transaction)
-                .any(|it| it.at < deposit.at)
-        {
+/// Rule 4: why these committed deposits to one key may not add up.
+pub(crate) fn for_lost_update(trace: &Trace, deposits: &[&ActionRecord]) -> Option<Exception> {
+    deposits.iter().find_map(|deposit| {
+        let call = &trace.calls[deposit.call.expect("only functions deposit")];
+        // Two deposits have overlapped if they have written the same balance.
+        let mut rivals = deposits
+            .iter()
+            .filter(|it| it.at != deposit.at && it.action == deposit.action)
+            .peekable();
+        let overlaps = rivals.peek().is_some();
+        let last_end = trace
+            .endings(deposit.transaction)
+            .filter(|it| it.at < deposit.at)
+            .last();
+        // A joined function can also roll back the balance that this deposit has just read.
+        let read = trace
+            .actions
+            .iter()
+            .rfind(|it| it.call == deposit.call && it.at < deposit.at)?;
+        if last_end.is_some_and(|end| overlaps || read.at < end.at) {
             Some(Exception::EndedAndOvertaken)
-        } else if has_company && has_lost_a_savepoint(trace, deposit.transaction) {
+        } else if overlaps && lost_begins(trace, deposit.transaction).any(|it| it.at < deposit.at) {
             Some(Exception::SavepointEndedBySqlx)
         } else {
+            let is_joined = rivals.any(|it| it.transaction == deposit.transaction);
             (is_joined && call.form.lock == Lock::Manual)
                 .then_some(Exception::JoinedWithoutTheAttribute)
         }
@@ -170,10 +177,6 @@ pub(crate) fn has_ended_during(trace: &Trace, call: &CallRecord) -> bool {
         .any(|it| call.lasts_at(it.at) && it.at < call.returned)
 }
 
-fn is_interrupted(call: &CallRecord) -> bool {
-    matches!(call.outcome, Err(Failure::Panicked(_) | Failure::Dropped))
-}
-
 /// When another transaction has begun on the connection of this call.
 fn begin_during(trace: &Trace, call: &CallRecord) -> Option<usize> {
     let mut actions = trace.actions_in(call.transaction).map(|(_, it)| it);
@@ -188,8 +191,7 @@ fn has_failed_in_another(trace: &Trace, call: &CallRecord) -> bool {
     let Some(begin) = begin_during(trace, call) else {
         return false;
     };
-    let action_fails =
-        |(_, it): (_, &ActionRecord)| it.at >= begin && (!it.has_succeeded || it.action.drops());
+    let action_fails = |(_, it): (_, &ActionRecord)| it.at >= begin && it.may_abort();
     let call_fails = |it: &CallRecord| {
         it.transaction == call.transaction
             && it.ended > begin
@@ -198,8 +200,36 @@ fn has_failed_in_another(trace: &Trace, call: &CallRecord) -> bool {
     trace.actions_in(call.transaction).any(action_fails) || trace.calls.iter().any(call_fails)
 }
 
-/// Whether sqlx may have rolled back a savepoint around a call, because a `begin()` inside it has failed or was dropped.
-fn has_lost_a_savepoint(trace: &Trace, transaction: usize) -> bool {
+/// Whether sqlx may have rolled this entry back with a savepoint, and no call had to notice.
+fn is_lost_with_a_savepoint(trace: &Trace, entry: &ActionRecord) -> bool {
+    let has_savepoint = |call: &usize| trace.calls[*call].savepoint.is_some();
+    lost_begins(trace, entry.transaction).any(|begin| {
+        let callers = || trace.chain(begin.call);
+        let innermost = callers().find(has_savepoint);
+        // With `once`, such a call has lost its claim, so it must not succeed.
+        let is_unreported = callers()
+            .filter(|call| Some(*call) >= innermost)
+            .map(|call| &trace.calls[call])
+            .any(|call| call.form.once && call.outcome.is_ok());
+        let is_inside = callers()
+            .filter(has_savepoint)
+            .any(|call| trace.chain(entry.call).any(|it| it == call));
+        // sqlx now counts one savepoint too few, so the program's own rollback reaches one level
+        // further, and its release is a `COMMIT` that says `Ok` in an aborted transaction.
+        let reaches_further = trace.actions_in(entry.transaction).any(|(_, it)| {
+            it.at > begin.at
+                && (it.may_abort() || it.action == Action::EndSavepoint { releases: false })
+        });
+        !is_unreported && (is_inside || reaches_further)
+    })
+}
+
+/// Each `begin()` that has failed or was dropped in the savepoint around a call, which makes sqlx
+/// roll that savepoint back.
+pub(crate) fn lost_begins(
+    trace: &Trace,
+    transaction: usize,
+) -> impl Iterator<Item = &ActionRecord> {
     let has_not_begun = |it: &ActionRecord| {
         matches!(
             it.action,
@@ -211,8 +241,7 @@ fn has_lost_a_savepoint(trace: &Trace, transaction: usize) -> bool {
             .chain(it.call)
             .any(|call| trace.calls[call].savepoint.is_some())
     };
-    matches!(trace.client, Kind::Sqlx08 | Kind::Sqlx09)
-        && trace
-            .actions_in(transaction)
-            .any(|(_, it)| has_not_begun(it) && is_in_savepoint(it))
+    let is_sqlx = matches!(trace.client, Kind::Sqlx08 | Kind::Sqlx09);
+    let actions = trace.actions_in(transaction).map(|(_, it)| it);
+    actions.filter(move |it| is_sqlx && has_not_begun(it) && is_in_savepoint(it))
 }

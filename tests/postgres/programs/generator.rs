@@ -55,6 +55,8 @@ pub(crate) fn program() -> impl Strategy<Value = Program> {
         .boxed();
     prop_oneof![
         6 => any.clone(),
+        2 => steered(&any, contends_with_a_holder),
+        1 => steered(&any, contends_in_one_transaction),
         1 => steered(&any, has_stale_snapshot),
         1 => steered(&any, times_out),
         1 => steered(&any, joins_deposits),
@@ -74,6 +76,38 @@ fn steered(
         steer(&mut program);
         program
     })
+}
+
+/// Well-behaved functions deposit to an account that another caller holds.
+fn contends_with_a_holder(program: &mut Program) {
+    for call in &mut program.request.calls {
+        remove_mishaps(call);
+        call.steps.truncate(1);
+        call.steps.push(Step::Deposit);
+    }
+    let mut holder = program.request.probe(Key::A);
+    holder.calls[0].steps = vec![Step::Deposit, Step::Hold];
+    program.beside = Beside::Holder(holder);
+}
+
+/// Well-behaved functions, with and without `once`, deposit to one account at the same time.
+fn contends_in_one_transaction(program: &mut Program) {
+    let with_once = program.request.probe(Key::A).calls;
+    program.request.calls.splice(1..1, with_once);
+    program.request.calls.iter_mut().for_each(remove_mishaps);
+    joins_deposits(program);
+}
+
+fn remove_mishaps(call: &mut Call) {
+    if call.end != End::Err {
+        call.end = End::Ok;
+    }
+    call.steps.retain_mut(|step| {
+        if let Step::Call { call, .. } = step {
+            remove_mishaps(call);
+        }
+        matches!(step, Step::Write | Step::Deposit | Step::Call { .. })
+    });
 }
 
 /// Another caller commits between the caller's snapshot and its first call.

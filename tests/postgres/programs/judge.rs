@@ -1,4 +1,4 @@
-//! The six rules. The judge knows what the program has seen, and the rows at the end. It knows nothing of the library's statements.
+//! The seven rules. The judge knows what the program has seen, and the rows at the end. It knows nothing of the library's statements.
 //!
 //! 1. **A success is true.** If a caller has seen no error but a function's own, and its commit says `Ok`, then its entries are there, and
 //!    those of each run that has returned `Ok`. It is excused if the same actions lose them without a lock, and show no further error.
@@ -10,22 +10,18 @@
 //! 4. **A lock locks.** A balance that is only changed under one key loses no update.
 //! 5. **An error is true.** After "rolled back" there are no entries of that run, and after "didn't start" there was no run.
 //! 6. **It ends.** No call waits for ever. After a rollback of everything, the next request runs, and the pool's next user is unharmed.
+//! 7. **Every refusal, error and panic has a cause** in the trace, see `causes.rs`.
 
 use std::collections::BTreeSet;
 
 use lockruntime::LockError;
 
 use crate::actions::Action;
+use crate::causes::has_cause;
 use crate::database::Rows;
 use crate::exceptions::{self, Exception};
-use crate::interpreter::{DIESEL_PANIC, MEANT};
 use crate::program::{Key, Lock};
 use crate::trace::{Actor, CallRecord, Failure, Run, Trace, TransactionEnd};
-
-/// Parts of the messages of all panics that a program may see: a function's own, the library's in a call that can't return an error, and
-/// that of diesel-async after a dropped savepoint.
-pub(crate) const EXPECTED_PANICS: [&str; 3] =
-    [MEANT, "The call can't return this error", DIESEL_PANIC];
 
 /// Returns the exceptions that the program has needed, or the rule that it has broken.
 pub(crate) fn judge(trace: &Trace, rows: Option<&Rows>) -> Result<BTreeSet<Exception>, String> {
@@ -47,6 +43,11 @@ pub(crate) fn judge(trace: &Trace, rows: Option<&Rows>) -> Result<BTreeSet<Excep
         judge.a_replay_is_true(number, call)?;
         judge.an_error_is_true(number, call)?;
         judge.it_ends(number, call)?;
+        if !has_cause(trace, number) {
+            return Err(format!(
+                "rule 7: nothing explains the outcome of call {number}"
+            ));
+        }
     }
     match trace.harm.first() {
         Some(error) => Err(format!(
@@ -105,17 +106,16 @@ impl Judge<'_> {
                 && self.has_entries(number)
                 && !self.was_committed_after_err(call)
         };
-        let runs = Vec::from_iter((0..self.trace.calls.len()).filter(counts));
-        // each run but one needs a reason why it has left the key free
-        let excuses = Vec::from_iter(
-            runs.iter()
-                .filter_map(|run| exceptions::for_lost_claim(self.trace, *run)),
-        );
-        if runs.len() > excuses.len() + 1 {
-            return Err(format!("rule 2: the calls {runs:?} have each left entries"));
+        let mut runs: Vec<usize> = (0..self.trace.calls.len()).filter(counts).collect();
+        runs.sort_by_key(|run| self.trace.calls[*run].started);
+        // each run but the last needs a reason why it has left the key free
+        for run in runs.iter().rev().skip(1) {
+            let exception = exceptions::for_lost_claim(self.trace, *run);
+            self.excuse(
+                exception,
+                format!("rule 2: the calls {runs:?} have each left entries"),
+            )?;
         }
-        self.used
-            .extend(excuses.into_iter().take(runs.len().saturating_sub(1)));
         Ok(())
     }
 
@@ -168,12 +168,13 @@ impl Judge<'_> {
     }
 
     fn a_lock_locks(&mut self, key: Key, balance: i64) -> Verdict {
-        let is_deposit = |entry: &&usize| self.trace.actions[**entry].action.deposits_to(key);
-        let deposits = self.rows.entries.iter().filter(is_deposit).count();
+        let committed = self.rows.entries.iter().map(|it| &self.trace.actions[*it]);
+        let committed: Vec<_> = committed.filter(|it| it.action.deposits_to(key)).collect();
+        let deposits = committed.len();
         if balance.try_into() == Ok(deposits) {
             return Ok(());
         }
-        let exception = exceptions::for_lost_update(self.trace, key);
+        let exception = exceptions::for_lost_update(self.trace, &committed);
         self.excuse(
             exception,
             format!(
@@ -206,11 +207,6 @@ impl Judge<'_> {
     }
 
     fn it_ends(&self, number: usize, call: &CallRecord) -> Verdict {
-        if let Err(Failure::Panicked(message)) = &call.outcome
-            && !EXPECTED_PANICS.iter().any(|part| message.contains(part))
-        {
-            return Err(format!("rule 6: call {number} has panicked: {message}"));
-        }
         if self.trace.transactions[call.transaction].actor != Actor::Probe {
             return Ok(());
         }

@@ -6,7 +6,8 @@
 //! | `interpreter/`, `functions.rs` | the callers and the locked functions that run it |
 //! | `actions.rs`, `clients.rs`, `database.rs` | its statements, the clients that send them, and the server |
 //! | `trace.rs` | what it has seen |
-//! | `judge.rs`, `exceptions.rs` | the rules, and where they end |
+//! | `judge.rs`, `causes.rs`, `exceptions.rs` | the rules, and where they end |
+//! | `made_up.rs` | tests of the judge |
 //!
 //! `tests/README.md` explains the environment variables.
 
@@ -17,6 +18,7 @@
 )]
 
 mod actions;
+mod causes;
 mod clients;
 mod database;
 mod exceptions;
@@ -24,6 +26,7 @@ mod functions;
 mod generator;
 mod interpreter;
 mod judge;
+mod made_up;
 mod program;
 mod trace;
 
@@ -36,9 +39,11 @@ use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 use tests::timing;
 
+use crate::causes::LIBRARY_PANIC;
 use crate::database::Database;
 use crate::exceptions::Exception;
-use crate::judge::{EXPECTED_PANICS, judge};
+use crate::interpreter::{DIESEL_PANIC, MEANT};
+use crate::judge::judge;
 
 /// How many programs run if no time is given.
 const PROGRAMS: u64 = 1_500;
@@ -66,7 +71,9 @@ fn generated_programs_keep_the_rules() {
     // pools need the runtime when they are dropped
     let _entered = runtime.enter();
     let database = runtime.block_on(Database::start());
-    let uses = RefCell::new(BTreeMap::from(Exception::ALL.map(|it| (it, 0_u32))));
+    let uses = RefCell::new(BTreeMap::from(
+        Exception::CEILINGS.map(|(it, _)| (it, 0_u32)),
+    ));
     let check = |program| {
         let (trace, rows) = runtime.block_on(interpreter::run(&database, &program));
         let exceptions = judge(&trace, rows.as_ref()).map_err(|violation| {
@@ -100,7 +107,8 @@ fn generated_programs_keep_the_rules() {
         "programs: {count} in {:.0?}, from seed {first_seed}\n",
         start.elapsed()
     );
-    for (exception, uses) in uses.take() {
+    let uses = uses.take();
+    for (exception, &uses) in &uses {
         let share = f64::from(uses) * 100.0 / f64::from(count);
         report += &format!("programs: {share:5.2}% ({uses}) needed the exception {exception:?}\n");
     }
@@ -108,6 +116,14 @@ fn generated_programs_keep_the_rules() {
     stderr()
         .write_all(format!("\n{report}").as_bytes())
         .unwrap();
+    if first_seed == 0 && time.is_none() {
+        for (exception, ceiling) in Exception::CEILINGS {
+            assert!(
+                uses[&exception] <= ceiling,
+                "more than {ceiling} programs needed {exception:?}"
+            );
+        }
+    }
 }
 
 /// Each program has a seed of its own, so that a run can begin with the one that has failed.
@@ -140,7 +156,11 @@ fn hide_expected_panics() {
         let is_from_this_file = panic
             .location()
             .is_some_and(|place| place.file() == file!());
-        if is_from_this_file || !EXPECTED_PANICS.iter().any(|part| text.contains(part)) {
+        if is_from_this_file
+            || ![MEANT, LIBRARY_PANIC, DIESEL_PANIC]
+                .iter()
+                .any(|part| text.contains(part))
+        {
             show(panic);
         }
     }));

@@ -8,10 +8,11 @@ use tests_postgres::Kind;
 
 use crate::actions::Action;
 use crate::clients::SqlError;
-use crate::program::{Form, Key};
+use crate::program::{Form, Isolation, Key};
 
 pub(crate) struct Trace {
     pub(crate) client: Kind,
+    pub(crate) isolation: Isolation,
     pub(crate) transactions: Vec<TransactionRecord>,
     pub(crate) calls: Vec<CallRecord>,
     /// The place of an action is also the number of the entry that it writes.
@@ -35,6 +36,9 @@ pub(crate) struct TransactionRecord {
     /// It belongs to a call with `transaction`.
     pub(crate) is_the_librarys: bool,
     pub(crate) is_joined: bool,
+    pub(crate) began: usize,
+    /// `usize::MAX` until its owner has committed or rolled back.
+    pub(crate) ended: usize,
     pub(crate) end: TransactionEnd,
     /// The entries that the same actions leave without a lock. It is only known after a commit that has lost entries, and only if those
     /// actions and their commit show no further error.
@@ -59,6 +63,8 @@ pub(crate) struct CallRecord {
     /// `usize::MAX` until the call has ended.
     pub(crate) ended: usize,
     pub(crate) run: Run,
+    /// `usize::MAX` until its function has started.
+    pub(crate) started: usize,
     /// `usize::MAX` until its function has returned.
     pub(crate) returned: usize,
     pub(crate) savepoint: Option<Savepoint>,
@@ -130,15 +136,90 @@ impl From<SqlError> for Failure {
 }
 
 impl Trace {
-    pub(crate) fn new(client: Kind) -> Self {
+    pub(crate) fn new(client: Kind, isolation: Isolation) -> Self {
         Self {
             client,
+            isolation,
             transactions: Vec::new(),
             calls: Vec::new(),
             actions: Vec::new(),
             harm: Vec::new(),
             clock: 0,
         }
+    }
+
+    pub(crate) fn add_transaction(
+        &mut self,
+        actor: Actor,
+        is_the_librarys: bool,
+        is_joined: bool,
+    ) -> usize {
+        let began = self.now();
+        self.transactions.push(TransactionRecord {
+            actor,
+            is_the_librarys,
+            is_joined,
+            began,
+            ended: usize::MAX,
+            end: TransactionEnd::Unknown,
+            entries_without_lock: None,
+        });
+        self.transactions.len() - 1
+    }
+
+    pub(crate) fn end_transaction(&mut self, transaction: usize, end: TransactionEnd) {
+        self.transactions[transaction].ended = self.now();
+        self.transactions[transaction].end = end;
+    }
+
+    pub(crate) fn add_call(
+        &mut self,
+        transaction: usize,
+        outer: Option<usize>,
+        form: Form,
+        key: Key,
+    ) -> usize {
+        let began = self.now();
+        self.calls.push(CallRecord {
+            transaction,
+            outer,
+            form,
+            key,
+            began,
+            ended: usize::MAX,
+            run: Run::None,
+            started: usize::MAX,
+            returned: usize::MAX,
+            savepoint: None,
+            outcome: Err(Failure::Dropped),
+        });
+        self.calls.len() - 1
+    }
+
+    pub(crate) fn record_run(&mut self, call: usize, run: Run) {
+        if run == Run::Begun {
+            self.calls[call].started = self.now();
+        }
+        self.calls[call].run = run;
+    }
+
+    pub(crate) fn add_action(
+        &mut self,
+        transaction: usize,
+        call: Option<usize>,
+        action: Action,
+    ) -> usize {
+        let at = self.now();
+        self.actions.push(ActionRecord {
+            transaction,
+            call,
+            at,
+            action,
+            has_succeeded: false,
+            ends_transaction: None,
+            begins_transaction: false,
+        });
+        self.actions.len() - 1
     }
 
     /// Whether the program has rolled back a savepoint around this call.
@@ -192,12 +273,20 @@ impl Trace {
 }
 
 impl ActionRecord {
+    pub(crate) fn may_abort(&self) -> bool {
+        !self.has_succeeded || self.action.drops()
+    }
+
     pub(crate) fn has_written(&self) -> bool {
         self.has_succeeded && self.action.writes()
     }
 }
 
 impl CallRecord {
+    pub(crate) fn is_interrupted(&self) -> bool {
+        matches!(self.outcome, Err(Failure::Panicked(_) | Failure::Dropped))
+    }
+
     pub(crate) fn lasts_at(&self, time: usize) -> bool {
         (self.began..self.ended).contains(&time)
     }

@@ -14,7 +14,7 @@ use super::Interpreter;
 use crate::actions::Action;
 use crate::clients::client;
 use crate::program::{Beside, Lock};
-use crate::trace::{Actor, CallRecord, Run};
+use crate::trace::{Actor, CallRecord, Run, TransactionEnd};
 
 /// Of what happens beside the first request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,6 +73,9 @@ impl Interpreter<'_> {
             }
             .await,
         );
+        self.trace
+            .borrow_mut()
+            .end_transaction(site.transaction, TransactionEnd::Unknown);
     }
 
     /// At each point, the first request lets the other side go as far as it can.

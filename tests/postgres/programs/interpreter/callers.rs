@@ -10,7 +10,7 @@ use super::{Callee, Interpreter, Site};
 use crate::actions::Action;
 use crate::clients::{Client, client};
 use crate::program::{Call, Caller, Request};
-use crate::trace::{ActionRecord, Actor, Failure, Run, TransactionEnd, TransactionRecord};
+use crate::trace::{ActionRecord, Actor, Failure, Run, TransactionEnd};
 
 impl Interpreter<'_> {
     pub(super) async fn request(&self, actor: Actor, request: &Request, pool: &Pool) {
@@ -35,13 +35,14 @@ impl Interpreter<'_> {
         let (number, _) = self.call(site, call, Callee::Pool(pool)).await;
         let mut trace = self.trace.borrow_mut();
         let record = &trace.calls[number];
-        trace.transactions[site.transaction].end = match &record.outcome {
+        let end = match &record.outcome {
             Ok(_) if call.form.is_mute() => TransactionEnd::Unknown,
             Ok(_) => TransactionEnd::Committed,
             Err(Failure::Dropped) if record.run == Run::Ok => TransactionEnd::Unknown,
             Err(Failure::Lock(LockError::CommitUnknown { .. })) => TransactionEnd::Unknown,
             Err(_) => TransactionEnd::RolledBack,
         };
+        trace.end_transaction(site.transaction, end);
     }
 
     async fn request_within(&self, actor: Actor, request: &Request, caller: Caller, pool: &Pool) {
@@ -59,10 +60,13 @@ impl Interpreter<'_> {
             false => Any::roll_back(tx).map(|_| false).await,
         };
         self.give_back(site.transaction, connection);
-        self.trace.borrow_mut().transactions[site.transaction].end = match has_committed {
+        let end = match has_committed {
             true => TransactionEnd::Committed,
             false => TransactionEnd::RolledBack,
         };
+        self.trace
+            .borrow_mut()
+            .end_transaction(site.transaction, end);
     }
 
     /// An error makes the caller roll back.
@@ -118,17 +122,10 @@ impl Interpreter<'_> {
         is_the_librarys: bool,
         is_joined: bool,
     ) -> Site {
-        let transactions = &mut self.trace.borrow_mut().transactions;
-        transactions.push(TransactionRecord {
-            actor,
-            is_the_librarys,
-            is_joined,
-            end: TransactionEnd::Unknown,
-            entries_without_lock: None,
-        });
+        let mut trace = self.trace.borrow_mut();
         Site {
             actor,
-            transaction: transactions.len() - 1,
+            transaction: trace.add_transaction(actor, is_the_librarys, is_joined),
             call: None,
         }
     }

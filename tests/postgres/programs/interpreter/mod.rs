@@ -20,7 +20,7 @@ use crate::clients::{Client, SqlError};
 use crate::database::{Database, Pools, Rows, Scope};
 use crate::functions::{Outcome, call_with_transaction, call_within};
 use crate::program::{Beside, Call, End, Key, Program};
-use crate::trace::{ActionRecord, Actor, CallRecord, EndedBy, Failure, Run, Savepoint, Trace};
+use crate::trace::{Actor, EndedBy, Failure, Savepoint, Trace};
 use beside::{State, until};
 pub(crate) use work::Work;
 
@@ -36,7 +36,7 @@ pub(crate) async fn run(database: &Database, program: &Program) -> (Trace, Optio
         program,
         pools: database.pools(program.client, program.isolation),
         scope: database.new_scope().await,
-        trace: RefCell::new(Trace::new(program.client)),
+        trace: RefCell::new(Trace::new(program.client, program.isolation)),
         points: Cell::new(0),
         beside: watch::Sender::new(State::Waits),
         is_first_over: watch::Sender::new(false),
@@ -109,23 +109,10 @@ impl Interpreter<'_> {
         callee: Callee<'_>,
     ) -> (usize, Result<(), Failure>) {
         self.pass_point(site.actor).await;
-        let number = {
-            let mut trace = self.trace.borrow_mut();
-            let began = trace.now();
-            trace.calls.push(CallRecord {
-                transaction: site.transaction,
-                outer: site.call,
-                form: call.form,
-                key: call.key,
-                began,
-                ended: usize::MAX,
-                run: Run::None,
-                returned: usize::MAX,
-                savepoint: None,
-                outcome: Err(Failure::Dropped),
-            });
-            trace.calls.len() - 1
-        };
+        let number =
+            self.trace
+                .borrow_mut()
+                .add_call(site.transaction, site.call, call.form, call.key);
         let (drops, locks, key) = (
             Notify::new(),
             &self.database.locks,
@@ -221,17 +208,7 @@ impl Interpreter<'_> {
 
     fn add_action(&self, site: Site, action: Action) -> usize {
         let mut trace = self.trace.borrow_mut();
-        let at = trace.now();
-        trace.actions.push(ActionRecord {
-            transaction: site.transaction,
-            call: site.call,
-            at,
-            action,
-            has_succeeded: false,
-            ends_transaction: None,
-            begins_transaction: false,
-        });
-        trace.actions.len() - 1
+        trace.add_action(site.transaction, site.call, action)
     }
 
     async fn act(&self, site: Site, action: Action, tx: &mut dyn Client) -> Result<i64, SqlError> {

@@ -43,7 +43,10 @@ impl Work<'_> {
     }
 
     fn record(self, run: Run) {
-        self.interpreter.trace.borrow_mut().calls[self.number].run = run;
+        self.interpreter
+            .trace
+            .borrow_mut()
+            .record_run(self.number, run);
     }
 
     async fn steps(self, tx: &mut dyn Client) -> Result<(), Failure> {
