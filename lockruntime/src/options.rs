@@ -38,6 +38,9 @@ pub enum OnInterrupted {
     Run,
     /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for effects that can't be checked, and must happen at
     /// most once.
+    ///
+    /// A function that returns `Err`, or a response that isn't stored, such as a 502, wasn't
+    /// interrupted, so its retry runs again. For the layer, see `web::IdempotencyKeys::store_if`.
     Refuse,
 }
 

@@ -7,7 +7,7 @@ use axum::body::Bytes;
 use futures_util::{StreamExt, stream};
 use lockruntime::{LockManager, OnInterrupted};
 use tests::fault::Proxy;
-use tests::{RedisServer, timing};
+use tests::{RedisServer, logs, timing};
 
 use crate::idempotency_site::{FRAMEWORKS, Framework, Reply, Seen, Settings, Site};
 
@@ -66,6 +66,42 @@ async fn a_panic_leaves_a_mark_and_an_error_response_neither_sets_nor_clears_one
         let panicked = site.send("/", "k", &["end: panic"], "").await;
         assert!(panicked.try_head().await.is_err());
         assert_eq!([fail().await, fail().await], [b"[true, true]"; 2]);
+    }
+}
+
+#[tokio::test]
+async fn only_a_rerun_after_an_interruption_logs_a_warning() {
+    logs::listen();
+    for framework in FRAMEWORKS {
+        let handler = async |seen: Seen| match seen.run {
+            2 => std::panic::resume_unwind(Box::new("a bug")),
+            _ => Reply::whole(502, seen.lock.unwrap().key().to_string()),
+        };
+        let site = Site::start(
+            framework,
+            LockManager::memory(),
+            Settings::default(),
+            handler,
+        )
+        .await;
+        let key = format!("rerun in {framework:?}");
+        let lock = site.post("/", &key, &[], "").await;
+        let reruns = || {
+            logs::warnings_about(&[lock.text()])
+                .concat()
+                .matches("runs again")
+                .count()
+        };
+        assert!(
+            site.send("/", &key, &[], "")
+                .await
+                .try_head()
+                .await
+                .is_err()
+        );
+        assert_eq!(reruns(), 0);
+        site.post_when_free("/", &key).await.assert_fresh(502);
+        assert_eq!(reruns(), 1);
     }
 }
 

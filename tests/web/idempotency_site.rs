@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use actix_web::HttpRequest;
+use actix_web::web::ServiceConfig;
 use axum::body::Bytes;
+use axum::http::request::Parts;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
@@ -32,11 +35,58 @@ pub(crate) struct Settings {
     pub(crate) on_interrupted: Option<OnInterrupted>,
     pub(crate) largest_request: Option<usize>,
     pub(crate) largest_response: Option<usize>,
+    pub(crate) header: Option<&'static str>,
+    pub(crate) methods: Option<&'static [&'static str]>,
+    pub(crate) store_if: Option<fn(u16, bool) -> bool>,
+    pub(crate) wait: Option<Duration>,
+    pub(crate) allow_anonymous: bool,
+    pub(crate) required: bool,
 }
 
 impl Settings {
-    fn layer<U>(self, locks: LockManager, user: U) -> IdempotencyKeys<U> {
-        let mut keys = IdempotencyKeys::new(locks, DAY, user);
+    /// All requests have the same user, unless they have the header `anonymous`.
+    pub(crate) fn axum(
+        self,
+        locks: LockManager,
+    ) -> IdempotencyKeys<impl Fn(&Parts) -> String + Clone> {
+        self.apply(IdempotencyKeys::per_user(locks, DAY, |request: &Parts| {
+            (!request.headers.contains_key("anonymous")).then(|| "ana".into())
+        }))
+    }
+
+    /// See [`axum`](Self::axum).
+    pub(crate) fn actix(
+        self,
+        locks: LockManager,
+    ) -> IdempotencyKeys<impl Fn(&HttpRequest) -> String + Clone> {
+        self.apply(IdempotencyKeys::per_user(
+            locks,
+            DAY,
+            |request: &HttpRequest| {
+                (!request.headers().contains_key("anonymous")).then(|| "ana".into())
+            },
+        ))
+    }
+
+    fn apply<U>(self, mut keys: IdempotencyKeys<U>) -> IdempotencyKeys<U> {
+        if let Some(name) = self.header {
+            keys = keys.header(name);
+        }
+        if let Some(methods) = self.methods {
+            keys = keys.methods(methods);
+        }
+        if let Some(rule) = self.store_if {
+            keys = keys.store_if(rule);
+        }
+        if let Some(wait) = self.wait {
+            keys = keys.wait(wait);
+        }
+        if self.allow_anonymous {
+            keys = keys.allow_anonymous();
+        }
+        if self.required {
+            keys = keys.required();
+        }
         if let Some(lease) = self.lease {
             keys = keys.lease(lease);
         }
@@ -121,6 +171,12 @@ impl Reply {
     }
 }
 
+/// A handler that gives each run a receipt of its own.
+pub(crate) async fn receipt() -> String {
+    static NEXT: AtomicUsize = AtomicUsize::new(1);
+    format!("receipt {}", NEXT.fetch_add(1, Ordering::SeqCst))
+}
+
 type Handler = Arc<dyn Fn(Seen) -> BoxFuture<'static, Reply> + Send + Sync>;
 
 /// A running server.
@@ -151,6 +207,17 @@ impl Site {
         Self { address, runs }
     }
 
+    /// Serves a test's own routes with each framework. Their runs aren't counted.
+    pub(crate) async fn both(
+        axum: axum::Router,
+        actix: impl Fn(&mut ServiceConfig) + Clone + Send + 'static,
+    ) -> [Self; 2] {
+        [serve_axum(axum).await, serve_actix(actix)].map(|address| Self {
+            address,
+            runs: Arc::default(),
+        })
+    }
+
     /// How often the handler has started.
     pub(crate) fn runs(&self) -> usize {
         self.runs.load(Ordering::SeqCst)
@@ -163,11 +230,22 @@ impl Site {
 
     /// Sends a `POST` over a new connection.
     pub(crate) async fn send(&self, path: &str, key: &str, headers: &[&str], body: &str) -> Call {
+        let key = format!("idempotency-key: {key}");
+        self.open(&format!("POST {path}"), &[&[&*key], headers].concat(), body)
+            .await
+    }
+
+    /// Sends a request such as `PUT /orders` with only these headers, and reads the whole response.
+    pub(crate) async fn request(&self, target: &str, headers: &[&str]) -> Answer {
+        self.open(target, headers, "").await.whole().await
+    }
+
+    async fn open(&self, target: &str, headers: &[&str], body: &str) -> Call {
         let mut stream = TcpStream::connect(self.address).await.expect("it listens");
         let headers: String = headers.iter().flat_map(|line| [line, "\r\n"]).collect();
         let length = body.len();
         let request = format!(
-            "POST {path} HTTP/1.1\r\nhost: test\r\nidempotency-key: {key}\r\ncontent-length: {length}\r\n{headers}\r\n{body}"
+            "{target} HTTP/1.1\r\nhost: test\r\ncontent-length: {length}\r\n{headers}\r\n{body}"
         );
         let written = stream.write_all(request.as_bytes()).await;
         written.expect("an open connection");
@@ -176,9 +254,7 @@ impl Site {
 
     /// Sends a `POST`, and reads the whole response.
     pub(crate) async fn post(&self, path: &str, key: &str, headers: &[&str], body: &str) -> Answer {
-        let mut answer = self.send(path, key, headers, body).await.head().await;
-        answer.read_to_end().await.expect("a whole body");
-        answer
+        self.send(path, key, headers, body).await.whole().await
     }
 
     /// Repeats a request without a body for as long as its key is busy.
@@ -198,7 +274,7 @@ impl Site {
 
 async fn over_axum(locks: LockManager, settings: Settings, handler: Handler) -> SocketAddr {
     use axum::body::Body;
-    use axum::http::{Response, request::Parts};
+    use axum::http::Response;
 
     let handler = async move |request: Parts| {
         let reply = handler(Seen {
@@ -221,8 +297,11 @@ async fn over_axum(locks: LockManager, settings: Settings, handler: Handler) -> 
         };
         response.expect("a valid response")
     };
-    let keys = settings.layer(locks, |_: &Parts| String::new());
-    let router = axum::Router::new().fallback(handler).layer(keys);
+    let keys = settings.axum(locks);
+    serve_axum(axum::Router::new().fallback(handler).layer(keys)).await
+}
+
+async fn serve_axum(router: axum::Router) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
     let listener = listener.expect("a free port");
     let address = listener.local_addr().expect("a bound socket");
@@ -233,7 +312,7 @@ async fn over_axum(locks: LockManager, settings: Settings, handler: Handler) -> 
 fn over_actix(locks: LockManager, settings: Settings, handler: Handler) -> SocketAddr {
     use actix_web::body::SizedStream;
     use actix_web::http::StatusCode;
-    use actix_web::{App, HttpMessage, HttpRequest, HttpResponse, HttpServer, web};
+    use actix_web::{HttpMessage, HttpResponse, web};
 
     let handler = move |request: HttpRequest| {
         let reply = handler(Seen {
@@ -257,9 +336,15 @@ fn over_actix(locks: LockManager, settings: Settings, handler: Handler) -> Socke
             }
         })
     };
-    let keys = settings.layer(locks, |_: &HttpRequest| String::new());
-    let app = move || (App::new().default_service(web::to(handler.clone()))).wrap(keys.clone());
-    let server = HttpServer::new(app)
+    let keys = settings.actix(locks);
+    serve_actix(move |app| {
+        let all = web::scope("").default_service(web::to(handler.clone()));
+        app.service(all.wrap(keys.clone()));
+    })
+}
+
+fn serve_actix(routes: impl Fn(&mut ServiceConfig) + Clone + Send + 'static) -> SocketAddr {
+    let server = actix_web::HttpServer::new(move || actix_web::App::new().configure(&routes))
         .workers(1)
         // otherwise actix-web doesn't notice that a client has gone
         .h1_allow_half_closed(false)
@@ -281,6 +366,12 @@ impl Call {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(line.trim_end().to_owned()),
         }
+    }
+
+    pub(crate) async fn whole(self) -> Answer {
+        let mut answer = self.head().await;
+        answer.read_to_end().await.expect("a whole body");
+        answer
     }
 
     pub(crate) async fn head(self) -> Answer {
@@ -357,6 +448,13 @@ impl Answer {
             }
             self.body.extend(piece);
         }
+    }
+
+    /// Asserts that the response is no replay.
+    #[track_caller]
+    pub(crate) fn assert_fresh(&self, status: u16) {
+        let replayed = self.header("idempotency-replayed");
+        assert_eq!((self.status, replayed), (status, None), "{}", self.text());
     }
 
     #[track_caller]

@@ -18,7 +18,8 @@
 //! | [`WithManager`] | only gives handlers their manager. Without one of the two, handlers use the process's default manager |
 //! | [`IdempotencyKeys`] | replays the first response if a request with the header `Idempotency-Key` is repeated |
 //!
-//! Their [order](crate::guide::idempotency#the-order-of-layers) matters.
+//! Their [order](crate::guide::idempotency#the-order-of-layers) matters. To read the
+//! `Idempotency-Key` header in a handler, use [`IdempotencyKey`] or [`OptionalIdempotencyKey`].
 //!
 //! | Error | Status | The locked function |
 //! |---|---|---|
@@ -66,11 +67,13 @@ mod scope;
 
 #[cfg(feature = "dashboard")]
 pub use dashboard::Dashboard;
-pub use idempotency::IdempotencyKeys;
 #[cfg(feature = "actix")]
 pub use idempotency::IdempotencyMiddleware;
 #[cfg(feature = "axum")]
 pub use idempotency::IdempotencyService;
+pub use idempotency::{
+    IdempotencyKey, IdempotencyKeyRejection, IdempotencyKeys, OptionalIdempotencyKey,
+};
 pub use run_to_end::{RunToEnd, RunToEndService};
 pub use scope::{ScopedService, WithManager};
 
@@ -92,9 +95,13 @@ struct Refusal {
 }
 
 impl Refusal {
+    /// Also tells [`IdempotencyKeys`] about a refusal that it must not store.
     fn of(error: &LockError) -> Self {
         let own = Self::of_own_call(error);
         if !error.is_inner() {
+            if own.invites_a_retry() {
+                idempotency::unstarted::note(own.status);
+            }
             return own;
         }
         Self {
@@ -103,6 +110,14 @@ impl Refusal {
             detail: "This request has begun, and then didn't get a lock that it needs. Check what was done before you try again.",
             ..own
         }
+    }
+
+    /// Whether nothing has started, and the client is told to try again.
+    fn invites_a_retry(&self) -> bool {
+        matches!(
+            self.name,
+            "lock-busy" | "lock-wait-timed-out" | "lock-shutting-down" | "lock-unavailable"
+        )
     }
 
     /// The texts only speak of the step that needed the lock, because a handler may have done other work before it.

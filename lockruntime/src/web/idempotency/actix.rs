@@ -17,9 +17,9 @@ use super::completion::{RunToCompletion, rest};
 use super::fingerprint::Fingerprint;
 use super::problem::Problem;
 use super::request::read_body;
-use super::{HEADER, IdempotencyKeys, Settings};
+use super::{IdempotencyKeys, Settings};
 use crate::call::nesting;
-use crate::web::response::{Accepted, Replay};
+use crate::web::response::Accepted;
 
 /// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
 #[derive(Debug)]
@@ -62,21 +62,25 @@ where
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
         let (keys, inner) = (Rc::clone(&self.keys), Rc::clone(&self.inner));
-        let header = request.headers().get(HEADER).map(HeaderValue::as_bytes);
+        let name = &*keys.settings.header;
+        let header = request.headers().get(name).map(HeaderValue::as_bytes);
         let method = request.method().as_str();
-        let key = keys.key(method, header, |user| user(request.request()));
+        let user = |user: &U| user(request.request());
+        let mut admitted = request.extensions_mut().remove().unwrap_or_default();
+        let key = keys.admit(method, header, user, &mut admitted);
+        request.extensions_mut().insert(admitted);
         match key {
             Ok(None) => {
                 Box::pin(async move { Ok(inner.call(request).await?.map_into_boxed_body()) })
             }
             Ok(Some(key)) => Box::pin(run_once(keys.settings.clone(), key, inner, request)),
-            Err(problem) => Box::pin(ready(Ok(refuse(request, problem)))),
+            Err(problem) => Box::pin(ready(Ok(refuse(request, problem, name)))),
         }
     }
 }
 
-fn refuse(request: ServiceRequest, problem: Problem) -> ServiceResponse {
-    request.into_response(HttpResponse::from(Replay::from(problem)))
+fn refuse(request: ServiceRequest, problem: Problem, header: &str) -> ServiceResponse {
+    request.into_response(problem.reject(header).respond::<HttpResponse>())
 }
 
 async fn run_once<S, B>(
@@ -91,12 +95,13 @@ where
 {
     let content = match read_body(request.take_payload(), settings.largest_request).await {
         Ok(content) => content,
-        Err(problem) => return Ok(refuse(request, problem)),
+        Err(problem) => return Ok(refuse(request, problem, &settings.header)),
     };
     let address = request.uri().path_and_query();
     let fingerprint = Fingerprint::new(
         request.method().as_str(),
         address.map_or("", |address| address.as_str()),
+        request.uri().path(),
         (request.headers().get(CONTENT_TYPE)).map_or(&[], HeaderValue::as_bytes),
         &content,
     );

@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::Settings;
 use super::fingerprint::Fingerprint;
+use super::{Settings, unstarted};
+use crate::backoff::Backoff;
 use crate::call::once::Responded;
+use crate::clock;
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::OnceRequest;
@@ -23,6 +25,8 @@ use crate::web::response::{Accepted, Recordable, Recording, Replay, StoredRespon
 const REPLAYED: &str = "idempotency-replayed";
 /// When a duplicate should ask again. The rest of the lease would say nothing, because the lease is renewed and most handlers are short.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The pauses of a duplicate that waits for the first response.
+const POLLING: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(100));
 
 pub(super) struct Attempt {
     pub(super) settings: Settings,
@@ -47,6 +51,9 @@ struct Entry {
     /// See [`Fingerprint::form`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     form: Option<String>,
+    /// See [`Fingerprint::path`]. Entries of 0.1.3 and earlier have none, and match every path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    path: Option<String>,
 }
 
 impl Attempt {
@@ -63,14 +70,22 @@ impl Attempt {
         // These outlive the function, so that the client gets a finished handler's response even if the lock is lost.
         let (mut first, mut recording) = (None, None::<Recording<R::Body>>);
         let function = async {
-            let response = handler.await.map_err(Err)?;
-            if !response.is_final() {
+            #[cfg(feature = "tracing")]
+            if crate::call::nesting::current().is_some_and(|lock| lock.was_interrupted()) {
+                tracing::warn!(
+                    key = self.key,
+                    "handler runs again after an interrupted request, and may repeat its work; \
+                     protect its writes with `within`, or set `OnInterrupted::Refuse`"
+                );
+            }
+            let (response, is_refusal) = unstarted::watch(handler).await.map_err(Err)?;
+            if is_refusal || !response.is_final_by(&*self.settings.store_if.0) {
                 return Err(Ok(response));
             }
-            let form = self.fingerprint.form.clone();
             let mut entry = Entry {
                 response: None,
-                form,
+                form: self.fingerprint.form.clone(),
+                path: Some(self.fingerprint.path.clone()),
             };
             let responded = Responded::new(serde_json::to_vec(&entry).ok());
             let (response, started) = record(response, self.settings.largest_response);
@@ -107,10 +122,16 @@ impl Attempt {
         let entry = match outcome {
             Ok(Ok(done)) => Ok(done.value),
             Ok(Err(not_final)) => return answer(Answer::Handled(not_final)),
+            Err(busy @ LockError::Busy { .. }) if !self.settings.wait.is_zero() => {
+                self.wait_for_entry().await.unwrap_or(Err(busy))
+            }
+            Err(error) => Err(error),
+        };
+        let entry = match entry {
             Err(LockError::OtherRequest { key, mode }) if self.fingerprint.form.is_some() => {
                 self.same_form(key, mode).await
             }
-            Err(error) => Err(error),
+            entry => entry,
         };
         answer(match entry.and_then(|entry| self.replay(entry)) {
             Ok(replay) => Answer::Replayed(replay),
@@ -134,6 +155,37 @@ impl Attempt {
         once.largest_value(usize::MAX)
     }
 
+    /// Waits for the request that holds the key. `None` if that stores nothing in time, or if the
+    /// backend can't tell.
+    ///
+    /// This polls instead of joining the lock's queue. After an unstored response, queued
+    /// duplicates would get the lock in turn without running the handler, and their retries would
+    /// queue behind them, so the key might never be free for a request that may run.
+    async fn wait_for_entry(&self) -> Option<Result<Entry, LockError>> {
+        let locks = &self.settings.locks;
+        let released = async {
+            let mut pauses = POLLING;
+            while locks
+                .snapshot(&self.key)
+                .await
+                .is_ok_and(|lock| lock.held.is_some())
+            {
+                clock::sleep(pauses.advance()).await;
+            }
+        };
+        // The response may have been stored during the last pause, so look even after a timeout.
+        clock::within(self.settings.wait, released).await;
+        locks.stored_result(&self.key).await.ok()??;
+        let once = self.once().fingerprint(&self.fingerprint.exact);
+        match once.try_run(async { Err::<Entry, ()>(()) }).await {
+            Ok(Ok(done)) => Some(Ok(done.value)),
+            Err(error @ (LockError::OtherRequest { .. } | LockError::NoResult { .. })) => {
+                Some(Err(error))
+            }
+            Ok(Err(())) | Err(_) => None,
+        }
+    }
+
     /// The stored entry, if it is that of the same form with another boundary.
     async fn same_form(&self, key: LockKey, mode: Mode) -> Result<Entry, LockError> {
         // a call without a fingerprint gets any stored value
@@ -155,9 +207,14 @@ impl Attempt {
     }
 
     fn replay(&self, entry: Entry) -> Result<Replay, LockError> {
+        let key = || LockKey::from_text(&self.key, usize::MAX).expect("the key is made of hashes");
+        let mode = Mode::Reject;
+        if entry.path.is_some_and(|path| path != self.fingerprint.path) {
+            return Err(LockError::OtherRequest { key: key(), mode });
+        }
         let response = entry.response.ok_or_else(|| LockError::NoResult {
-            key: LockKey::from_text(&self.key, usize::MAX).expect("the key is made of hashes"),
-            mode: Mode::Reject,
+            key: key(),
+            mode,
             reason: "the response was too large to be stored, or didn't end".to_owned(),
             claimed: false,
         })?;

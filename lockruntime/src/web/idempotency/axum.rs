@@ -4,6 +4,7 @@ use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use axum::extract::OriginalUri;
 use axum_core::body::Body;
 use axum_core::extract::Request;
 use axum_core::response::{IntoResponse, Response};
@@ -17,9 +18,9 @@ use super::attempt::{Answer, Attempt};
 use super::completion::{RunToCompletion, rest};
 use super::fingerprint::Fingerprint;
 use super::request::read_body;
-use super::{HEADER, IdempotencyKeys, Settings};
+use super::{IdempotencyKeys, Settings};
 use crate::call::nesting;
-use crate::web::response::{Accepted, Replay};
+use crate::web::response::Accepted;
 
 /// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
 #[derive(Clone, Debug)]
@@ -56,14 +57,19 @@ where
         // the clone isn't ready yet, and this one is
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
-        let (parts, body) = request.into_parts();
-        let header = parts.headers.get(HEADER).map(HeaderValue::as_bytes);
-        let key = (self.keys).key(parts.method.as_str(), header, |user| user(&parts));
+        let (mut parts, body) = request.into_parts();
+        let keys = &self.keys;
+        let name = &*keys.settings.header;
+        let header = parts.headers.get(name).map(HeaderValue::as_bytes);
+        let method = parts.method.as_str();
+        let mut admitted = parts.extensions.remove().unwrap_or_default();
+        let key = keys.admit(method, header, |user| user(&parts), &mut admitted);
+        parts.extensions.insert(admitted);
         let request = Request::from_parts(parts, body);
         match key {
             Ok(None) => Box::pin(async move { inner.call(request).await }),
-            Ok(Some(key)) => Box::pin(run_once(self.keys.settings.clone(), key, inner, request)),
-            Err(problem) => Box::pin(ready(Ok(Replay::from(problem).into()))),
+            Ok(Some(key)) => Box::pin(run_once(keys.settings.clone(), key, inner, request)),
+            Err(problem) => Box::pin(ready(Ok(problem.reject(name).respond()))),
         }
     }
 }
@@ -80,12 +86,14 @@ where
     let (mut parts, body) = request.into_parts();
     let content = match read_body(body.into_data_stream(), settings.largest_request).await {
         Ok(content) => content,
-        Err(problem) => return Ok(Replay::from(problem).into()),
+        Err(problem) => return Ok(problem.reject(&settings.header).respond()),
     };
     let address = parts.uri.path_and_query();
+    let original = parts.extensions.get().map(|OriginalUri(uri)| uri);
     let fingerprint = Fingerprint::new(
         parts.method.as_str(),
         address.map_or("", |address| address.as_str()),
+        original.unwrap_or(&parts.uri).path(),
         (parts.headers.get(CONTENT_TYPE)).map_or(&[], HeaderValue::as_bytes),
         &content,
     );

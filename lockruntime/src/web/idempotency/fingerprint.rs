@@ -7,15 +7,25 @@ pub(super) struct Fingerprint {
     pub(super) exact: String,
     /// For a multipart body, the same hash without the boundary. Clients choose a new boundary each time that they send a form.
     pub(super) form: Option<String>,
+    /// The hash of the path that the client sent. Inside axum's `nest`, the address in the other
+    /// hashes lacks its prefix, so they are the same for `/boletos/1/pay` and `/boletos/2/pay`.
+    pub(super) path: String,
 }
 
 impl Fingerprint {
-    pub(super) fn new(method: &str, address: &str, content_type: &[u8], body: &[u8]) -> Self {
+    pub(super) fn new(
+        method: &str,
+        address: &str,
+        path: &str,
+        content_type: &[u8],
+        body: &[u8],
+    ) -> Self {
         let start = [method.as_bytes(), address.as_bytes()];
         let form = boundary(content_type).map(|boundary| parts(body, boundary));
         Self {
             exact: hash(start.into_iter().chain([body])),
             form: form.map(|parts| hash(start.into_iter().chain(parts))),
+            path: hash([path.as_bytes()]),
         }
     }
 }

@@ -1,30 +1,37 @@
-//! Replays the first response if an HTTP request is repeated.
+//! The `Idempotency-Key` header: its extractor, and the layer that replays the first response.
 
 #[cfg(feature = "actix")]
 mod actix;
+mod admission;
 mod attempt;
 #[cfg(feature = "axum")]
 mod axum;
 mod completion;
+mod extractor;
 mod fingerprint;
 mod key;
 mod problem;
 mod request;
+pub(super) mod unstarted;
 
 #[cfg(feature = "actix")]
 pub use actix::IdempotencyMiddleware;
 #[cfg(feature = "axum")]
 pub use axum::IdempotencyService;
+pub use extractor::{IdempotencyKey, OptionalIdempotencyKey};
+pub use problem::IdempotencyKeyRejection;
 
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use self::fingerprint::hash;
-use self::problem::Problem;
+use self::admission::Anonymous;
 use super::response::LARGEST_BODY;
 use crate::manager::LockManager;
 use crate::options::OnInterrupted;
 
-const HEADER: &str = "idempotency-key";
+const HEADER: &str = "Idempotency-Key";
 /// A byte takes up to six bytes in the storage, and Redis by default closes a subscriber's connection when 32 MiB wait to be sent.
 const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 
@@ -39,19 +46,18 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// |---|---|
 /// | the first request with this key | from the handler |
 /// | the same request again, also a multipart form with a new boundary | the first response, with the header `Idempotency-Replayed: true` |
-/// | the same request while the handler still runs, or its response is recorded | 409, with `Retry-After: 1` |
+/// | the same request while the handler still runs, or its response is recorded | 409, with `Retry-After: 1`, unless you set [`wait`](Self::wait) |
 /// | the same key with another body, method, path or query | 422 |
 /// | with a key, and a body above [`largest_request`](Self::largest_request) | 413 |
-/// | a `POST` or `PATCH` without a key | from the handler, or 400 if you have called [`required`](Self::required) |
-/// | a `POST` or `PATCH` with an invalid key | 400, which says what is wrong |
-/// | a method other than `POST` or `PATCH` | from the handler |
+/// | without a key | from the handler, or 400 if you have called [`required`](Self::required) |
+/// | with an invalid [key](IdempotencyKey) | 400, which says what is wrong |
+/// | with a key, but no user | 403, see [`per_user`](Self::per_user) |
+/// | a method other than `POST` or `PATCH`, unless you set [`methods`](Self::methods) | from the handler, whatever its key |
 ///
-/// A key is a text of printable ASCII characters and spaces, with or without the draft's quotes. It must not be empty.
-///
-/// The last argument of [`new`](Self::new) is a function. It takes a request, and returns the name of the user who sent the request. The
-/// name keeps users from getting each other's responses, so use the name that your authentication has checked. Add the authentication layer
-/// after this layer, so that authentication runs first. If several tenants or hosts share the storage, include the tenant or host in the
-/// name. In axum, put this layer on the outermost router, because nested routers don't see the whole path.
+/// You can put the layer on a whole application, a nested router, a scope or a single route. If a
+/// request passes two of them, each stores its response by its own settings, and the outer one
+/// answers duplicates first. Give both a clone of the same manager: with two managers for one
+/// backend, the inner layer always finds its key busy.
 ///
 /// **Responses are stored in clear text, with all their headers, `Set-Cookie` too.** Whoever can read the storage can read them, and a
 /// replay sets the same cookies again. So add the layer that sets session cookies after this layer.
@@ -74,7 +80,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// # When a handler is interrupted
 ///
 /// A crash, a panic, a lost lock or the end of a shutdown can stop a handler half-way. That leaves a mark on its key. When the client repeats
-/// its request, the handler runs again, and can ask [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) in order to check first
+/// its request, the layer logs a warning and the handler runs again. It can ask
+/// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) in order to check first
 /// what was done. The handler gets the key's lock in one of two ways:
 ///
 /// * From the request's extensions: `Option<Extension<HeldLock>>` in axum, `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a
@@ -88,7 +95,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// # Responses that let the handler run again
 ///
-/// These responses ask the client to send its request again, so they aren't stored:
+/// These responses ask the client to send its request again, so they aren't stored unless you set
+/// [`store_if`](Self::store_if). All others are, including 400, 403 and 404.
 ///
 /// | The client should try | Response |
 /// |---|---|
@@ -123,8 +131,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// struct User(String);
 ///
 /// /// Your authentication middleware has stored the user in the request's extensions.
-/// fn user(request: &Parts) -> String {
-///     request.extensions.get().map_or(String::new(), |User(name)| name.clone())
+/// fn user(request: &Parts) -> Option<String> {
+///     request.extensions.get().map(|User(name)| name.clone())
 /// }
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -132,7 +140,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// let day = Duration::from_secs(24 * 60 * 60);
 /// let app: Router = Router::new()
 ///     .route("/payments", post(async || "paid"))
-///     .layer(IdempotencyKeys::new(locks, day, user));
+///     .layer(IdempotencyKeys::per_user(locks, day, user));
 /// # Ok(()) }
 /// ```
 #[cfg_attr(feature = "actix", doc = "```")]
@@ -143,9 +151,11 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// use lockruntime::LockManager;
 /// use lockruntime::web::IdempotencyKeys;
 ///
-/// /// Your authentication middleware has stored the user's name in the request's extensions.
-/// fn user(request: &HttpRequest) -> String {
-///     request.extensions().get::<String>().cloned().unwrap_or_default()
+/// struct User(String);
+///
+/// /// Your authentication middleware has stored the user in the request's extensions.
+/// fn user(request: &HttpRequest) -> Option<String> {
+///     request.extensions().get().map(|User(name)| name.clone())
 /// }
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -153,7 +163,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// let day = Duration::from_secs(24 * 60 * 60);
 /// let app = App::new()
 ///     .route("/payments", web::post().to(async || "paid"))
-///     .wrap(IdempotencyKeys::new(locks, day, user));
+///     .wrap(IdempotencyKeys::per_user(locks, day, user));
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
@@ -161,6 +171,9 @@ pub struct IdempotencyKeys<U> {
     settings: Settings,
     user: U,
     required: bool,
+    methods: Arc<[&'static str]>,
+    anonymous: Anonymous,
+    has_warned: Arc<AtomicBool>,
 }
 
 /// What a request with a key needs.
@@ -168,21 +181,65 @@ pub struct IdempotencyKeys<U> {
 struct Settings {
     locks: LockManager,
     keep: Duration,
+    header: Arc<str>,
+    store_if: StoreIf,
+    wait: Duration,
     lease: Option<Duration>,
     on_interrupted: OnInterrupted,
     largest_request: usize,
     largest_response: usize,
 }
 
+#[derive(Clone)]
+struct StoreIf(Arc<dyn Fn(u16, bool) -> bool + Send + Sync>);
+
+impl fmt::Debug for StoreIf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StoreIf").finish_non_exhaustive()
+    }
+}
+
+impl IdempotencyKeys<()> {
+    /// Stores each user's responses in the backend of `locks`, with the TTL `keep`.
+    ///
+    /// `user` takes the request, as `&Parts` in axum and `&HttpRequest` in actix-web, and returns
+    /// the user whom your authentication has verified. That name keeps users from getting each
+    /// other's responses. If several tenants or hosts share the backend, include them in it.
+    ///
+    /// If `user` returns `None` or an empty name, a request with a key gets 403, and the first one
+    /// logs a warning. Add your authentication layer after this one, so that it runs first. For
+    /// public routes, see [`allow_anonymous`](Self::allow_anonymous).
+    ///
+    /// Requests with a key get 500 unless `keep` is between 1 ms and a year, and on a quorum, which
+    /// can't store results. If the backend is unreachable, they get 503 and the handler doesn't run.
+    #[must_use]
+    pub fn per_user<R>(
+        locks: LockManager,
+        keep: Duration,
+        user: impl Fn(&R) -> Option<String> + Clone,
+    ) -> IdempotencyKeys<impl Fn(&R) -> String + Clone> {
+        let user = move |request: &R| user(request).unwrap_or_default();
+        IdempotencyKeys {
+            anonymous: Anonymous::Refuse,
+            ..IdempotencyKeys::new(locks, keep, user)
+        }
+    }
+}
+
 impl<U> IdempotencyKeys<U> {
-    /// Stores responses in the storage of `locks` for the time `keep`: 1 ms to a year. If `keep` is outside this range, requests with a key
-    /// get status 500. They also get status 500 on a quorum, which can't store results. If the storage can't be reached, the handler
-    /// doesn't run, and the client gets status 503.
+    /// Like [`per_user`](Self::per_user), with a `user` that returns a `String`.
+    ///
+    /// Prefer `per_user`, which fails closed. Here an empty name only logs one warning, and **all
+    /// callers with that name can get each other's responses**. Both constructors use the same
+    /// keys, so you can switch in a live service.
     #[must_use]
     pub fn new(locks: LockManager, keep: Duration, user: U) -> Self {
         let settings = Settings {
             locks,
             keep,
+            header: HEADER.into(),
+            store_if: StoreIf(Arc::new(|_, by_default| by_default)),
+            wait: Duration::ZERO,
             lease: None,
             on_interrupted: OnInterrupted::Run,
             largest_request: 1_024 * 1_024,
@@ -192,13 +249,123 @@ impl<U> IdempotencyKeys<U> {
             settings,
             user,
             required: false,
+            methods: ["POST", "PATCH"].into(),
+            anonymous: Anonymous::ShareKeys,
+            has_warned: Arc::default(),
         }
     }
 
-    /// Refuses a `POST` or `PATCH` without a key.
+    /// Answers 400 if a request with one of the [`methods`](Self::methods) has no key.
     #[must_use]
     pub fn required(mut self) -> Self {
         self.required = true;
+        self
+    }
+
+    /// Passes requests without a user straight to the handler, even with
+    /// [`required`](Self::required). Nothing is stored or replayed for them, so each retry runs.
+    ///
+    /// If your authentication runs after this layer, every request looks anonymous and none is
+    /// protected. So test that a signed-in user's retry gets a replay.
+    #[must_use]
+    pub fn allow_anonymous(mut self) -> Self {
+        self.anonymous = Anonymous::Pass;
+        self
+    }
+
+    /// Reads the key from this header instead of `Idempotency-Key`. So does [`IdempotencyKey`] in
+    /// the handlers under this layer.
+    ///
+    /// # Panics
+    ///
+    /// If `name` isn't a valid header name.
+    #[must_use]
+    #[track_caller]
+    pub fn header(mut self, name: impl AsRef<str>) -> Self {
+        let name = name.as_ref();
+        let is_token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
+        assert!(
+            !name.is_empty() && name.chars().all(is_token),
+            "{name:?} isn't a valid header name; pass only the name, such as \"X-Idempotency-Key\""
+        );
+        self.settings.header = name.into();
+        self
+    }
+
+    /// The methods that the layer protects, as strings or as your framework's `Method`. They
+    /// replace the default, `["POST", "PATCH"]`.
+    ///
+    /// # Panics
+    ///
+    /// If the list is empty, or has anything but `POST`, `PUT`, `PATCH` and `DELETE`.
+    #[must_use]
+    #[track_caller]
+    pub fn methods(mut self, methods: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        const WRITING: [&str; 4] = ["POST", "PUT", "PATCH", "DELETE"];
+        let mut chosen = Vec::new();
+        for method in methods {
+            let method = method.as_ref();
+            let Some(known) = WRITING.into_iter().find(|known| *known == method) else {
+                panic!(
+                    "`methods` can't include {method:?}; choose from those that write: {WRITING:?}"
+                );
+            };
+            chosen.push(known);
+        }
+        assert!(
+            !chosen.is_empty(),
+            "`methods` is empty; choose from {WRITING:?}"
+        );
+        self.methods = chosen.into();
+        self
+    }
+
+    /// Chooses which responses are stored. `rule` gets the status, and whether the layer would
+    /// store the response [by default](Self#responses-that-let-the-handler-run-again). After a
+    /// response that isn't stored, a retry runs the handler again.
+    ///
+    /// ```
+    /// # fn rules(keys: lockruntime::web::IdempotencyKeys<()>) {
+    /// // A handler may answer 502 after it has charged.
+    /// let keys = keys.store_if(|status, by_default| by_default || status >= 500);
+    /// // Or: the service answers temporary errors with 400.
+    /// let keys = keys.store_if(|status, by_default| by_default && status != 400);
+    /// // Or: only successes.
+    /// let keys = keys.store_if(|status, _| (200..300).contains(&status));
+    /// # }
+    /// ```
+    ///
+    /// Whatever the rule says, the layer never stores:
+    ///
+    /// * An event stream.
+    /// * An `Err` of inner middleware, which isn't a response yet.
+    /// * The 409 or 503 of a [`LockError`](crate::LockError) whose function didn't start and can be
+    ///   retried. The layer can't recognize one that you map to a status yourself, or that a
+    ///   spawned task has reduced to its status.
+    ///
+    /// # Panics
+    ///
+    /// If `rule` stores no 2xx status, because each retry of a success would then run again.
+    #[must_use]
+    #[track_caller]
+    pub fn store_if(mut self, rule: impl Fn(u16, bool) -> bool + Send + Sync + 'static) -> Self {
+        assert!(
+            (200..300).any(|status| rule(status, true)),
+            "`store_if` stores no 2xx status, so each retry of a success would run again; to add \
+             statuses, write `|status, by_default| by_default || status >= 500`"
+        );
+        self.settings.store_if = StoreIf(Arc::new(rule));
+        self
+    }
+
+    /// How long a duplicate waits for the first response. By default it gets 409 at once.
+    ///
+    /// A duplicate that has waited never runs the handler. It gets the replay, or 409 if the time
+    /// runs out or the first response isn't stored. While it waits, it keeps its body in memory and
+    /// polls the backend, at intervals that grow from 10 to 100 ms.
+    #[must_use]
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.settings.wait = wait;
         self
     }
 
@@ -213,6 +380,10 @@ impl<U> IdempotencyKeys<U> {
 
     /// What a request does if an earlier handler for its key [was interrupted](Self#when-a-handler-is-interrupted). By default the handler
     /// runs again.
+    ///
+    /// A handler that responds wasn't interrupted. So even with [`OnInterrupted::Refuse`], **a
+    /// response that isn't stored, such as a 502, lets the retry run again**. If your handler can
+    /// fail after it has charged, store those statuses with [`store_if`](Self::store_if).
     #[must_use]
     pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> Self {
         self.settings.on_interrupted = on_interrupted;
@@ -242,33 +413,24 @@ impl<U> IdempotencyKeys<U> {
         self.settings.largest_response = bytes;
         self
     }
-
-    /// The key for the lock. `None` if the request needs none. `header`: the content of `Idempotency-Key`, if there is one.
-    fn key(
-        &self,
-        method: &str,
-        header: Option<&[u8]>,
-        user: impl FnOnce(&U) -> String,
-    ) -> Result<Option<String>, Problem> {
-        if !["POST", "PATCH"].contains(&method) || header.is_none() && !self.required {
-            return Ok(None);
-        }
-        let key = key::parse(header.ok_or(Problem::NoKey)?)?;
-        // both may have any length, and the user's name any content
-        let (user, key) = (hash([user(&self.user).as_bytes()]), hash([key.as_bytes()]));
-        Ok(Some(format!("idempotency:{user}:{key}")))
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::admission::Admitted;
+    use super::problem::Problem;
     use super::*;
 
     #[test]
     fn only_a_post_or_patch_needs_a_key_and_only_if_it_is_required() {
         let keys = IdempotencyKeys::new(LockManager::memory(), Duration::from_secs(1), ());
         let read = |keys: &IdempotencyKeys<()>, method, header| {
-            keys.key(method, header, |()| "ana".to_owned())
+            keys.admit(
+                method,
+                header,
+                |()| "ana".to_owned(),
+                &mut Admitted::default(),
+            )
         };
         assert!(read(&keys, "PATCH", Some(b"8e03")).unwrap().is_some());
         assert_eq!(read(&keys, "GET", Some(b"8e03")), Ok(None));
@@ -276,6 +438,25 @@ mod tests {
         let keys = keys.required();
         assert_eq!(read(&keys, "POST", None), Err(Problem::NoKey));
         assert_eq!(read(&keys, "GET", None), Ok(None));
+    }
+
+    #[test]
+    fn a_bad_setting_is_refused_at_the_start() {
+        type Keys = IdempotencyKeys<()>;
+        let refuses = |set: fn(Keys) -> Keys, words: &str| {
+            let keys = || Keys::new(LockManager::memory(), Duration::from_secs(1), ());
+            let panic = std::panic::catch_unwind(|| set(keys())).unwrap_err();
+            let formatted = panic.downcast_ref().map(String::as_str);
+            let message = formatted.or(panic.downcast_ref().copied()).unwrap();
+            assert!(message.contains(words), "{message}");
+        };
+        refuses(|keys| keys.methods(["POST", "GET"]), "include \"GET\"");
+        refuses(|keys| keys.methods(["put"]), "include \"put\"");
+        refuses(|keys| keys.methods([""; 0]), "is empty");
+        refuses(|keys| keys.header(""), "header name");
+        refuses(|keys| keys.header("X-Key:"), "header name");
+        refuses(|keys| keys.header("Cobrança"), "header name");
+        refuses(|keys| keys.store_if(|status, _| status >= 500), "no 2xx");
     }
 
     #[test]

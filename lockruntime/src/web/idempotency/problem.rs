@@ -1,5 +1,8 @@
-//! The responses to requests that the layer refuses before it takes a lock.
+//! The responses to requests that the layer or the extractor refuses before a lock is taken.
 
+use std::fmt;
+
+use super::unstarted;
 use crate::web::PROBLEM_JSON;
 use crate::web::response::{Head, Headers, Replay};
 
@@ -11,38 +14,86 @@ pub(super) enum Problem {
     Character(String, usize),
     /// The key begins with a quote, and what follows is no string.
     Quotes,
+    NoUser,
     /// The body has more than this many bytes.
     TooLarge(usize),
     EndedEarly,
 }
 
-impl From<Problem> for Replay {
-    fn from(problem: Problem) -> Self {
+impl Problem {
+    /// `header` is the name under which the service expects the key.
+    pub(super) fn reject(self, header: &str) -> IdempotencyKeyRejection {
+        IdempotencyKeyRejection {
+            problem: self,
+            header: header.to_owned(),
+        }
+    }
+}
+
+/// The error for a missing or invalid [`IdempotencyKey`](super::IdempotencyKey). As a response, it
+/// is a 400 in `application/problem+json`. Its message is safe to show to the client.
+#[derive(Debug)]
+pub struct IdempotencyKeyRejection {
+    pub(super) problem: Problem,
+    header: String,
+}
+
+impl IdempotencyKeyRejection {
+    pub(super) fn respond<R: From<Replay>>(&self) -> R {
         // Clients depend on the name, so it must not change.
-        let (status, name, title) = match problem {
+        let (status, name, title) = match self.problem {
             Problem::NoKey | Problem::EmptyKey | Problem::Character(..) | Problem::Quotes => {
-                (400, "idempotency-key", "Idempotency-Key")
+                (400, "idempotency-key", self.header.as_str())
             }
+            Problem::NoUser => (403, "idempotency-no-user", "No user"),
             Problem::TooLarge(_) => (413, "idempotency-too-large", "Too large"),
             Problem::EndedEarly => (400, "idempotency-incomplete", "Incomplete request"),
         };
-        let detail = match problem {
-            Problem::NoKey => "This request needs the header Idempotency-Key: a unique text such as a UUID, the same when you repeat the request.".to_owned(),
-            Problem::EmptyKey => "The Idempotency-Key is empty. Send a unique text such as a UUID.".to_owned(),
-            Problem::Character(character, position) => format!(
-                "The Idempotency-Key has {character} at position {position}. Use only printable ASCII characters, for example a UUID."
-            ),
-            Problem::Quotes => r#"The Idempotency-Key begins with a quote ("), so it must end with one. Between them, write a quote as \" and a backslash as \\."#.to_owned(),
-            Problem::TooLarge(limit) => format!("A request with an Idempotency-Key can have a body of up to {limit} bytes."),
-            Problem::EndedEarly => "The body of this request couldn't be read to its end. Send the request again.".to_owned(),
-        };
+        unstarted::note(status);
         let content = serde_json::json!({
             "type": format!("urn:problem-type:{name}"),
             "title": title,
             "status": status,
-            "detail": format!("{detail} Nothing was done."),
+            "detail": format!("{self} Nothing was done."),
         });
         let headers = Headers::new([("content-type", PROBLEM_JSON)]);
-        Self::new(Head { status, headers }, content.to_string().into())
+        Replay::new(Head { status, headers }, content.to_string().into()).into()
+    }
+}
+
+impl fmt::Display for IdempotencyKeyRejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let header = &self.header;
+        f.write_str(&match &self.problem {
+            Problem::NoKey => format!("This request needs the header {header}: a unique text such as a UUID, the same when you repeat the request."),
+            Problem::EmptyKey => format!("The {header} is empty. Send a unique text such as a UUID."),
+            Problem::Character(character, position) => format!(
+                "The {header} has {character} at position {position}. Use only printable ASCII characters, for example a UUID."
+            ),
+            Problem::Quotes => format!(r#"The {header} begins with a quote ("), so it must end with one. Between them, write a quote as \" and a backslash as \\."#),
+            Problem::NoUser => format!("The header {header} needs an authenticated user, and none is known for this request."),
+            Problem::TooLarge(limit) => format!("A request with the header {header} can have a body of up to {limit} bytes."),
+            Problem::EndedEarly => "The body of this request couldn't be read to its end. Send the request again.".to_owned(),
+        })
+    }
+}
+
+impl std::error::Error for IdempotencyKeyRejection {}
+
+#[cfg(feature = "axum")]
+impl axum_core::response::IntoResponse for IdempotencyKeyRejection {
+    fn into_response(self) -> axum_core::response::Response {
+        self.respond()
+    }
+}
+
+#[cfg(feature = "actix")]
+impl actix_web::ResponseError for IdempotencyKeyRejection {
+    fn status_code(&self) -> actix_web::http::StatusCode {
+        self.error_response().status()
+    }
+
+    fn error_response(&self) -> actix_web::HttpResponse {
+        self.respond()
     }
 }

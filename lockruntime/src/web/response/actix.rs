@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::recording::Relay;
 use super::{AsBody, Content, Head, Headers, Piece, Recordable, Replay};
+use crate::error::LockError;
 
 impl Recordable for HttpResponse {
     type Body = BoxBody;
@@ -25,6 +26,10 @@ impl Recordable for HttpResponse {
 
     fn content(&self) -> &BoxBody {
         self.body()
+    }
+
+    fn lock_error(&self) -> Option<&LockError> {
+        self.error()?.as_error()
     }
 
     fn relay(self, wrap: impl FnOnce(BoxBody) -> Relay<BoxBody>) -> Self {
@@ -41,6 +46,10 @@ impl Recordable for ServiceResponse {
 
     fn content(&self) -> &BoxBody {
         self.response().body()
+    }
+
+    fn lock_error(&self) -> Option<&LockError> {
+        self.response().lock_error()
     }
 
     fn relay(self, wrap: impl FnOnce(BoxBody) -> Relay<BoxBody>) -> Self {

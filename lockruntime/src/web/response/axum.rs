@@ -1,6 +1,7 @@
 //! The responses of axum.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum_core::body::Body;
@@ -11,6 +12,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 
 use super::recording::Relay;
 use super::{AsBody, Content, Head, Headers, Piece, Recordable, Replay};
+use crate::error::LockError;
 
 impl Recordable for Response {
     type Body = Body;
@@ -24,6 +26,10 @@ impl Recordable for Response {
 
     fn content(&self) -> &Body {
         self.body()
+    }
+
+    fn lock_error(&self) -> Option<&LockError> {
+        self.extensions().get::<Arc<LockError>>().map(Arc::as_ref)
     }
 
     fn relay(self, wrap: impl FnOnce(Body) -> Relay<Body>) -> Self {

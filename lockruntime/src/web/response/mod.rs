@@ -16,6 +16,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 
+use crate::error::LockError;
 pub(in crate::web) use encoding::Accepted;
 pub(in crate::web) use recording::{Recording, record};
 pub(in crate::web) use replay::Replay;
@@ -32,12 +33,23 @@ pub(in crate::web) trait Recordable: Sized {
 
     fn content(&self) -> &Self::Body;
 
+    /// The error that this response was made from.
+    fn lock_error(&self) -> Option<&LockError>;
+
     /// Puts a relay in the place of the body.
     fn relay(self, wrap: impl FnOnce(Self::Body) -> recording::Relay<Self::Body>) -> Self;
 
     /// Whether the response is the outcome of its request. If not, the handler runs again when the request is repeated.
     fn is_final(&self) -> bool {
-        is_final(&self.head(), self.content().length())
+        self.is_final_by(&|_, by_default| by_default)
+    }
+
+    /// The same with a service's own rule, which gets the status and our verdict on it.
+    fn is_final_by(&self, rule: &dyn Fn(u16, bool) -> bool) -> bool {
+        let head = self.head();
+        // A client of an event stream reconnects in order to get new events.
+        !is_event_stream(&head, self.content().length())
+            && rule(head.status, !invites_a_retry(&head))
     }
 }
 
@@ -64,11 +76,11 @@ struct AsBody<C>(C);
 /// Whether a response with this status, and without further headers, is the outcome of its request.
 pub(in crate::web) fn is_final_status(status: u16) -> bool {
     let headers = Headers::default();
-    is_final(&Head { status, headers }, Some(0))
+    !invites_a_retry(&Head { status, headers })
 }
 
-fn is_final(head: &Head, length: Option<u64>) -> bool {
-    let invites_a_retry = match head.status {
+fn invites_a_retry(head: &Head) -> bool {
+    match head.status {
         // at another address, or over another connection
         307 | 308 | 421 | 426 => true,
         // with credentials
@@ -79,10 +91,11 @@ fn is_final(head: &Head, length: Option<u64>) -> bool {
         408 | 409 | 423 | 425 | 429 | 500.. => true,
         400.. => head.headers.get("retry-after").is_some(),
         _ => false,
-    };
+    }
+}
+
+fn is_event_stream(head: &Head, length: Option<u64>) -> bool {
     let kind = head.headers.get("content-type").unwrap_or_default();
     let kind = kind.split(';').next().unwrap_or_default().trim();
-    // A client of an event stream reconnects in order to get new events.
-    let is_event_stream = length.is_none() && kind.eq_ignore_ascii_case("text/event-stream");
-    !invites_a_retry && !is_event_stream
+    length.is_none() && kind.eq_ignore_ascii_case("text/event-stream")
 }

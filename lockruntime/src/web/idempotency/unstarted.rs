@@ -1,0 +1,37 @@
+//! Recognizes our own refusals that ask for a retry because nothing has started.
+//!
+//! The layer must never store one, or a lock that was busy once would fail every retry. The
+//! response alone doesn't tell: a `LockError` may have become a bare `StatusCode`, or be wrapped in
+//! the service's own error. So each conversion notes its status in the handler's task.
+
+use std::cell::Cell;
+
+use crate::web::Refusal;
+use crate::web::response::Recordable;
+
+tokio::task_local! {
+    static REFUSED_WITH: Cell<Option<u16>>;
+}
+
+/// Tells the layer around this handler, if there is one, that a refusal has this status.
+pub(in crate::web) fn note(status: u16) {
+    let _no_layer = REFUSED_WITH.try_with(|refused| refused.set(Some(status)));
+}
+
+/// Runs a handler. Returns its response, and whether that is such a refusal.
+pub(super) async fn watch<R: Recordable, E>(
+    handler: impl Future<Output = Result<R, E>>,
+) -> Result<(R, bool), E> {
+    let handler = async { (handler.await, REFUSED_WITH.with(Cell::get)) };
+    let (response, noted) = REFUSED_WITH.scope(Cell::new(None), handler).await;
+    let response = response?;
+    // An outer layer has to know too.
+    if let Some(status) = noted {
+        note(status);
+    }
+    // A response that was made in another task has left no note, but may carry its error.
+    let carried = response.lock_error().map(Refusal::of);
+    let is_refusal = carried.is_some_and(|refusal| refusal.invites_a_retry())
+        || noted.is_some_and(|status| status == response.head().status);
+    Ok((response, is_refusal))
+}

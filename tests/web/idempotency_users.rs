@@ -1,0 +1,136 @@
+//! `IdempotencyKeys` and requests whose user it doesn't know.
+
+use actix_web::dev::{Service, ServiceRequest};
+use actix_web::{HttpMessage, HttpRequest, web};
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::middleware::map_request;
+use axum::{Router, routing::post};
+use lockruntime::LockManager;
+use lockruntime::web::IdempotencyKeys;
+use tests::logs;
+
+use crate::idempotency_site::{DAY, Site, receipt};
+
+#[derive(Clone)]
+struct User(String);
+
+/// Authentication runs before the layer, except at `/late`. `/public` allows anonymous requests,
+/// and `/new` uses that constructor. Each test has its own `header`, by which it finds its warnings.
+async fn sites(header: &'static str) -> [Site; 2] {
+    logs::listen();
+    Site::both(axum_routes(header), move |app| actix_routes(app, header)).await
+}
+
+fn axum_routes(header: &str) -> Router {
+    let sign_in = map_request(async |mut request: Request| {
+        if let Some(name) = request.headers_mut().remove("user") {
+            let user = User(name.to_str().expect("ASCII").into());
+            request.extensions_mut().insert(user);
+        }
+        request
+    });
+    let user = |request: &Parts| request.extensions.get().map(|User(name)| name.clone());
+    let name = move |request: &Parts| user(request).unwrap_or_default();
+    let locks = LockManager::memory();
+    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user).header(header);
+    let public = keys.clone().required().allow_anonymous();
+    let new = IdempotencyKeys::new(locks, DAY, name).header(header);
+    Router::new()
+        .route("/early", post(receipt).layer(keys.clone()))
+        .route("/public", post(receipt).layer(public))
+        .route("/new", post(receipt).layer(new))
+        .layer(sign_in.clone())
+        .route("/late", post(receipt).layer((keys, sign_in)))
+}
+
+fn actix_routes(app: &mut web::ServiceConfig, header: &str) {
+    fn sign_in<S: Service<ServiceRequest>>(request: ServiceRequest, next: &S) -> S::Future {
+        if let Some(name) = request.headers().get("user") {
+            let user = User(name.to_str().expect("ASCII").into());
+            request.extensions_mut().insert(user);
+        }
+        next.call(request)
+    }
+    let user = |request: &HttpRequest| request.extensions().get().map(|User(name)| name.clone());
+    let name = move |request: &HttpRequest| user(request).unwrap_or_default();
+    let locks = LockManager::memory();
+    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user).header(header);
+    let public = keys.clone().required().allow_anonymous();
+    let new = IdempotencyKeys::new(locks, DAY, name).header(header);
+    let at = |path| web::resource(path).to(receipt);
+    app.service(at("/early").wrap(keys.clone()).wrap_fn(sign_in))
+        .service(at("/public").wrap(public).wrap_fn(sign_in))
+        .service(at("/new").wrap(new).wrap_fn(sign_in))
+        .service(at("/late").wrap_fn(sign_in).wrap(keys));
+}
+
+#[track_caller]
+fn assert_one_warning_per_site(header: &str, words: &str) {
+    let warnings = logs::warnings_about(&[header]);
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(
+        warnings.iter().all(|line| line.contains(words)),
+        "{warnings:?}"
+    );
+}
+
+#[tokio::test]
+async fn authentication_inside_the_layer_is_refused_and_the_warning_names_the_order() {
+    for site in sites("x-late").await {
+        for user in ["user: ana", "user: bruno", "no: token"] {
+            let refused = site.request("POST /late", &["x-late: k", user]).await;
+            refused.assert_problem(403, "idempotency-no-user");
+        }
+    }
+    assert_one_warning_per_site("x-late", "order of layers");
+}
+
+#[tokio::test]
+async fn a_response_is_only_replayed_to_its_own_user() {
+    for site in sites("x-early").await {
+        let pay = async |user| site.request("POST /early", &["x-early: k", user]).await;
+        let first = pay("user: ana").await;
+        pay("user: ana").await.assert_replay(200, first.body);
+        pay("user: bruno").await.assert_fresh(200);
+        for nobody in ["no: token", "user: "] {
+            pay(nobody).await.assert_problem(403, "idempotency-no-user");
+        }
+        site.request("POST /early", &[]).await.assert_fresh(200);
+    }
+}
+
+#[tokio::test]
+async fn allowed_anonymous_requests_run_with_nothing_stored_or_replayed() {
+    for site in sites("x-public").await {
+        let pay = async |headers| site.request("POST /public", headers).await;
+        let signed_in = ["x-public: k", "user: ana"];
+        let first = pay(&signed_in).await;
+        for anonymous in [&["x-public: k"], &["x-public: k"], &["no: key"]] {
+            pay(anonymous).await.assert_fresh(200);
+        }
+        pay(&signed_in).await.assert_replay(200, first.body);
+        pay(&["user: ana"]).await.assert_problem(400, "x-public");
+    }
+    assert!(logs::warnings_about(&["x-public"]).is_empty());
+}
+
+#[tokio::test]
+async fn with_new_an_empty_name_keeps_working_and_warns_once() {
+    for site in sites("x-empty").await {
+        let pay = async || site.request("POST /new", &["x-empty: k"]).await;
+        let first = pay().await;
+        pay().await.assert_replay(200, first.body);
+    }
+    assert_one_warning_per_site("x-empty", "per_user");
+}
+
+#[tokio::test]
+async fn both_constructors_use_the_same_keys() {
+    for site in sites("x-both").await {
+        let headers = ["x-both: k", "user: ana"];
+        site.request("POST /new", &headers).await.assert_fresh(200);
+        let reused = site.request("POST /early", &headers).await;
+        reused.assert_problem(422, "lock-other-request");
+    }
+}
