@@ -260,127 +260,66 @@ mod tests {
 
     use super::*;
     use crate::error::{BackendError, BackendErrorKind, LossReason};
-    use crate::options::Mode;
+    use crate::options::{Mode, Sharing};
     use crate::redact::Redact;
+    use crate::stored::{OnceCall, OnceOptions};
 
-    /// One error of each kind, with content that responses must not contain.
+    /// Lists errors with their statuses. It doesn't compile unless every variant is there.
+    macro_rules! of_every_variant {
+        ($($variant:ident $fields:tt => $status:literal,)*) => {{
+            let _is_exhaustive = |error: LockError| match error {
+                $(LockError::$variant { .. } => {})*
+            };
+            vec![$((LockError::$variant $fields, $status)),*]
+        }};
+    }
+
+    /// Errors of every variant, with content that responses must not contain.
+    #[expect(unreachable_patterns, reason = "some variants have several responses")]
     pub(super) fn every_error() -> Vec<(LockError, u16)> {
+        use BackendErrorKind as Kind;
+
         let key = || LockKey::from_text("boleto:confidential", 512).unwrap();
-        let template = || "boleto:<confidential>".to_owned();
+        let text = || "boleto:<confidential>".to_owned();
         let source = |kind| {
             BackendError::new(kind, "redis://confidential:6379 is out of reach")
                 .with_source("confidential")
         };
+        let down = || source(Kind::Unreachable);
         let mode = Mode::Queue;
+        let inner = false;
         let second = Duration::from_secs(1);
-        vec![
-            (
-                LockError::Busy {
-                    key: key(),
-                    mode,
-                    remaining: Some(second),
-                    waiting: None,
-                    inner: false,
-                },
-                409,
-            ),
-            (
-                LockError::HoldCapReached {
-                    key: key(),
-                    mode,
-                    cap: second,
-                },
-                504,
-            ),
-            (
-                LockError::WaitTimedOut {
-                    key: key(),
-                    mode,
-                    waited: second,
-                    rank: Some(7),
-                    inner: false,
-                },
-                503,
-            ),
-            (
-                LockError::Lost {
-                    key: key(),
-                    mode,
-                    reason: LossReason::Taken,
-                },
-                503,
-            ),
-            (
-                LockError::ShuttingDown {
-                    key: key(),
-                    mode,
-                    inner: false,
-                },
-                503,
-            ),
-            (
-                LockError::ShuttingDown {
-                    key: key(),
-                    mode,
-                    inner: true,
-                },
-                503,
-            ),
-            (LockError::Interrupted { key: key(), mode }, 409),
-            (LockError::SharedThread { key: key(), mode }, 500),
-            (
-                LockError::Backend {
-                    key: key(),
-                    mode,
-                    source: source(BackendErrorKind::Unreachable),
-                    inner: false,
-                },
-                503,
-            ),
-            (
-                LockError::InvalidKey {
-                    template: template(),
-                    mode,
-                    reason: "confidential".to_owned(),
-                    misused: false,
-                },
-                422,
-            ),
-            (
-                LockError::InvalidLease {
-                    key: key(),
-                    mode,
-                    what: "lease",
-                    lease: second,
-                    longest: second,
-                },
-                500,
-            ),
-            (
-                LockError::NotConfigured {
-                    template: template(),
-                    mode,
-                    within: false,
-                },
-                500,
-            ),
-            (
-                LockError::Permission {
-                    key: key(),
-                    mode,
-                    source: source(BackendErrorKind::Permission),
-                },
-                500,
-            ),
-            (
-                LockError::Unsupported {
-                    key: key(),
-                    mode,
-                    what: "confidential",
-                },
-                500,
-            ),
-        ]
+        let alone = Sharing::Alone;
+        let call = OnceCall::new(OnceOptions::new(second));
+        let value = call.value_of(call.text(Some(text().into()))).ok().unwrap();
+        of_every_variant! {
+            Busy { key: key(), mode, remaining: Some(second), waiting: None, inner } => 409,
+            WaitTimedOut { key: key(), mode, waited: second, rank: Some(7), inner } => 503,
+            Lost { key: key(), mode, reason: LossReason::Taken } => 503,
+            HoldCapReached { key: key(), mode, cap: second } => 504,
+            SelfDeadlock { key: key(), mode, held: alone, in_transaction: false } => 500,
+            PermitsDiffer { key: key(), mode, requested: alone, present: Sharing::Read } => 500,
+            InvalidPermits { key: key(), mode } => 500,
+            InvalidKey { template: text(), mode, reason: text(), misused: false } => 422,
+            InvalidKey { template: text(), mode, reason: text(), misused: true } => 500,
+            AlreadyDone { key: key(), mode, value } => 500,
+            OtherRequest { key: key(), mode } => 422,
+            NoResult { key: key(), mode, reason: text(), claimed: false } => 500,
+            NoResult { key: key(), mode, reason: text(), claimed: true } => 500,
+            InvalidLease { key: key(), mode, what: "lease", lease: second, longest: second } => 500,
+            NotConfigured { template: text(), mode, within: false } => 500,
+            ShuttingDown { key: key(), mode, inner } => 503,
+            ShuttingDown { key: key(), mode, inner: true } => 503,
+            Backend { key: key(), mode, source: down(), inner } => 503,
+            Permission { key: key(), mode, source: source(Kind::Permission) } => 500,
+            NoQuorum { key: key(), mode, source: source(Kind::NoQuorum), inner } => 503,
+            NotReplicated { key: key(), mode, source: source(Kind::NotReplicated), inner } => 503,
+            Unsupported { key: key(), mode, what: "confidential" } => 500,
+            Interrupted { key: key(), mode } => 409,
+            SharedThread { key: key(), mode } => 500,
+            CommitUnknown { key: key(), mode, source: down(), once: true } => 503,
+            CommitUnknown { key: key(), mode, source: down(), once: false } => 500,
+        }
     }
 
     pub(super) fn busy(remaining: Option<Duration>) -> LockError {
@@ -418,6 +357,15 @@ mod tests {
             let refusal = Refusal::of(&error);
             assert_eq!(refusal.status, status, "{error}");
             assert_problem(refusal.problem(Some(&error)).as_bytes(), status);
+        }
+    }
+
+    #[test]
+    fn a_refusal_invites_a_retry_exactly_if_it_tells_the_client_so() {
+        for (error, _) in every_error() {
+            let refusal = Refusal::of(&error);
+            let says_so = refusal.detail.contains("didn't start. Try again");
+            assert_eq!(refusal.invites_a_retry(), says_so, "{error}");
         }
     }
 
