@@ -52,18 +52,20 @@ async fn authenticate(mut request: Request, next: Next) -> Result<Response, Stat
     Ok(next.run(request).await)
 }
 
-fn user(request: &Parts) -> String {
-    let User(name) = request.extensions.get().expect("authentication is outside");
-    name.clone()
+fn user(request: &Parts) -> Option<String> {
+    request.extensions.get().map(|User(name)| name.clone())
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let (start, locks) = (Start::from_args()?, examples::locks()?);
-    let keys = IdempotencyKeys::new(locks.clone(), Duration::from_secs(24 * 60 * 60), user)
+    let day = Duration::from_secs(24 * 60 * 60);
+    let keys = IdempotencyKeys::per_user(locks.clone(), day, user)
         .required()
         // this bank can't be asked about a charge, so a person decides after a crash
-        .on_interrupted(OnInterrupted::Refuse);
+        .on_interrupted(OnInterrupted::Refuse)
+        // for the same reason, a 5xx may hide a charge, so its retry must not run
+        .store_if(|status, by_default| by_default || status >= 500);
     // from the inside out
     let app = Router::new()
         .route("/payments", post(pay))

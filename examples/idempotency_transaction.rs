@@ -11,11 +11,11 @@
 
 use std::error::Error;
 
-use actix_web::error::{ErrorBadRequest, ErrorInternalServerError, ErrorUnauthorized};
+use actix_web::error::{ErrorInternalServerError, ErrorUnauthorized};
 use actix_web::web::{Data, Json};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, post};
 use examples::Start;
-use lockruntime::web::RunToEnd;
+use lockruntime::web::{IdempotencyKey, RunToEnd};
 use lockruntime::{LockManager, distributed_lock};
 use serde::Deserialize;
 use sqlx::PgPool;
@@ -29,16 +29,15 @@ struct Order {
 #[post("/orders")]
 async fn order(
     request: HttpRequest,
+    key: IdempotencyKey,
     db: Data<PgPool>,
     order: Json<Order>,
 ) -> actix_web::Result<HttpResponse> {
-    let header = |name| request.headers().get(name)?.to_str().ok();
     // stands for your authentication, and takes any token for the user's id
-    let user = header("authorization").and_then(|it| it.strip_prefix("Bearer ")?.parse().ok());
+    let token = request.headers().get("authorization");
+    let user = token.and_then(|token| token.to_str().ok()?.strip_prefix("Bearer ")?.parse().ok());
     let user = user.ok_or_else(|| ErrorUnauthorized("send Authorization: Bearer and your id"))?;
-    let key = header("idempotency-key").filter(|key| !key.is_empty());
-    let key = key.ok_or_else(|| ErrorBadRequest("send the header Idempotency-Key, in ASCII"))?;
-    let id = insert(&db, user, key, order.cents).await?;
+    let id = insert(&db, user, &key, order.cents).await?;
     Ok(HttpResponse::Created().body(format!("order {id}\n")))
 }
 
