@@ -89,6 +89,51 @@ async fn it_can_run_again_and_the_line_of_the_guide_undoes_it() {
     assert_eq!(bank.receipts().await, [first]);
 }
 
+#[tokio::test]
+async fn running_it_again_neither_waits_for_a_payment_nor_blocks_one() {
+    let bank = short_bank("short_rerun").await;
+    let db = pool(&bank.url(ROLE), 2);
+    let mut open = db.begin().await.unwrap();
+    pay(&bank.locks, &mut open, &bank.key).await.unwrap();
+    let mut deploy = bank.admin.begin().await.unwrap();
+    let rerun = sqlx::raw_sql(WITHIN).execute(&mut *deploy);
+    timing::soon("the file runs", rerun).await.unwrap();
+    timing::soon("another key is paid", request(&bank, &db, "other")).await;
+    deploy.commit().await.unwrap();
+    open.commit().await.unwrap();
+    assert_eq!(bank.count("ledger").await, 2);
+}
+
+#[tokio::test]
+async fn concurrent_runs_succeed_on_an_empty_database_and_on_one_that_has_it() {
+    for (name, level) in [
+        ("short_race", "read committed"),
+        ("short_race_strict", "serializable"),
+    ] {
+        SERVERS.postgres.create(name, level).await;
+        let bank = Bank::at(name, false);
+        let owner = pool(&bank.url("postgres"), 4);
+        for _ in 0..2 {
+            let mut first = owner.begin().await.unwrap();
+            sqlx::raw_sql(WITHIN).execute(&mut *first).await.unwrap();
+            let others = [(); 3].map(async |()| {
+                let mut tx = owner.begin().await.unwrap();
+                // the session now remembers whether the schema exists
+                for sql in ["SELECT to_regnamespace('lockruntime')", WITHIN] {
+                    sqlx::raw_sql(sql).execute(&mut *tx).await.unwrap();
+                }
+                tx.commit().await.unwrap();
+            });
+            let commit = async {
+                bank.until("count(*) = 3 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'").await;
+                first.commit().await.unwrap();
+            };
+            tokio::join!(join_all(others), commit);
+            assert_eq!(definitions(&bank).await.len(), 11);
+        }
+    }
+}
+
 /// Runs this program again, on a server of its own. All drivers send the same statements, so one of them is enough.
 #[test]
 fn it_is_enough_for_the_tests_of_within() {

@@ -1,8 +1,14 @@
 -- lockruntime: all that `within`, its sweep and `lockctl` need of a database. Copy this file into your own migrations.
--- It only adds, so you can run it again. To undo it, and to forget all results: DROP SCHEMA lockruntime CASCADE;
+-- Run it in one transaction, and don't let your tool split it at semicolons.
+-- It only adds, so you can run it again, also beside a running service.
+-- To undo it, and to forget all results: DROP SCHEMA lockruntime CASCADE;
 -- `transaction` and the storage postgres:// need the numbered migrations, which you can apply on top of this file.
 
 DO $$ BEGIN
+    -- Waits until no other transaction applies the schema. The number is "lockrunt" in ASCII.
+    PERFORM pg_advisory_xact_lock(x'6c6f636b72756e74'::bigint);
+    -- Reading a catalog makes this session notice a schema that was created during that wait.
+    PERFORM FROM pg_catalog.pg_namespace LIMIT 1;
     -- CREATE SCHEMA IF NOT EXISTS needs the right to create schemas even if this one exists
     IF to_regnamespace('lockruntime') IS NULL THEN CREATE SCHEMA lockruntime; END IF;
 END $$;
@@ -17,7 +23,10 @@ CREATE TABLE IF NOT EXISTS lockruntime.commits (
     key          text NOT NULL,        -- the lock's full name, such as lib_lock:app:prod:boleto:42
     result       bytea                 -- of `once`
 ) WITH (fillfactor = 85);
-CREATE INDEX IF NOT EXISTS commits_expires ON lockruntime.commits (expires);
+DO $$ BEGIN
+    -- CREATE INDEX IF NOT EXISTS locks the table even if the index exists, which stalls all calls
+    IF to_regclass('lockruntime.commits_expires') IS NULL THEN CREATE INDEX commits_expires ON lockruntime.commits (expires); END IF;
+END $$;
 
 -- The number of a key's gate: the advisory lock that each transaction of the key holds until its end.
 CREATE OR REPLACE FUNCTION lockruntime.gate(id bytea) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
