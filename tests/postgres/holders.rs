@@ -280,6 +280,148 @@ async fn a_role_that_may_not_see_a_session_is_told_which_right_it_lacks() {
         says(&seen, 0, &["idle in transaction"]);
         assert!(!seen.out.contains("pg_read_all_stats"), "{seen:?}");
     }
+    // for this role, a commit that waits for a replica looks the same
+    let shown = lockctl(NONE, &["show", "a", "--database", &bank.url(STRANGER)]);
+    says(
+        &shown,
+        0,
+        &["if its commit is waiting for a synchronous replica"],
+    );
+    assert!(!shown.out.contains("To roll it back"), "{shown:?}");
+}
+
+#[tokio::test]
+async fn a_role_that_only_looks_is_advised_to_get_select_and_that_is_enough() {
+    let bank = bank("only_looks", false).await;
+    bank.sql("CREATE ROLE only_looks LOGIN").await;
+    let url = bank.url("only_looks");
+    let run = |words: &[&str]| lockctl(NONE, &[words, &["--database", &url]].concat());
+    for (words, code) in [(&["show", "a"][..], 3), (&["ls"], 0), (&["doctor"], 0)] {
+        bank.sql("DROP OWNED BY only_looks").await;
+        let refused = run(words);
+        let text = refused.complaints + &refused.out;
+        assert!(!text.contains("INSERT"), "{text}");
+        bank.sql(&text[text.find("GRANT").unwrap()..text.rfind(';').unwrap()])
+            .await;
+        says(&run(words), code, &[]);
+    }
+    for words in [&["forget", "a"][..], &["sweep"]] {
+        assert!(run(words).complaints.contains("UPDATE, DELETE"));
+    }
+}
+
+/// A session of the table's owner, and its server process.
+async fn maintenance(bank: &Bank) -> (PgConnection, i64) {
+    let mut owner = connect(&format!("{}?application_name=deploy", bank.url("postgres"))).await;
+    let pid = sqlx::query_scalar("SELECT pg_backend_pid()::bigint");
+    let pid = pid.fetch_one(&mut owner).await.unwrap();
+    (owner, pid)
+}
+
+#[tokio::test]
+async fn a_statement_that_waits_for_the_table_is_named_with_the_payment_that_it_waits_for() {
+    let bank = bank("table_awaited", false).await;
+    let (mut tx, holder) = begin(&bank, "payments").await;
+    pay(&bank.without_storage(), &mut tx, "a").await.unwrap();
+    for (sql, code) in [
+        ("CREATE INDEX ON lockruntime.commits (key)", 0),
+        ("VACUUM FULL lockruntime.commits", 1),
+    ] {
+        let (mut owner, blocker) = maintenance(&bank).await;
+        let statement = tokio::spawn(async move { sqlx::raw_sql(sql).execute(&mut owner).await });
+        bank.until(&waits(blocker)).await;
+        let (payment, _) = wait(&bank, "b").await;
+
+        let behind = format!("behind process {blocker} (deploy, user postgres");
+        let cause = format!("waits for process {holder} (payments, user app, idle in transaction");
+        let parts = ["(1 waiting)", &behind, &cause];
+        for words in [&["show", "a"][..], &["show", "b"], &["ls"], &["ls", "x*"]] {
+            says(&run(&bank, words), code, &parts);
+            let json = run(&bank, &[words, &["--json"]].concat()).json();
+            let blocker = json!({ "pid": blocker, "application": "deploy", "user": "postgres", "granted": false, "waitsFor": [holder] });
+            assert_eq!(
+                json["tableLock"],
+                json!({ "waiting": 1, "blockers": [blocker] })
+            );
+        }
+        says(&run(&bank, &["watch", "--times", "1"]), 0, &parts);
+        says(&run(&bank, &["doctor"]), 4, &parts);
+        says(
+            &run(&bank, &["show", "a"]),
+            code,
+            &["held by a transaction"],
+        );
+
+        let shown = run(&bank, &["show", "b"]);
+        says(&shown, code, &["b  blocked by a table lock"]);
+        bank.sql(shown.out.lines().last().unwrap()).await;
+        timing::soon("it is cancelled", statement)
+            .await
+            .unwrap()
+            .unwrap_err();
+        timing::soon("the payment goes on", payment).await.unwrap();
+    }
+}
+
+/// Runs the commands at the same time, because each waits for a timeout. All must fail with `cause`.
+fn assert_all_name(cause: &str, database: &str) {
+    std::thread::scope(|scope| {
+        for words in COMMANDS {
+            scope.spawn(move || {
+                let output = lockctl(NONE, &[words, &["--database", database][..]].concat());
+                let is_named = output.out.contains(cause) || output.complaints.contains(cause);
+                assert!(
+                    matches!(output.code, 1 | 4) && is_named,
+                    "{words:?}: {output:?}"
+                );
+            });
+        }
+    });
+}
+
+const COMMANDS: [&[&str]; 5] = [
+    &["show", "a"],
+    &["ls"],
+    &["doctor"],
+    &["forget", "a"],
+    &["sweep"],
+];
+
+#[tokio::test]
+async fn each_command_names_who_has_locked_the_table_or_its_index() {
+    let bank = bank("table_locked", false).await;
+    let (mut owner, blocker) = maintenance(&bank).await;
+    let harmless = "BEGIN; ANALYZE lockruntime.commits; LOCK accounts";
+    sqlx::raw_sql(harmless).execute(&mut owner).await.unwrap();
+    says(&run(&bank, &["show", "a"]), 3, &["free, and nobody waits"]);
+
+    let reindex = sqlx::raw_sql("REINDEX INDEX lockruntime.commits_expires");
+    reindex.execute(&mut owner).await.unwrap();
+    assert_all_name(
+        &format!("locked by process {blocker} (deploy"),
+        &bank.url(ROLE),
+    );
+    says(&run(&bank, &["show", "a"]), 1, &["result can't be read"]);
+    assert!(run(&bank, &["show", "a", "--json"]).json()["claimed"].is_null());
+}
+
+#[test]
+fn each_command_says_that_the_port_is_closed() {
+    let port = tests::server::Port::claim();
+    assert_all_name("refused", &crate::bank::url(ROLE, port.number(), "bank"));
+}
+
+#[tokio::test]
+async fn each_command_says_that_no_connection_is_left_and_one_is_enough() {
+    let bank = bank("no_room", false).await;
+    let role = bank.role(&[]).await;
+    bank.sql(&format!("ALTER ROLE {role} CONNECTION LIMIT 0"))
+        .await;
+    assert_all_name("too many connections", &bank.url(&role));
+    bank.sql(&format!("ALTER ROLE {role} CONNECTION LIMIT 1"))
+        .await;
+    let shown = lockctl(NONE, &["show", "a", "--database", &bank.url(&role)]);
+    says(&shown, 3, &["free, and nobody waits"]);
 }
 
 #[tokio::test]

@@ -5,15 +5,30 @@ pub(super) use missing::{Connection, check, sweep};
 #[cfg(feature = "sqlx-0_9")]
 pub(super) use with_sqlx::{Connection, check, sweep};
 
+use super::table_lock::{self, TableLock};
+
+impl Connection {
+    /// Who blocks the table, if anybody does.
+    pub(super) async fn table_lock(&self) -> Result<Option<TableLock>, String> {
+        let reply = self.ask(table_lock::QUERY).await?;
+        if reply.is_empty() {
+            return Ok(None);
+        }
+        serde_json::from_str(&reply).map_err(|error| error.to_string())
+    }
+}
+
 #[cfg(feature = "sqlx-0_9")]
 mod with_sqlx {
+    use std::error::Error as _;
     use std::time::Duration;
 
     use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 
     use crate::backend::{Check, CheckState, ServerInfo};
-    use crate::cli::{Stop, USAGE_ERROR};
-    use crate::error::BackendError;
+    use crate::cli::table_lock::{self, TableLock};
+    use crate::cli::{NO_REPLY, Stop, USAGE_ERROR};
+    use crate::error::{BackendError, BackendErrorKind, LockError};
     use crate::manager::LockManager;
     use crate::schema::checks;
     use crate::stored::StoredResult;
@@ -26,7 +41,10 @@ mod with_sqlx {
             let message = "--database or LOCK_DATABASE_URL must look like postgres://user:password@host:5432/database";
             return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
         };
-        let options = PgPoolOptions::new().acquire_timeout(Duration::from_secs(5));
+        // a larger pool would open a second connection, for which a busy server may have no room
+        let options = PgPoolOptions::new()
+            .max_connections(1)
+            .acquire_timeout(Duration::from_secs(5));
         // PgBouncer refuses this parameter by default
         Ok(options.connect_lazy_with(login.extra_float_digits(None)))
     }
@@ -47,12 +65,47 @@ mod with_sqlx {
             forget: bool,
         ) -> Result<Option<StoredResult>, Stop> {
             let database = Database::new(self.0.clone());
-            Ok((locks.result_in(database, locks.key_as_listed(key)?, forget)).await?)
+            match locks
+                .result_in(database, locks.key_as_listed(key)?, forget)
+                .await
+            {
+                Err(LockError::Backend { source, .. })
+                    if source.kind() == BackendErrorKind::Timeout =>
+                {
+                    Err(Stop::Failed(self.explain(source).await, NO_REPLY))
+                }
+                result => Ok(result?),
+            }
         }
 
         /// The text in the query's column `reply`, which is empty for `NULL`.
-        pub(in crate::cli) async fn ask(&self, query: &str) -> Result<String, BackendError> {
-            Database::new(self.0.clone()).ask(query).await
+        pub(in crate::cli) async fn ask(&self, query: &str) -> Result<String, String> {
+            match Database::new(self.0.clone()).ask(query).await {
+                Ok(reply) => Ok(reply),
+                Err(error) => Err(self.explain(error).await),
+            }
+        }
+
+        /// The message for an error. For a timeout, this looks for the cause.
+        async fn explain(&self, error: BackendError) -> String {
+            let database = Database::new(self.0.clone());
+            if let Some(sqlx::Error::PoolTimedOut) = error.source().and_then(|it| it.downcast_ref())
+            {
+                // sqlx's pool retries a refused connection until its timeout, and discards the reason
+                return database
+                    .try_connect()
+                    .await
+                    .err()
+                    .unwrap_or(error)
+                    .to_string();
+            }
+            if error.kind() == BackendErrorKind::Timeout
+                && let Ok(reply) = database.ask(table_lock::QUERY).await
+                && let Ok(lock) = serde_json::from_str::<TableLock>(&reply)
+            {
+                return format!("{error}. {}", lock.lines().join(" "));
+            }
+            error.to_string()
         }
 
         pub(in crate::cli) async fn close(self) {
@@ -62,34 +115,44 @@ mod with_sqlx {
 
     /// Deletes all expired rows, and returns their number.
     pub(in crate::cli) async fn sweep(url: &str) -> Result<u64, Stop> {
-        let pool = pool(url)?;
-        let count = Database::new(pool.clone()).sweep().await?;
-        pool.close().await;
+        let connection = Connection::to(url)?;
+        let count = match Database::new(connection.0.clone()).sweep().await {
+            Ok(count) => count,
+            Err(error) => return Err(Stop::Failed(connection.explain(error).await, NO_REPLY)),
+        };
+        connection.close().await;
         Ok(count)
     }
 
-    /// Checks whether the database has all migrations, and whether somebody sweeps it.
+    /// Checks whether the database has all migrations, is swept, and has no blocked table.
     pub(in crate::cli) async fn check(url: &str) -> Result<ServerInfo, Stop> {
-        let pool = pool(url)?;
-        let login = pool.connect_options();
+        let connection = Connection::to(url)?;
+        let login = connection.0.connect_options();
         let address = format!("{}:{} (--database)", login.get_host(), login.get_port());
-        let checks = match checks_of(&pool).await {
+        let checks = match checks_of(&connection).await {
             Ok(checks) => {
-                pool.close().await;
+                connection.close().await;
                 checks
             }
-            Err(error) => vec![Check::new("connection", CheckState::Bad, error.to_string())],
+            Err(error) => vec![Check::new("connection", CheckState::Bad, error)],
         };
         Ok(ServerInfo { address, checks })
     }
 
-    async fn checks_of(pool: &PgPool) -> Result<Vec<Check>, BackendError> {
+    async fn checks_of(database: &Connection) -> Result<Vec<Check>, String> {
         const HAS_SCHEMA: &str = "SELECT to_regclass('lockruntime.migrations')::text AS reply";
         const APPLIED: &str =
             "SELECT string_agg(number::text, ' ') AS reply FROM lockruntime.migrations";
-        let database = Database::new(pool.clone());
         let (mut applied, mut sweep) = (Vec::new(), None);
         let is_migrated = !database.ask(HAS_SCHEMA).await?.is_empty();
+        // the other checks also work for a role that may not read `pg_locks`
+        if let Ok(Some(lock)) = database.table_lock().await {
+            return Ok(vec![Check::new(
+                "table",
+                CheckState::Bad,
+                lock.lines().join(" "),
+            )]);
+        }
         if is_migrated {
             applied.extend(
                 database
@@ -122,7 +185,6 @@ mod with_sqlx {
 mod missing {
     use crate::backend::ServerInfo;
     use crate::cli::{Stop, USAGE_ERROR};
-    use crate::error::BackendError;
     use crate::manager::LockManager;
     use crate::stored::StoredResult;
 
@@ -147,7 +209,7 @@ mod missing {
             match *self {}
         }
 
-        pub(in crate::cli) async fn ask(&self, _: &str) -> Result<String, BackendError> {
+        pub(in crate::cli) async fn ask(&self, _: &str) -> Result<String, String> {
             match *self {}
         }
 

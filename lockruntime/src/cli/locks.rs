@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::database::Connection;
 use super::render::{self, Cell, Tone, WIDEST, caller, cell, clean, table, toned};
+use super::table_lock::TableLock;
 use super::transactions::{self, Transaction};
 use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop, advice, end_signal, transaction_table};
 use crate::backend::{Held, Inventory, Listed, Listing, LockState, RECORD_VERSION, RenewalState};
@@ -28,10 +29,34 @@ const HEAD: [&str; 9] = [
 ];
 
 /// What one update shows.
+#[derive(Default)]
 struct Overview {
     inventory: Inventory,
     /// `None` without `--database`.
     transactions: Option<Vec<Transaction>>,
+    table_lock: Option<TableLock>,
+}
+
+impl Overview {
+    async fn read_database(
+        &mut self,
+        database: &Connection,
+        listing: &Listing,
+    ) -> Result<(), String> {
+        self.transactions = Some(Vec::new());
+        self.table_lock = database.table_lock().await?;
+        if self
+            .table_lock
+            .as_ref()
+            .is_some_and(|lock| lock.blocks_reads)
+        {
+            let gap = "the keys of transactions can't be read while lockruntime.commits is blocked";
+            self.inventory.gaps.push(gap.to_owned());
+        } else {
+            self.transactions = Some(transactions::listed(database, listing).await?);
+        }
+        Ok(())
+    }
 }
 
 async fn overview(
@@ -39,29 +64,21 @@ async fn overview(
     pattern: &str,
     database: Option<&Connection>,
 ) -> Result<Overview, String> {
-    let mut inventory = match locks.has_storage() {
-        true => (locks.list(pattern).await).map_err(|error| error.to_string())?,
-        false => Inventory::default(),
-    };
-    let Some(database) = database else {
-        return Ok(Overview {
-            inventory,
-            transactions: None,
-        });
-    };
-    let transactions =
-        match transactions::listed(database, &Listing::new(locks.prefix(), pattern)).await {
-            Ok(transactions) => Some(transactions),
-            Err(gap) if locks.has_storage() => {
-                inventory.gaps.push(gap);
-                Some(Vec::new())
-            }
-            Err(gap) => return Err(gap),
-        };
-    Ok(Overview {
-        inventory,
-        transactions,
-    })
+    let mut overview = Overview::default();
+    if locks.has_storage() {
+        overview.inventory = locks
+            .list(pattern)
+            .await
+            .map_err(|error| error.to_string())?;
+    }
+    if let Some(database) = database {
+        let listing = Listing::new(locks.prefix(), pattern);
+        match overview.read_database(database, &listing).await {
+            Err(gap) if locks.has_storage() => overview.inventory.gaps.push(gap),
+            outcome => outcome?,
+        }
+    }
+    Ok(overview)
 }
 
 /// `lockctl ls`.
@@ -81,6 +98,7 @@ pub(super) async fn list(
     let Overview {
         inventory,
         transactions,
+        ..
     } = overview;
     let is_empty = inventory.locks.is_empty() && transactions.unwrap_or_default().is_empty();
     if is_empty {
@@ -212,6 +230,12 @@ fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Res
         if let (Some(fields), Some(_)) = (value.as_object_mut(), &overview.transactions) {
             let all = transactions.iter().map(Transaction::json);
             fields.insert("transactions".to_owned(), all.collect());
+            fields.extend(
+                overview
+                    .table_lock
+                    .as_ref()
+                    .map(|lock| ("tableLock".to_owned(), lock.json())),
+            );
         }
         transaction_table::explain_hidden(transactions, screen.complaints)?;
         return writeln!(screen.out, "{}", render::json(&value));
@@ -224,7 +248,9 @@ fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Res
             clean(gap)
         )?;
     }
-    if locks.is_empty() && transactions.is_empty() && gaps.is_empty() {
+    if let Some(lock) = &overview.table_lock {
+        transaction_table::write_table_lock(lock, screen.out)?;
+    } else if locks.is_empty() && transactions.is_empty() && gaps.is_empty() {
         return writeln!(screen.out, "no lock is held or waited for");
     }
     if !locks.is_empty() {

@@ -14,6 +14,7 @@ mod schema;
 mod serve;
 mod show;
 mod sweep;
+mod table_lock;
 mod transaction_table;
 mod transactions;
 

@@ -3,6 +3,7 @@
 use super::database::Connection;
 use super::locks::hint;
 use super::render::{self, Tone, caller, cell, clean, function, painted, process, table, toned};
+use super::table_lock::TableLock;
 use super::transactions::{self, Transaction};
 use super::{NO_REPLY, NOT_HELD, Outcome, SUCCESS, Screen, Stop, advice, transaction_table};
 use crate::backend::{Held, RECORD_VERSION, RenewalState, WaitingTicket};
@@ -37,14 +38,23 @@ pub(super) async fn show(
         }
         Err(error) => return Err(error.into()),
     };
-    let (committed, transactions) = match database {
+    let InDatabase {
+        committed,
+        transactions,
+        gap,
+        table_lock,
+    } = match database {
         Some(url) => in_database(locks, key, url).await?,
-        None => (None, Ok(Vec::new())),
+        None => InDatabase::default(),
     };
-    let gap = transactions.as_ref().err().cloned();
-    let transactions = transactions.unwrap_or_default();
+    let is_unreadable = table_lock.as_ref().is_some_and(|lock| lock.blocks_reads);
     let is_used = snapshot.held.is_some() || !snapshot.waiting.is_empty();
-    let code = match (is_used || !transactions.is_empty(), &gap) {
+    let code = match (
+        is_used || !transactions.is_empty() || table_lock.is_some(),
+        &gap,
+    ) {
+        // a script must not conclude that the key has no result
+        _ if is_unreadable => NO_REPLY,
         (true, _) => SUCCESS,
         (false, Some(_)) => NO_REPLY,
         (false, None) => NOT_HELD,
@@ -80,7 +90,11 @@ pub(super) async fn show(
                 .is_none()
                 .then(|| Vec::from_iter(transactions.iter().map(Transaction::json)));
             fields.insert("transactions".to_owned(), all.into());
-            fields.insert("claimed".to_owned(), is_claim.into());
+            fields.insert(
+                "claimed".to_owned(),
+                (!is_unreadable).then_some(is_claim).into(),
+            );
+            fields.extend(table_lock.map(|lock| ("tableLock".to_owned(), lock.json())));
         }
         transaction_table::explain_hidden(&transactions, screen.complaints)?;
         writeln!(screen.out, "{}", render::json(&value))?;
@@ -90,6 +104,7 @@ pub(super) async fn show(
     let (state, tone) = match (&snapshot.held, code) {
         (Some(_), _) => ("held", Tone::Warning),
         (None, _) if holder.is_some() => ("held by a transaction", Tone::Warning),
+        (None, _) if table_lock.is_some() => ("blocked by a table lock", Tone::Bad),
         (None, NO_REPLY) => ("a transaction may hold it", Tone::Faint),
         (None, NOT_HELD) => ("free, and nobody waits", Tone::Good),
         (None, _) => ("free, but others wait", Tone::Warning),
@@ -117,6 +132,11 @@ pub(super) async fn show(
             screen.out,
             "\nAn attempt of its function was interrupted, and may have done its work. For another {}, calls with `once` are told so, or refused.\nAfter you have checked what was done: {forget}",
             time(left),
+        )?;
+    } else if is_unreadable {
+        writeln!(
+            screen.out,
+            "\nIts stored result can't be read while the table is blocked."
         )?;
     } else if !locks.has_storage() {
         // with wrong names, a held key looks free
@@ -154,22 +174,46 @@ pub(super) async fn show(
     if let Some(holder) = holder {
         writeln!(screen.out, "\n{}", transaction_table::advice(holder))?;
     }
+    if let Some(lock) = &table_lock {
+        writeln!(screen.out)?;
+        transaction_table::write_table_lock(lock, screen.out)?;
+    }
     Ok(code)
 }
 
-/// The key's result or claim, and its transactions, or why those can't be seen.
-async fn in_database(
-    locks: &LockManager,
-    key: &str,
-    url: &str,
-) -> Result<(Option<StoredResult>, Result<Vec<Transaction>, String>), Stop> {
+/// What `--database` knows about a key.
+#[derive(Default)]
+struct InDatabase {
+    /// Its result or claim.
+    committed: Option<StoredResult>,
+    transactions: Vec<Transaction>,
+    /// Why the transactions can't be seen.
+    gap: Option<String>,
+    table_lock: Option<TableLock>,
+}
+
+async fn in_database(locks: &LockManager, key: &str, url: &str) -> Result<InDatabase, Stop> {
     let connection = Connection::to(url)?;
     let gate = RowId::of(&locks.listed_record(key)?).gate();
+    let mut found = InDatabase::default();
     // in this order, a transaction that commits meanwhile is seen as the holder, or by its result
-    let transactions = transactions::of_key(&connection, key, gate).await;
-    let result = connection.result(locks, key, false).await?;
+    let read_locks = async {
+        found.transactions = transactions::of_key(&connection, key, gate).await?;
+        connection.table_lock().await
+    };
+    match read_locks.await {
+        Ok(table_lock) => found.table_lock = table_lock,
+        Err(gap) => found.gap = Some(gap),
+    }
+    if !found
+        .table_lock
+        .as_ref()
+        .is_some_and(|lock| lock.blocks_reads)
+    {
+        found.committed = connection.result(locks, key, false).await?;
+    }
     connection.close().await;
-    Ok((result, transactions))
+    Ok(found)
 }
 
 fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {

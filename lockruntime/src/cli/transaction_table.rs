@@ -3,7 +3,8 @@
 use std::io;
 
 use super::Screen;
-use super::render::{Cell, Tone, WIDEST, cell, table, toned};
+use super::render::{Cell, Tone, WIDEST, cell, clean, table, toned};
+use super::table_lock::TableLock;
 use super::transactions::Transaction;
 use crate::report::time;
 
@@ -36,6 +37,13 @@ pub(super) fn write(
         )?;
     }
     explain_hidden(transactions, screen.out)
+}
+
+/// Says who blocks the table.
+pub(super) fn write_table_lock(lock: &TableLock, out: &mut dyn io::Write) -> io::Result<()> {
+    lock.lines()
+        .iter()
+        .try_for_each(|line| writeln!(out, "{}", clean(line)))
 }
 
 /// Names the right that the role lacks, if it does.
@@ -120,9 +128,15 @@ pub(super) fn advice(holder: &Transaction) -> String {
         _ if state == "active" => format!("has been running a statement{since}."),
         _ => "has the key.".to_owned(),
     };
+    let remedy = if holder.is_hidden() {
+        "Check it with a role that has pg_read_all_stats first: if its commit is waiting for a synchronous replica, ending the process \
+         keeps a commit that the replica lacks. Otherwise this SQL rolls it back"
+    } else {
+        "To roll it back now, run this SQL"
+    };
     // the virtual id keeps the statement from ending a later transaction of this process
     format!(
-        "Process {pid} {doing}\nThe key is free as soon as that transaction ends. To roll it back now, run this SQL:\n  \
+        "Process {pid} {doing}\nThe key is free as soon as that transaction ends. {remedy}:\n  \
          SELECT pg_terminate_backend(pid) FROM pg_locks WHERE pid = {pid} AND virtualxid = '{}';",
         holder.id
     )

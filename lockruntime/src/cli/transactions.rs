@@ -15,18 +15,16 @@ use crate::report::millis;
 
 /// Reads `pg_locks` once, so that holders and waiters are of one moment. `{gates}` is a condition on `gate`.
 ///
-/// A gate is the first 8 bytes of its row's id. So the primary key finds the name of a key, if its row has committed. A prepared
-/// transaction has no process. Shared advisory locks are no gates.
+/// `{record}` is the full name of a gate's key. A prepared transaction has no process. Shared
+/// advisory locks are no gates, nor is the one with which migrations take turns.
 const QUERY: &str = "
 WITH locks AS MATERIALIZED (
     SELECT virtualtransaction, pid, granted, relation,
            CASE WHEN locktype = 'advisory' AND objsubid = 1 AND mode = 'ExclusiveLock' THEN classid::bigint << 32 | objid::bigint END AS gate
     FROM pg_locks WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
 ), transactions AS (
-    SELECT virtualtransaction, pid, json_agg(json_build_object('number', gate, 'granted', granted, 'record', (
-        SELECT nullif(key, '') FROM lockruntime.commits
-        WHERE id BETWEEN int8send(gate) AND int8send(gate) || decode(repeat('ff', 24), 'hex') ORDER BY id LIMIT 1))) AS gates
-    FROM locks WHERE {gates} GROUP BY virtualtransaction, pid
+    SELECT virtualtransaction, pid, json_agg(json_build_object('number', gate, 'granted', granted, 'record', {record})) AS gates
+    FROM locks WHERE {gates} AND gate <> x'6c6f636b72756e74'::bigint GROUP BY virtualtransaction, pid
 )
 SELECT CASE WHEN NOT pg_is_in_recovery() THEN coalesce(json_agg(json_build_object(
     'id', t.virtualtransaction, 'pid', t.pid, 'gates', t.gates,
@@ -37,6 +35,11 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN coalesce(json_agg(json_build_objec
     'state_ms', (date_part('epoch', clock_timestamp() - a.state_change) * 1000)::bigint
 ) ORDER BY a.xact_start, t.pid), '[]')::text END AS reply
 FROM transactions t LEFT JOIN pg_stat_get_activity(NULL) a ON a.pid = t.pid WHERE t.pid IS NULL OR a.pid IS NOT NULL";
+
+/// A gate is the first 8 bytes of its row's id, so the primary key finds a row that has committed.
+const RECORD: &str = "(
+    SELECT nullif(key, '') FROM lockruntime.commits
+    WHERE id BETWEEN int8send(gate) AND int8send(gate) || decode(repeat('ff', 24), 'hex') ORDER BY id LIMIT 1)";
 
 /// A gate that a transaction has, or waits for.
 #[derive(Deserialize)]
@@ -124,13 +127,14 @@ fn duration(millis: i64) -> Duration {
 }
 
 /// The transaction that has this key, and those that wait for it. The error says why they can't be seen.
+/// This doesn't read the table, so it also works while that is locked.
 pub(super) async fn of_key(
     database: &Connection,
     key: &str,
     gate: i64,
 ) -> Result<Vec<Transaction>, String> {
     // quoted, because the smallest `bigint` is no literal
-    let mut all = read(database, &format!("gate = '{gate}'")).await?;
+    let mut all = read(database, &format!("gate = '{gate}'"), "NULL").await?;
     for gate in all.iter_mut().flat_map(|it| &mut it.gates) {
         gate.key = Some(key.to_owned());
     }
@@ -142,7 +146,7 @@ pub(super) async fn listed(
     database: &Connection,
     listing: &Listing,
 ) -> Result<Vec<Transaction>, String> {
-    let mut all = read(database, "gate IS NOT NULL").await?;
+    let mut all = read(database, "gate IS NOT NULL", RECORD).await?;
     keep_ours(&mut all);
     all.retain_mut(|transaction| {
         let fits = |record: &str| listing.key_of(record).is_some();
@@ -178,9 +182,13 @@ fn keep_ours(all: &mut Vec<Transaction>) {
 }
 
 /// Holders first, the oldest at the top. Then waiters, by the length of their wait.
-async fn read(database: &Connection, gates: &str) -> Result<Vec<Transaction>, String> {
-    let reply = database.ask(&QUERY.replace("{gates}", gates)).await;
-    let reply = reply.map_err(|error| error.to_string())?;
+async fn read(
+    database: &Connection,
+    gates: &str,
+    record: &str,
+) -> Result<Vec<Transaction>, String> {
+    let query = QUERY.replace("{gates}", gates).replace("{record}", record);
+    let reply = database.ask(&query).await?;
     if reply.is_empty() {
         return Err("--database is a replica, which doesn't see the transactions of its primary; name the primary".to_owned());
     }

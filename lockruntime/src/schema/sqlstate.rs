@@ -25,6 +25,8 @@ pub(crate) enum Task {
     LogIn,
     Migrate,
     Use,
+    #[cfg(feature = "transaction")]
+    Read,
 }
 
 /// An error that the server or a pooler has sent.
@@ -74,9 +76,14 @@ impl ServerError<'_> {
                     Task::Migrate => format!(
                         "as the database's owner, run `{APPLY}`, and give this role SELECT on lockruntime.migrations"
                     ),
-                    Task::Use if self.message.contains("pg_locks") => {
+                    _ if self.message.contains("pg_locks") => {
                         format!("as a superuser, run: GRANT SELECT ON pg_locks TO {role};")
                     }
+                    #[cfg(feature = "transaction")]
+                    Task::Read => format!(
+                        "as the schema's owner, run: GRANT USAGE ON SCHEMA lockruntime TO {role}; GRANT SELECT ON ALL TABLES IN SCHEMA \
+                         lockruntime TO {role};"
+                    ),
                     Task::Use => format!(
                         "as the schema's owner, run: GRANT USAGE ON SCHEMA lockruntime TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON \
                          ALL TABLES IN SCHEMA lockruntime TO {role}; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA lockruntime TO {role};"

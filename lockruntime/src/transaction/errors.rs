@@ -48,6 +48,8 @@ pub(super) enum Step {
     RefusedCommit,
     Migrate,
     Result,
+    /// A request that only reads.
+    Read,
     #[cfg_attr(
         not(all(feature = "cli", feature = "sqlx-0_9")),
         expect(dead_code, reason = "only lockctl sends such requests")
@@ -66,7 +68,7 @@ impl Step {
             Self::RefusedCommit => "COMMIT was refused",
             Self::Migrate => "the schema wasn't migrated",
             Self::Result => "the result wasn't reached",
-            Self::Upkeep => "a request has failed",
+            Self::Read | Self::Upkeep => "a request has failed",
         }
     }
 
@@ -78,9 +80,12 @@ impl Step {
             Self::Finish | Self::Commit | Self::RefusedCommit => {
                 matches!(error.class(), "55" | "XX")
             }
-            Self::Enter | Self::Evict | Self::Migrate | Self::Result | Self::Upkeep => {
-                error.may_be_outage()
-            }
+            Self::Enter
+            | Self::Evict
+            | Self::Migrate
+            | Self::Result
+            | Self::Read
+            | Self::Upkeep => error.may_be_outage(),
         }
     }
 }
@@ -128,6 +133,7 @@ fn judge(step: Step, error: &ServerError<'_>, role: Option<&str>) -> (Kind, Stri
     let task = match step {
         Step::Connect => Task::LogIn,
         Step::Migrate => Task::Migrate,
+        Step::Read => Task::Read,
         Step::Enter
         | Step::Evict
         | Step::Finish

@@ -23,7 +23,8 @@ impl<D: Driver> Database<D> {
         match in_time(TIMEOUT, self.stored_result(record, forget)).await {
             Ok(result) => Ok(result),
             Err(error) => {
-                Err(request::explain::<D>(&self.pool, StepError::new(Step::Result, error)).await)
+                let step = if forget { Step::Result } else { Step::Read };
+                Err(request::explain::<D>(&self.pool, StepError::new(step, error)).await)
             }
         }
     }
