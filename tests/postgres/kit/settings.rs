@@ -65,7 +65,10 @@ pub const SETTINGS: &[Setting] = &[
     },
     of_role("empty_search_path", "ALTER ROLE {role} SET search_path = ''"),
     of_role("own_search_path", "ALTER ROLE {role} SET search_path = lockruntime, public, pg_catalog"),
-    of_role("backslashes", "ALTER ROLE {role} SET standard_conforming_strings = off"),
+    // PostgreSQL 19 no longer lets you turn this off
+    of_role("backslashes", "DO $$ BEGIN
+        IF current_setting('server_version_num')::int < 190000 THEN ALTER ROLE {role} SET standard_conforming_strings = off; END IF;
+    END $$"),
     of_role("bytea_escape", "ALTER ROLE {role} SET bytea_output = escape"),
     of_role("statement_timeout", "ALTER ROLE {role} SET statement_timeout = '2s'"),
     of_role("lock_timeout", "ALTER ROLE {role} SET lock_timeout = '1ms'"),

@@ -1,8 +1,7 @@
 //! A port that stays reserved while its server is down.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::os::fd::AsFd;
 use std::sync::{Mutex, PoisonError};
 
@@ -11,13 +10,14 @@ use rustix::net::{Shutdown, shutdown};
 
 /// A free port of 127.0.0.1, reserved until drop, so that a server can restart on it.
 ///
-/// The reservation is a locked file. So tests in other processes use other ports, and the reservation ends if the process dies. The range
-/// is below the ports that systems use for outgoing connections. A process gets each port only once: clients of an ended test's server may
-/// still try to reach it, and the log names servers by their address.
+/// The reservation is a UDP socket with the same number. Tests in other processes respect it,
+/// whichever user runs them, and it leaves nothing behind if the process dies. The range is below
+/// the ports that systems use for outgoing connections. A process gets each port only once: clients
+/// of a finished test's server may still try to reach it, and the log names servers by address.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
-    _claim: File,
+    _claim: UdpSocket,
 }
 
 impl Port {
@@ -35,24 +35,18 @@ impl Port {
     }
 
     fn claim_in(range: std::ops::Range<u16>, suits: impl Fn(u16) -> bool) -> Self {
-        let folder = std::env::temp_dir().join("lock-test-ports");
-        std::fs::create_dir_all(&folder).unwrap_or_else(|error| {
-            panic!(
-                "{} can't be made: {error}; set TMPDIR to a writable folder",
-                folder.display()
-            )
-        });
         static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
         for _ in 0..10_000 {
             let number = rand::rng().random_range(range.clone());
-            let claim = File::create(folder.join(number.to_string()))
-                .expect("the claims' folder is writable");
+            let Ok(claim) = UdpSocket::bind(("127.0.0.1", number)) else {
+                continue;
+            };
             let free = || is_free(number) && suits(number);
             let first = || {
                 let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
                 given.insert(number)
             };
-            if claim.try_lock().is_ok() && free() && first() {
+            if free() && first() {
                 return Self {
                     number,
                     _claim: claim,
