@@ -1,4 +1,6 @@
 # Each job is one command that you can run on your own machine. See CONTRIBUTING.md.
+# The compiler is pinned, because each version has new lints and messages. weekly.yml tries stable.
+# To update it, also change tests/macro_ui/compiler.rs.
 name: CI
 
 on:
@@ -21,7 +23,7 @@ jobs:
         with:
           # the releases are taken from the history
           fetch-depth: 0
-      - uses: dtolnay/rust-toolchain@stable
+      - uses: dtolnay/rust-toolchain@1.95.0
         with:
           components: clippy, rustfmt
       - run: .ci/run
@@ -46,7 +48,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
-      - uses: dtolnay/rust-toolchain@stable
+      - uses: dtolnay/rust-toolchain@1.95.0
         with:
           components: clippy
       - uses: mamba-org/setup-micromamba@v2

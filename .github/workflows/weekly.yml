@@ -21,6 +21,8 @@ jobs:
       fail-fast: false
       matrix:
         command:
+          # on the newest stable compiler, while ci.yml pins its own
+          - .ci/run
           - tests/run --long
           - tests/mutants/run
     steps:
@@ -30,7 +32,7 @@ jobs:
           fetch-depth: 0
       - uses: dtolnay/rust-toolchain@stable
         with:
-          components: clippy
+          components: clippy, rustfmt
       - uses: mamba-org/setup-micromamba@v2
       # only ./tests/run installs the servers by itself
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql pgbouncer

@@ -1,38 +1,55 @@
 //! No lint comes from generated code: clippy reads a small crate of annotated functions that denies every warning. That crate has the
 //! feature `transaction`, so it also has the mistakes that `macro_ui` can't show.
 
+#[path = "../macro_ui/compiler.rs"]
+mod compiler;
+
 use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
 #[test]
 fn a_crate_that_denies_every_warning_has_none() {
-    let (is_fine, printed) = clippy("lib");
-    assert!(is_fine && printed.is_empty(), "{printed}");
+    // Each compiler brings new lints, which must not fail the tests of somebody who has just cloned
+    // the repository. The weekly long run looks for them.
+    let is_strict = compiler::is_pinned() || env::var_os("LOCK_TEST_LONG").is_some();
+    let flags: &[&str] = if is_strict {
+        &[]
+    } else {
+        &["--cap-lints=allow"]
+    };
+    let (is_fine, printed) = clippy("lib", flags);
+    assert!(is_fine && (printed.is_empty() || !is_strict), "{printed}");
 }
 
 #[test]
 fn a_misuse_of_a_transaction_is_reported_at_the_users_code() {
-    let (_, printed) = clippy("misuses");
+    let (_, printed) = clippy("misuses", &[]);
+    let is_pinned = compiler::is_pinned();
     let mut reported = 0;
     for (number, line) in (1..).zip(include_str!("crate/src/misuses.rs").lines()) {
         if let Some((_, words)) = line.split_once(" //~ ") {
             let place = format!("src/lib.rs:{number}:");
-            let is_it = |error: &str| error.starts_with(&place) && error.contains(words);
+            let is_it = |error: &str| {
+                let is_from_rustc = error.contains("error[") && !error.contains("[E0277]");
+                error.starts_with(&place) && (error.contains(words) || is_from_rustc && !is_pinned)
+            };
             assert!(printed.lines().any(is_it), "{line}\n{printed}");
             reported += 1;
         }
     }
-    assert_eq!(
-        printed.matches("src/lib.rs:").count(),
-        reported,
-        "{printed}"
-    );
+    if is_pinned {
+        assert_eq!(
+            printed.matches("src/lib.rs:").count(),
+            reported,
+            "{printed}"
+        );
+    }
     assert!(!printed.contains("__lockruntime"), "{printed}");
 }
 
 /// Whether clippy accepts the crate with this file as its root, and what it prints.
-fn clippy(file: &str) -> (bool, String) {
+fn clippy(file: &str, flags: &[&str]) -> (bool, String) {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let crate_here = here.join("macro_lints/crate");
     // where and as `macro_ui` builds, so that the two share the procedural macros and their parser
@@ -66,6 +83,7 @@ fn clippy(file: &str) -> (bool, String) {
             "--offline",
             "--target=host-tuple",
             "--quiet",
+            "--color=never",
             "--message-format",
             "short",
             "--target-dir",
@@ -73,6 +91,8 @@ fn clippy(file: &str) -> (bool, String) {
         .arg(&target)
         .arg("--manifest-path")
         .arg(copy.join("Cargo.toml"))
+        .arg("--")
+        .args(flags)
         .env("CARGO_INCREMENTAL", "0")
         .env_remove("RUSTFLAGS")
         .env_remove("CARGO_ENCODED_RUSTFLAGS")

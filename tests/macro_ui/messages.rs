@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The cases and what they say.
-fn cases() -> Vec<(PathBuf, String, String)> {
+pub(crate) fn cases() -> Vec<(PathBuf, String, String)> {
     let mut cases = Vec::new();
     for theme in folder(&Path::new(env!("CARGO_MANIFEST_DIR")).join("macro_ui/fail")) {
         for file in folder(&theme) {
@@ -27,7 +27,7 @@ fn folder(path: &Path) -> Vec<PathBuf> {
 }
 
 /// One error each: the lines from its `error` to the next blank one.
-fn errors(messages: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn errors(messages: &str) -> impl Iterator<Item = &str> {
     messages
         .split("\n\n")
         .filter(|part| part.trim_start().starts_with("error"))

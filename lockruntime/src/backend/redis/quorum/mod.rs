@@ -470,6 +470,11 @@ impl fmt::Debug for QuorumBackend {
 }
 
 /// A token of at least `least`, greater than all that this process has used.
+#[allow(
+    deprecated,
+    clippy::allow_attributes,
+    reason = "Rust 1.99 prefers `try_update`, which our oldest compiler lacks"
+)]
 fn next_token(greatest: &AtomicU64, least: u64) -> FencingToken {
     let next = |greatest: u64| Some(least.max(greatest + 1));
     let before = greatest.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
