@@ -127,12 +127,30 @@ fn neither_version_runs_a_handler_whose_response_the_other_has_stored() {
                 "/empty",
                 "/declined",
                 "/large",
+                "/nest/1/pay?x=1",
+                "/nest/1/form",
             ] {
                 let command = format!("http {framework} {path} {framework}{path} 100");
                 second.assert_replays(&command, &first.ask(&command));
             }
         }
     });
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn inside_nest_only_a_response_of_today_is_tied_to_its_prefix() {
+    for start in Storage::BOTH {
+        let storage = start();
+        let mut today = Peer::today(&storage);
+        Peer::released(&storage).assert_pays("http axum /nest/1/pay old 100");
+        today.assert_pays("http axum /nest/1/pay new 100");
+        for (key, status) in [("old", 201), ("new", 422)] {
+            let answer = today.ask(&format!("http axum /nest/2/pay {key} 100"));
+            assert_eq!(answer["value"]["status"], status, "{key}");
+            assert_eq!(answer["ran"], false, "{key}");
+        }
+    }
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn stored_results_and_responses_are_replayed() {
     });
     assert_eq!(
         replayed.collect::<Vec<_>>(),
-        [0, 16, 16, 16, 16, 16, 18, 18, 19, 19, 21, 21, 21, 21]
+        [0, 16, 16, 16, 16, 18, 18, 18, 19, 19, 21, 21, 23, 23]
     );
 }
 

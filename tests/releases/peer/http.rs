@@ -39,7 +39,7 @@ pub(crate) async fn post(
     key: &str,
     content: &str,
 ) -> Value {
-    let (kind, content) = if path == "/form" {
+    let (kind, content) = if path.ends_with("/form") {
         let field = "Content-Disposition: form-data; name=\"note\"";
         let form = format!("--b0undary\r\n{field}\r\n\r\n{content}\r\n--b0undary--\r\n");
         (FORM, form)
@@ -87,7 +87,9 @@ async fn over_axum(
         response.body(Body::from(body)).expect("a valid response")
     };
     let keys = IdempotencyKeys::new(manager, DAY, |_: &Parts| "ana".to_owned());
-    let mut app = axum::Router::new().fallback(handler).layer(keys);
+    let routes = axum::Router::new().fallback(handler).layer(keys);
+    // the layer in there sees the path without its prefix
+    let mut app = routes.clone().nest("/nest/{id}", routes);
     let mut request = Request::post(path);
     for (name, value) in headers {
         request = request.header(name, value);
