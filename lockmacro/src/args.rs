@@ -1,6 +1,7 @@
 //! Parses `key = "boleto:<id>", lease = "30s", …` into [`Args`]. Goes on after a mistake, to report all at once.
 
 use proc_macro2::{Span, TokenStream, TokenTree};
+use quote::ToTokens;
 use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
 use syn::{Error, Expr, Ident, Lit, LitStr, Path, Token};
@@ -212,7 +213,7 @@ impl Args {
         Err(Error::new(name.span(), message))
     }
 
-    fn span(&self, name: &str) -> Option<Span> {
+    pub(crate) fn span(&self, name: &str) -> Option<Span> {
         let given = self.given.iter().find(|(given, _)| *given == name);
         given.map(|(_, span)| *span)
     }
@@ -284,7 +285,9 @@ impl Args {
             ),
             (
                 "on_interrupted",
-                "an interrupted attempt rolls back with your transaction, and leaves no mark",
+                "an interrupted attempt rolls back with your transaction, and leaves no mark, \
+                 so a retry repeats any work outside the database. Give such work an idempotency \
+                 key, or its own function without `within`",
             ),
             ("transaction", opens),
             ("pool", opens),
@@ -359,27 +362,56 @@ impl Args {
             }
             return;
         };
-        let others = "several calls would run at the same time, and each would have a result; remove one of the two";
+        let others = "several calls would run at the same time, and each would have a result";
         for (name, forbidden, why) in [
             ("permits", true, others),
             ("access", matches!(self.access, Some(Access::Read)), others),
             (
                 "on_lost",
                 self.continues_if_lost,
-                "a function without its lock may run twice; remove one of the two",
+                "a function without its lock may run twice",
             ),
         ] {
             errors.extend(self.span(name).filter(|_| forbidden).map(|span| {
                 Error::new(
                     span,
-                    format!("`{name}` and `once` exclude each other: {why}"),
+                    format!("`{name}` and `once` exclude each other: {why}; remove `{name}`"),
                 )
             }));
         }
         if self.keys.len() > 1 {
-            let message = "`once` needs a single key, under which the result is stored; write one key that names them all: `key = \"<from>:<to>\"`";
-            errors.push(Error::new(once, message));
+            errors.push(Error::new(once, self.advise_a_key_for_once()));
         }
+    }
+
+    /// One key made of all the others would lock none of them, and would replay the first transfer
+    /// between two accounts for every later one. The result also has to commit with the writes.
+    fn advise_a_key_for_once(&self) -> String {
+        let (place, within) = if let Some(tx) = &self.transaction {
+            (
+                format!("an inner function that takes `{tx}` and does the work"),
+                format!(", within = {tx}"),
+            )
+        } else {
+            let within = self
+                .within
+                .as_ref()
+                .map(|tx| format!(", within = {}", tx.to_token_stream()));
+            (
+                "a second attribute on top of this one".to_owned(),
+                within.unwrap_or_default(),
+            )
+        };
+        let manager = if self.has("manager") {
+            ", with the same `manager`"
+        } else {
+            ""
+        };
+        format!(
+            "`once` needs a single key that names the user and the request; keep these keys here, \
+             and move `once` to {place}: `#[distributed_lock(key = \"transfer:<user>:<id>\", \
+             once = \"24h\", fingerprint = (&from, &to, &amount){within})]`{manager}"
+        )
     }
 }
 
@@ -403,8 +435,6 @@ fn skip_to_comma(input: ParseStream<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use quote::ToTokens;
-
     use super::*;
 
     fn read(attribute: &str) -> (Args, Vec<String>) {
@@ -435,6 +465,26 @@ mod tests {
         assert!(args.continues_if_lost && args.in_background && args.max_hold.is_some());
         assert_eq!(args.guard.unwrap(), "lock");
         assert_eq!(args.runtime.unwrap().to_token_stream().to_string(), ":: rt");
+    }
+
+    #[test]
+    fn the_advice_for_once_with_several_keys_keeps_the_result_in_the_transaction() {
+        for (arguments, place, end) in [
+            ("", "on top", "&amount))]`"),
+            (
+                "within = tx, manager = LOCKS",
+                "on top",
+                "within = tx)]`, with the same `manager`",
+            ),
+            (
+                "transaction = open, pool = db",
+                "an inner function",
+                "within = open)]`",
+            ),
+        ] {
+            let error = only_error(&format!("key = [\"a\", \"b\"], once = \"1h\", {arguments}"));
+            assert!(error.contains(place) && error.ends_with(end), "{error}");
+        }
     }
 
     #[test]

@@ -59,7 +59,8 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
             errors.push(Error::new(
                 Span::call_site(),
                 format!(
-                    "the lock needs a key: `key = \"{}\"`",
+                    "the lock needs a key: `key = \"{}\"`. Functions that change the same data need \
+                     the same key, such as \"account:<id>\"; with `once`, name the user and the request",
                     suggestion(&function)
                 ),
             ));
@@ -72,7 +73,7 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
     }
     let in_expression = |name: &Ident| mentions(computed.clone(), &|word| word == name);
     let body = function.body.as_ref().map(|body| body.block.stream());
-    let warnings = warnings::of(&args, &function.signature, body.unwrap_or_default());
+    let warnings = warnings::of(&args, &function, body.unwrap_or_default());
     let mut within = (args.within.as_ref()).map(|expression| Within::read(expression, &function));
     if let Some(within) = within.as_ref().filter(|_| errors.is_empty()) {
         errors.extend(within.misuse(&function));

@@ -105,7 +105,7 @@ impl Function {
         })
     }
 
-    fn macros_below(&self) -> impl Iterator<Item = &Attribute> {
+    pub(crate) fn macros_below(&self) -> impl Iterator<Item = &Attribute> {
         self.attributes.iter().filter(|attribute| {
             let path = attribute.path();
             let first = path

@@ -1,4 +1,5 @@
-//! Warnings for code that compiles, but whose lock doesn't cover its transaction.
+//! Warnings for code that compiles, but whose lock doesn't cover its transaction, or whose
+//! attributes are in a harmful order.
 //!
 //! A macro can't emit a warning on stable Rust. So each is the use of a deprecated constant, which `#[allow(deprecated)]` silences.
 
@@ -9,12 +10,14 @@ use syn::{FnArg, GenericArgument, Pat, PatType, PathArguments, Signature, Type};
 
 use crate::args::Args;
 use crate::parameter::mentions;
+use crate::signature::Function;
+use crate::value::Mode;
 use crate::within::ungrouped;
 
 /// Statements that cause the warnings for this function. Must see the signature as the user has written it.
-pub(crate) fn of(args: &Args, signature: &Signature, body: TokenStream) -> TokenStream {
+pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenStream {
     let mut warnings = TokenStream::new();
-    if let Some(parameter) = transactions(signature)
+    if let Some(parameter) = transactions(&function.signature)
         .next()
         .filter(|_| args.within.is_none())
     {
@@ -38,7 +41,54 @@ pub(crate) fn of(args: &Args, signature: &Signature, body: TokenStream) -> Token
         );
         warnings.extend(warning("TRANSACTION_IS_NEVER_USED", &note, name.span()));
     }
+    warnings.extend(locks_below(function).find_map(|lower| check_order(args, &lower)));
     warnings
+}
+
+/// The other locks of the function. They are recognized by their arguments, because an import can
+/// rename the attribute.
+fn locks_below(function: &Function) -> impl Iterator<Item = Args> {
+    function.macros_below().filter_map(|attribute| {
+        let tokens = &attribute.meta.require_list().ok()?.tokens;
+        if !mentions(tokens.clone(), &|word| word == "key") {
+            return None;
+        }
+        let mut errors = Vec::new();
+        let args = Args::parse(tokens.clone(), &mut errors);
+        errors.is_empty().then_some(args)
+    })
+}
+
+/// The lower attribute expands last, so the upper one's call is a part of its function.
+fn check_order(upper: &Args, lower: &Args) -> Option<TokenStream> {
+    let has_transaction = |args: &Args| args.has("within") || args.has("transaction");
+    if let Some(once) = upper.span("once")
+        && has_transaction(lower)
+        && !has_transaction(upper)
+    {
+        let note = "this result is stored before the lower attribute's transaction commits, so after \
+                    a rollback, a retry returns `Ok` and writes nothing. Give both attributes the \
+                    same `within`; with `transaction`, move `once` to an inner function with \
+                    `within = tx`. If that is intended, add `#[allow(deprecated)]`";
+        return Some(warning("RESULT_IS_STORED_BEFORE_THE_COMMIT", note, once));
+    }
+    let once = lower.span("once")?;
+    let harm = if upper.mode == Mode::Skip {
+        "a call that it skips is stored as done"
+    } else if upper.has("or_else") {
+        "the value of its `or_else` can be stored as the result"
+    } else if lower.has("within") || upper.has("once") {
+        // `within` leaves no mark, and of two attributes with `once`, one has to be the lower
+        return None;
+    } else {
+        "a call that only waited for it, or was refused, counts as half done"
+    };
+    let note = format!(
+        "the lower attribute is the outer one, so the upper lock is taken inside `once`, and \
+         {harm}. Put the attribute with `once` on top. If this order is intended, add \
+         `#[allow(deprecated)]`"
+    );
+    Some(warning("ONCE_BELONGS_ON_TOP", &note, once))
 }
 
 fn warning(name: &str, note: &str, at: Span) -> TokenStream {
@@ -101,6 +151,47 @@ mod tests {
     fn finds(parameter: &str) -> bool {
         let signature = syn::parse_str(&format!("fn f({parameter})")).unwrap();
         transactions(&signature).next().is_some()
+    }
+
+    #[test]
+    fn only_harmful_orders_of_two_attributes_are_warned_of() {
+        for (upper, lower, words) in [
+            ("mode = 'skip'", "once = '1h'", "stored as done"),
+            (
+                "mode = 'skip', within = tx",
+                "once = '1h', within = tx",
+                "stored as done",
+            ),
+            (
+                "or_else = busy, within = tx",
+                "once = '1h', within = tx",
+                "`or_else`",
+            ),
+            ("", "once = '1h'", "half done"),
+            ("mode = 'reject'", "once = '1h'", "half done"),
+            ("", "once = '1h', transaction = tx, pool = db", "half done"),
+            ("once = '1h'", "within = tx", "BEFORE_THE_COMMIT"),
+            (
+                "once = '1h'",
+                "transaction = tx, pool = db",
+                "BEFORE_THE_COMMIT",
+            ),
+            ("within = tx", "once = '1h', within = tx", ""),
+            ("once = '1h', within = tx", "within = tx", ""),
+            ("once = '1h'", "mode = 'skip'", ""),
+            ("once = '1h'", "once = '1h'", ""),
+            ("mode = 'skip'", "", ""),
+        ] {
+            let tokens = |text: String| text.replace('\'', "\"").parse().unwrap();
+            let args = Args::parse(tokens(format!("key = 'a', {upper}")), &mut Vec::new());
+            let item = format!(
+                "#[instrument(skip(key))] #[renamed(key = 'b', {lower})] async fn f() {{}}"
+            );
+            let function = Function::read(tokens(item)).unwrap();
+            let warnings = of(&args, &function, TokenStream::new()).to_string();
+            assert!(warnings.contains(words), "{upper} / {lower}: {warnings}");
+            assert_eq!(warnings.is_empty(), words.is_empty(), "{upper} / {lower}");
+        }
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub use lockmacro::fill_key;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be part of a lock's key: it has no `Display`",
     label = "a placeholder of this key is a `{Self}`",
-    note = "name one of its fields, as in `<req.id>`, or implement `std::fmt::Display` for it, or compute a value: `with(id = id.unwrap_or(0))`"
+    note = "name one of its fields, as in `<req.id>`, or implement `std::fmt::Display` for it, or compute a value: `with(id = order.id())`. For an `Option`, reject `None` before the call: with a default value, unrelated calls would share a key and its result"
 )]
 pub trait KeyValue {
     #[doc(hidden)]

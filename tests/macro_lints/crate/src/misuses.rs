@@ -79,3 +79,31 @@ async fn uses<D: Driver>(db: &Database<D>) -> Result<u8, LockError> {
     drop(tx);
     Ok(1)
 }
+
+#[distributed_lock(key = "a", mode = "skip")]
+#[distributed_lock(key = "b", once = "1h")] //~ Put the attribute with `once` on top
+async fn once_below() -> Result<(), LockError> {
+    Ok(())
+}
+
+#[allow(deprecated)]
+#[distributed_lock(key = "a", mode = "skip")]
+#[distributed_lock(key = "b", once = "1h")]
+async fn once_below_on_purpose() -> Result<(), LockError> {
+    Ok(())
+}
+
+#[distributed_lock(key = "a", once = "1h")] //~ stored before the lower attribute's transaction commits
+#[distributed_lock(key = "b", within = tx)]
+async fn once_outside_the_transaction(tx: &mut Open) -> Result<(), LockError> {
+    Ok(())
+}
+
+impl Unit {
+    #[distributed_lock(key = "transfer:<id>", once = "1h", fingerprint = (&from, &to), within = self.tx)]
+    #[distributed_lock(key = ["account:<from>", "account:<to>"], within = self.tx)]
+    async fn as_advised(&mut self, id: u8, from: String, to: String) -> Result<(), LockError> {
+        self.tx.0 = from + &to;
+        Ok(())
+    }
+}
