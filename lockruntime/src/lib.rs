@@ -80,6 +80,8 @@ mod redact;
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 mod report;
 pub mod schema;
+#[cfg(any(feature = "actix", feature = "axum", feature = "cli"))]
+mod signal;
 mod stored;
 mod telemetry;
 #[cfg(feature = "testing")]

@@ -284,3 +284,30 @@ async fn a_scoped_task_gets_its_locks_in_a_shutdown_while_its_function_runs() {
         "{late:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_shutdown_of_either_manager_waits_for_a_function_that_names_its_own() {
+    for shuts_down_own in [false, true] {
+        let (_locks, own, shop) = shop();
+        let outer = TestLocks::new().manager().clone();
+        let call = outer.run_to_end(own.scope(Arc::clone(&shop).handler(SECOND * 3, SECOND)));
+        assert!(timeout(SECOND, call).await.is_err());
+        let manager = if shuts_down_own { own } else { outer };
+        manager.shutdown(SECOND * 20).await;
+        assert_eq!(shop.notes(), WHOLE);
+    }
+}
+
+#[tokio::test]
+async fn a_shutdown_is_visible_from_its_first_poll_and_stays_so() {
+    use futures_util::FutureExt;
+
+    for url in ["memory://", "none://?app=billing&env=test"] {
+        let manager = LockManager::from_url(url).unwrap();
+        assert!(!manager.is_shutting_down());
+        manager.clone().shutdown(SECOND).now_or_never();
+        assert!(manager.is_shutting_down());
+        manager.shutdown(SECOND).await;
+        assert!(manager.is_shutting_down());
+    }
+}

@@ -1,63 +1,125 @@
-//! Lets a future run on after its caller has dropped it, if a function with `once` has begun inside it.
+//! Lets a future run on after its caller has dropped it, if protected work has started inside it.
+//! A function with `once` is always protected. With [`Protects::EveryLock`], any lock is.
 //!
 //! ```text
-//!             a function with `once` begins            dropped                 it ends, or a shutdown stops it
-//! droppable --------------------------------> begun ------------> in its own task ------------------------------> over
+//!            protected work starts            dropped                   finishes, or is shut down
+//! droppable ----------------------> started ---------> in its own task -------------------------> over
 //!     +-- dropped: the future is dropped, and its calls leave their queues
 //! ```
 //!
-//! The whole future moves, because the function may borrow from it. A function alone can't be moved: it needn't be `Send` or `'static`.
+//! 1. The whole future moves, because the function may borrow from it, and needn't be `Send` or
+//!    `'static` itself.
+//! 2. A shutdown waits for a started future, whether it shuts down the future's manager or one that
+//!    a protected function names. Services often shut down only the former.
+//! 3. Only `once` changes what later calls return, see [`has_begun`].
 
 use std::pin::{Pin, pin};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
-use futures_util::future::select;
+use futures_util::future::{select, select_all};
 use tokio::runtime::Handle;
 
 use crate::blocking::block_on;
+use crate::mutex::lock;
 use crate::watchdog::{Watchdog, Work};
 
-/// Set when a function with `once` has begun. Futures that are inside each other share their work.
-type Begun = Arc<OnceLock<Arc<Work>>>;
+/// The work that keeps a future from being dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protects {
+    Once,
+    EveryLock,
+}
+
+/// What has started inside one future.
+struct Progress {
+    /// That of the future's own manager.
+    watchdog: Watchdog,
+    protects_every_lock: AtomicBool,
+    has_once: AtomicBool,
+    /// One for each manager whose shutdown waits. Empty until protected work starts.
+    works: Mutex<Vec<Work>>,
+}
 
 tokio::task_local! {
-    static BEGUN: Begun;
+    static PROGRESS: Arc<Progress>;
+}
+
+impl Progress {
+    /// Protected work starts under a lock of this watchdog (invariant 2).
+    fn start(&self, watchdog: &Watchdog) {
+        let mut works = lock(&self.works);
+        for watchdog in [&self.watchdog, watchdog] {
+            if !works.iter().any(|work| work.watchdog().is(watchdog)) {
+                works.push(Work::begin(watchdog.clone()));
+            }
+        }
+    }
+
+    /// What has started in an inner future has also started in this one.
+    fn include(&self, inner: &Self) {
+        self.has_once
+            .fetch_or(inner.has_once.load(Relaxed), Relaxed);
+        for work in lock(&inner.works).iter() {
+            self.start(work.watchdog());
+        }
+    }
 }
 
 /// A function with `once` begins, under a lock of this watchdog.
 pub(crate) fn begin(watchdog: impl FnOnce() -> Option<Watchdog>) {
     // an error means that nothing around the function can run on
-    let _outside = BEGUN.try_with(|begun| {
+    let _outside = PROGRESS.try_with(|progress| {
         if let Some(watchdog) = watchdog() {
-            begun.get_or_init(|| Arc::new(Work::begin(watchdog)));
+            progress.has_once.store(true, Relaxed);
+            progress.start(&watchdog);
         }
     });
 }
 
-/// Whether this is inside a future that runs to its end.
-pub(crate) fn has_begun() -> bool {
-    BEGUN.try_with(|begun| begun.get().is_some()) == Ok(true)
+/// A call has all its locks, so its work starts.
+pub(crate) fn note_lock(watchdog: &Watchdog) {
+    let _outside = PROGRESS.try_with(|progress| {
+        if progress.protects_every_lock.load(Relaxed) {
+            progress.start(watchdog);
+        }
+    });
 }
 
-/// A future that is passed to `spawn` instead of being dropped, once it has begun.
+/// Whether a function with `once` has begun in this future. Its later calls count as inner calls.
+pub(crate) fn has_begun() -> bool {
+    PROGRESS.try_with(|progress| progress.has_once.load(Relaxed)) == Ok(true)
+}
+
+/// A future that is passed to `spawn` instead of being dropped, once protected work has started.
 pub(crate) struct RunsToEnd<F> {
     /// `None` after its end.
     running: Option<Running<F>>,
     spawn: fn(Running<F>),
 }
 
-/// A future, and whether it has begun.
+/// A future, and what has started in it.
 pub(crate) struct Running<F> {
     future: Pin<Box<F>>,
-    begun: Begun,
+    progress: Arc<Progress>,
 }
 
 impl<F> RunsToEnd<F> {
-    pub(crate) fn new(future: F, spawn: fn(Running<F>)) -> Self {
+    pub(crate) fn new(
+        future: F,
+        watchdog: &Watchdog,
+        protects: Protects,
+        spawn: fn(Running<F>),
+    ) -> Self {
         let running = Some(Running {
             future: Box::pin(future),
-            begun: Begun::default(),
+            progress: Arc::new(Progress {
+                watchdog: watchdog.clone(),
+                protects_every_lock: AtomicBool::new(protects == Protects::EveryLock),
+                has_once: AtomicBool::new(false),
+                works: Mutex::default(),
+            }),
         });
         Self { running, spawn }
     }
@@ -69,11 +131,12 @@ impl<F: Future> Future for RunsToEnd<F> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         // taken out, so that a future that panics isn't polled again
         let mut running = self.running.take().expect("polled after its end");
-        let polled = running.poll(context);
-        if let Some(work) = running.begun.get() {
-            // the function has also begun inside of the futures around this one
-            let _outermost = BEGUN.try_with(|outer| drop(outer.set(Arc::clone(work))));
+        // Calls only see the innermost future, which must not hide them from an outer one.
+        if PROGRESS.try_with(|outer| outer.protects_every_lock.load(Relaxed)) == Ok(true) {
+            running.progress.protects_every_lock.store(true, Relaxed);
         }
+        let polled = running.poll(context);
+        let _outermost = PROGRESS.try_with(|outer| outer.include(&running.progress));
         if polled.is_pending() {
             self.running = Some(running);
         }
@@ -83,10 +146,8 @@ impl<F: Future> Future for RunsToEnd<F> {
 
 impl<F> Drop for RunsToEnd<F> {
     fn drop(&mut self) {
-        if let Some(running) = self
-            .running
-            .take_if(|running| running.begun.get().is_some())
-        {
+        let has_started = |running: &mut Running<F>| !lock(&running.progress.works).is_empty();
+        if let Some(running) = self.running.take_if(has_started) {
             (self.spawn)(running);
         }
     }
@@ -94,18 +155,20 @@ impl<F> Drop for RunsToEnd<F> {
 
 impl<F: Future> Running<F> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<F::Output> {
-        BEGUN.sync_scope(Arc::clone(&self.begun), || {
+        PROGRESS.sync_scope(Arc::clone(&self.progress), || {
             self.future.as_mut().poll(context)
         })
     }
 
-    /// Runs the rest of the future. Nobody is there to get its output.
+    /// Runs the rest of a future that has started. Nobody is there to get its output.
     pub(crate) async fn rest(mut self) {
-        let Some(work) = self.begun.get().cloned() else {
-            return;
-        };
+        let stopped = select_all(
+            lock(&self.progress.works)
+                .iter()
+                .map(|work| Box::pin(work.stopped())),
+        );
         let ends = std::future::poll_fn(|context| self.poll(context).map(drop));
-        select(pin!(ends), pin!(work.stopped())).await;
+        select(pin!(ends), stopped).await;
     }
 }
 

@@ -232,21 +232,3 @@ fn manager(storage: &StorageArguments) -> Result<LockManager, Stop> {
     }
     Ok(builder.build()?)
 }
-
-/// Completes when the program gets a signal to end.
-async fn end_signal() {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        if let Ok(mut terminated) = signal(SignalKind::terminate()) {
-            let interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-            let terminated = std::pin::pin!(terminated.recv());
-            futures_util::future::select(interrupted, terminated).await;
-            return;
-        }
-    }
-    // without signals, only the end of the process ends it
-    if tokio::signal::ctrl_c().await.is_err() {
-        std::future::pending::<()>().await;
-    }
-}

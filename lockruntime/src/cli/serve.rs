@@ -7,7 +7,7 @@ use crate::manager::LockManager;
 #[cfg(feature = "dashboard")]
 /// `lockctl serve`.
 pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_>) -> Outcome {
-    use super::{SUCCESS, Stop, USAGE_ERROR, end_signal, hosts};
+    use super::{SUCCESS, Stop, USAGE_ERROR, hosts};
     use crate::web::Dashboard;
 
     let listen = page.listen;
@@ -31,7 +31,7 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
     // open pages would keep the server running
     futures_util::future::select(
         std::pin::pin!(served.into_future()),
-        std::pin::pin!(end_signal()),
+        std::pin::pin!(crate::signal::shutdown_signal()),
     )
     .await;
     Ok(SUCCESS)

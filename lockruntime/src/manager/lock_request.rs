@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use crate::blocking::block_on;
-use crate::call::{CallSpecs, nesting, run, several};
+use crate::call::{CallSpecs, nesting, run, run_to_end, several};
 use crate::error::LockError;
 use crate::guard::LockGuard;
 use crate::key::LockKey;
@@ -358,7 +358,7 @@ impl<'a> LockRequest<'a> {
             CallSpecs::One(spec) => spec,
             CallSpecs::Several(several) => {
                 let acquired = Box::pin(several::acquire(self.manager.watchdog(), several)).await;
-                return acquired.map_err(nesting::failed);
+                return self.note_outcome(acquired);
             }
         };
         if mode == Mode::Queue
@@ -366,9 +366,15 @@ impl<'a> LockRequest<'a> {
         {
             return Err(spec.self_deadlock(outer.sharing));
         }
-        run::acquire(self.manager.watchdog(), spec)
-            .await
-            .map_err(nesting::failed)
+        let acquired = run::acquire(self.manager.watchdog(), spec).await;
+        self.note_outcome(acquired)
+    }
+
+    /// Tells the functions and the handler around this request whether it has got its guard.
+    fn note_outcome(&self, acquired: Result<LockGuard, LockError>) -> Result<LockGuard, LockError> {
+        let guard = acquired.map_err(nesting::failed)?;
+        run_to_end::note_lock(self.manager.watchdog());
+        Ok(guard)
     }
 
     pub(super) fn specs(&self, mode: Mode) -> Result<CallSpecs, LockError> {
@@ -395,7 +401,7 @@ impl<'a> LockRequest<'a> {
             }
             Keys::Several(texts) if texts.len() > several::MOST_KEYS => {
                 let reason = format_args!(
-                    "a call can lock {} keys at most; lock one key that stands for all of them, or work in parts",
+                    "a call can lock {} keys at most; work in parts, or lock one key that stands for all of them in every function that changes them",
                     several::MOST_KEYS
                 );
                 Err(invalid(texts.first().unwrap_or(&""), &reason))

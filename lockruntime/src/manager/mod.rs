@@ -37,7 +37,7 @@ pub use storage::backend_from_url;
 pub use within_request::{Claim, Claimed};
 
 use crate::backend::Capabilities;
-use crate::call::run_to_end::{self, RunsToEnd};
+use crate::call::run_to_end::{self, Protects, RunsToEnd};
 use crate::call::several;
 #[cfg(doc)]
 use crate::error::LockError;
@@ -170,7 +170,8 @@ impl LockManager {
     /// manager and its tracing span, and loses other task-local values. [`shutdown`](Self::shutdown) waits for it, and stops it together
     /// with the other functions.
     ///
-    /// Put timeouts around this call. A timeout inside of `future` still drops the function.
+    /// Put timeouts around this call. Inside `future`, a timeout, `select!` or `try_join` still
+    /// drops the function, so await concurrent calls with `join!` or `join_all`.
     ///
     /// ```
     /// use std::time::Duration;
@@ -196,7 +197,7 @@ impl LockManager {
         future: F,
     ) -> impl Future<Output = F::Output> + Send + use<F> {
         let future = crate::telemetry::in_current_span(self.scope(future));
-        RunsToEnd::new(future, run_to_end::spawn)
+        RunsToEnd::new(future, self.watchdog(), Protects::Once, run_to_end::spawn)
     }
 
     /// Creates a request for the lock of this key. Use this method instead of the attribute, for example if you need a guard. Nothing is
@@ -270,6 +271,7 @@ impl LockManager {
     ///
     /// * New calls are refused, and waiting calls end at once. All these calls return [`LockError::ShuttingDown`]. A running function
     ///   can still take the other locks that it needs, and so can the rest of a future in [`run_to_end`](Self::run_to_end).
+    ///   A batch job therefore has to check [`is_shutting_down`](Self::is_shutting_down) itself.
     /// * Functions that hold a lock can run until one second of the budget is left. If the budget is less than 5 s, the functions get 80 %
     ///   of the budget. Then the functions are stopped, and their calls return [`LockError::Lost`].
     /// * The locks of all these functions are released. A [`LockGuard`] can't be stopped: its [`lost`](LockGuard::lost) completes, and its
@@ -289,6 +291,17 @@ impl LockManager {
         self.inner.watchdog.shutdown(budget).await;
     }
 
+    /// Whether [`shutdown`](Self::shutdown) has started. It stays `true` afterwards.
+    ///
+    /// A running function still gets its inner locks during a shutdown, so a batch job would keep
+    /// starting payments until it is stopped in the middle of one. Check this before each item, let
+    /// the started items finish, and return an `Err`, because `once` would store an `Ok` as if the
+    /// job were complete. The guide has [an example](crate::guide::shutdown#batch-jobs).
+    #[must_use]
+    pub fn is_shutting_down(&self) -> bool {
+        self.inner.watchdog.is_shutting_down()
+    }
+
     /// Whether neither has a storage, and a call would do the same with both. Two hooks can't be compared, so they count as different.
     fn is_interchangeable(&self, other: &Self) -> bool {
         let (one, other) = (&*self.inner, &*other.inner);
@@ -302,6 +315,11 @@ impl LockManager {
             && has_same_hook
             && one.naming.prefix() == other.naming.prefix()
             && (&one.defaults, one.redact) == (&other.defaults, other.redact)
+    }
+
+    /// The start of every key, which has the names of the application and the environment.
+    pub(crate) fn key_prefix(&self) -> &str {
+        self.inner.naming.prefix()
     }
 
     pub(crate) fn key_limit(&self) -> usize {

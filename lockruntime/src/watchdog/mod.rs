@@ -37,6 +37,7 @@ mod thread;
 mod window;
 mod work;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -76,6 +77,7 @@ struct WatchdogInner {
     inbox: mpsc::UnboundedSender<Message>,
     shared: Arc<Shared>,
     origin: Origin,
+    is_shutting_down: AtomicBool,
     /// For a thread that starts on demand. It has the thread until then.
     unstarted: Option<Box<Mutex<Option<Thread>>>>,
 }
@@ -89,6 +91,7 @@ impl WatchdogInner {
             inbox,
             shared,
             origin: Origin::here(),
+            is_shutting_down: AtomicBool::new(false),
             unstarted: None,
         };
         (inner, thread)
@@ -261,9 +264,15 @@ impl Watchdog {
         reply.await.map_err(|_closed| watchdog_ended())?
     }
 
+    /// Whether [`shutdown`](Self::shutdown) was called, even if the thread hasn't seen it yet.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.0.is_shutting_down.load(Ordering::Relaxed)
+    }
+
     /// Refuses new calls, ends waiting ones, lets functions run for most of `budget`, and then stops them. Completes when nothing is left,
     /// or when the budget is over.
     pub(crate) async fn shutdown(&self, budget: Duration) {
+        self.0.is_shutting_down.store(true, Ordering::Relaxed);
         if self.is_inherited() {
             return;
         }

@@ -8,15 +8,22 @@ pub(crate) struct Work(Watchdog);
 
 impl Work {
     pub(crate) fn begin(watchdog: Watchdog) -> Self {
-        watchdog.0.shared.table.begin_work();
+        // a fork may have left the table's mutex locked
+        if !watchdog.is_inherited() {
+            watchdog.0.shared.table.begin_work();
+        }
         Self(watchdog)
     }
 
+    pub(crate) fn watchdog(&self) -> &Watchdog {
+        &self.0
+    }
+
     /// Completes when a shutdown stops the running functions.
-    pub(crate) async fn stopped(&self) {
+    pub(crate) fn stopped(&self) -> impl Future<Output = ()> + use<> {
         let mut stopped = self.0.0.shared.stopped.subscribe();
         // the sender lives as long as the watchdog
-        drop(stopped.wait_for(|stopped| *stopped).await);
+        async move { drop(stopped.wait_for(|stopped| *stopped).await) }
     }
 }
 

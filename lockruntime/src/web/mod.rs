@@ -50,7 +50,8 @@
 //!
 //! A call with `within` is an exception: its statement stays in PostgreSQL's queue, and keeps its connection, until its `wait` is over.
 //!
-//! A function with `once` must not be dropped after it has begun. Add [`RunToEnd`] for that.
+//! A dropped function may have charged the bank already, or have a write in flight. To let it
+//! finish, add [`RunToEnd`] with [`for_every_lock`](RunToEnd::for_every_lock).
 
 #[cfg(feature = "actix")]
 mod actix;
@@ -80,6 +81,7 @@ pub use scope::{ScopedService, WithManager};
 pub use crate::deprecated::web::*;
 use crate::error::LockError;
 use crate::key::LockKey;
+pub use crate::signal::shutdown_signal;
 
 /// The content type of all responses.
 const PROBLEM_JSON: &str = "application/problem+json";

@@ -1,4 +1,4 @@
-//! Lets a handler run on when its client leaves, if a function with `once` has begun.
+//! Lets a handler run on when its client disconnects, if its locked work has started.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use tokio::runtime::Handle;
 
 use super::moved::{Movable, explained};
-use crate::call::run_to_end::RunsToEnd;
+use crate::call::run_to_end::{Protects, RunsToEnd};
 use crate::manager::{self, LockManager};
 use crate::telemetry::in_current_span;
 
@@ -21,13 +21,20 @@ use crate::telemetry::in_current_span;
 /// | no function with `once` has begun | is dropped, and its calls leave their queues |
 /// | one has begun, at any depth of calls, or [`IdempotencyKeys`](super::IdempotencyKeys) has read a request with a key | runs to its end in a new task, so the retry gets the stored result |
 ///
-/// `max_hold` and a lost lock still stop the function. [`LockManager::shutdown`] waits for the handler, and stops it when its time is nearly
-/// over. Your server's graceful shutdown doesn't wait for a handler without a client, so call both. **With actix-web, let `shutdown` return
+/// [`for_every_lock`](Self::for_every_lock) extends this to functions without `once`.
+///
+/// `max_hold` and a lost lock still stop the function. [`LockManager::shutdown`] on this layer's
+/// manager waits for the handler, even if the function names another manager, and stops it when its
+/// time is nearly over.
+/// Your server's graceful shutdown doesn't wait for a handler without a client, so call both. **With actix-web, let `shutdown` return
 /// before you stop the server**, because its workers drop such handlers when they end: see the [guide](crate::guide::shutdown#actix-web).
 ///
 /// **Put this layer outside of all others but timeouts**, see [the order of layers](crate::guide::idempotency#the-order-of-layers). In its new
-/// task, the handler keeps its manager and its tracing span, but loses the task-local values of outer layers. A timeout inside still drops
-/// the function. The layer doesn't reach into tasks that a handler spawns: see [`LockManager::run_to_end`] for those.
+/// task, the handler keeps its manager and its tracing span, but loses the task-local values of outer layers.
+///
+/// A timeout, `select!` or `try_join` inside the layer still drops the function, so await
+/// concurrent calls with `join!` or `join_all`.
+/// The layer doesn't reach into tasks that a handler spawns: see [`LockManager::run_to_end`] for those.
 #[cfg_attr(feature = "axum", doc = "```")]
 #[cfg_attr(not(feature = "axum"), doc = "```ignore")]
 /// use axum::{Router, extract::Path, routing::post};
@@ -41,7 +48,7 @@ use crate::telemetry::in_current_span;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = LockManager::from_url("memory://")?;
-/// let router: Router = Router::new().route("/boletos/{id}/pay", post(pay)).layer(RunToEnd::new(locks));
+/// let router: Router = Router::new().route("/boletos/{id}/pay", post(pay)).layer(RunToEnd::new(locks).for_every_lock());
 /// # Ok(()) }
 /// ```
 #[cfg_attr(feature = "actix", doc = "```")]
@@ -52,24 +59,49 @@ use crate::telemetry::in_current_span;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = LockManager::from_url("memory://")?;
-/// let app = App::new().wrap(RunToEnd::new(locks));
+/// let app = App::new().wrap(RunToEnd::new(locks).for_every_lock());
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
 pub struct RunToEnd {
     locks: LockManager,
+    protects: Protects,
 }
 
 impl RunToEnd {
     /// Uses `locks` for every request.
     #[must_use]
     pub fn new(locks: LockManager) -> Self {
-        Self { locks }
+        Self {
+            locks,
+            protects: Protects::Once,
+        }
+    }
+
+    /// Lets a handler finish as soon as it has acquired any lock, with or without `once`. This
+    /// covers plain locks, `transaction`, `within` and guards.
+    ///
+    /// Without it, a disconnect drops the handler and releases its lock while a write may still be
+    /// in flight, in `spawn_blocking` or on a database's connection. The next holder then reads the
+    /// old value, and one update is lost.
+    ///
+    /// A handler that is still waiting for its first lock is dropped as before, and no error or
+    /// status changes. But a timeout outside this layer no longer frees the key of a handler that
+    /// hangs. `max_hold` does, although it can't stop work in `spawn_blocking`. With `within`, use
+    /// PostgreSQL's `statement_timeout` and `idle_in_transaction_session_timeout`.
+    #[must_use]
+    pub fn for_every_lock(mut self) -> Self {
+        self.protects = Protects::EveryLock;
+        self
     }
 
     fn around<S>(&self, inner: S) -> RunToEndService<S> {
         let locks = self.locks.clone();
-        RunToEndService { inner, locks }
+        RunToEndService {
+            inner,
+            locks,
+            protects: self.protects,
+        }
     }
 }
 
@@ -78,6 +110,7 @@ impl RunToEnd {
 pub struct RunToEndService<S> {
     inner: S,
     locks: LockManager,
+    protects: Protects,
 }
 
 #[cfg(feature = "axum")]
@@ -106,14 +139,15 @@ mod axum {
 
         fn call(&mut self, request: R) -> Self::Future {
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
-            let request =
-                RunsToEnd::new(
-                    in_current_span(handler),
-                    |running| match Handle::try_current() {
-                        Ok(runtime) => drop(runtime.spawn(explained(running.rest()))),
-                        Err(_) => crate::call::run_to_end::spawn(running),
-                    },
-                );
+            let request = RunsToEnd::new(
+                in_current_span(handler),
+                self.locks.watchdog(),
+                self.protects,
+                |running| match Handle::try_current() {
+                    Ok(runtime) => drop(runtime.spawn(explained(running.rest()))),
+                    Err(_) => crate::call::run_to_end::spawn(running),
+                },
+            );
             Box::pin(Movable::new(request, |request| {
                 drop(Handle::current().spawn(explained(request)));
             }))
@@ -152,12 +186,17 @@ mod actix {
 
         fn call(&self, request: R) -> Self::Future {
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
-            let request = RunsToEnd::new(in_current_span(handler), |running| {
-                // without a runtime, the worker has ended
-                if Handle::try_current().is_ok() {
-                    drop(actix_web::rt::spawn(explained(running.rest())));
-                }
-            });
+            let request = RunsToEnd::new(
+                in_current_span(handler),
+                self.locks.watchdog(),
+                self.protects,
+                |running| {
+                    // without a runtime, the worker has ended
+                    if Handle::try_current().is_ok() {
+                        drop(actix_web::rt::spawn(explained(running.rest())));
+                    }
+                },
+            );
             Box::pin(Movable::new(request, |request| {
                 drop(actix_web::rt::spawn(explained(request)));
             }))

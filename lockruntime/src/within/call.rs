@@ -105,6 +105,7 @@ impl WithinCall {
                 waited,
             });
         }
+        run_to_end::note_lock(&self.watchdog);
         if self.first().once.is_some() {
             run_to_end::begin(|| Some(self.watchdog.clone()));
         }

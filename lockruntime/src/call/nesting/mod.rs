@@ -38,6 +38,7 @@ use tokio::sync::RwLock;
 use tokio::task;
 
 use crate::acquisition::CallSpec;
+use crate::call::run_to_end;
 use crate::clock::{self, Moment};
 use crate::error::{LockError, LossReason};
 use crate::guard::{HeldLock, KeyHold};
@@ -99,6 +100,7 @@ impl ChainEntry {
         watchdog: &Watchdog,
         sharing: Sharing,
     ) -> Option<Arc<Self>> {
+        run_to_end::note_lock(watchdog);
         let entry = |new: NewEntry| Self {
             lock: lock.clone(),
             key: new.key,
