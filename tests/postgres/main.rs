@@ -18,6 +18,7 @@ mod fencing;
 mod guide;
 mod holders;
 mod lockctl;
+mod names;
 mod once;
 mod pages;
 mod pauses;

@@ -1,9 +1,11 @@
 //! Describes a call of an annotated function. The attribute's code builds it.
 
 use std::fmt::Display;
+use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::templates::{self, LockKind, Site};
 use crate::call::once::Format;
 use crate::call::run::{self, Entering};
 use crate::call::{CallSpecs, Entered};
@@ -19,7 +21,7 @@ pub struct Call(Box<CallArguments>);
 
 #[derive(Debug)]
 struct CallArguments {
-    name_of: &'static str,
+    site: Site,
     options: AcquireOptions,
     /// The last key, which is being filled.
     key: CallKey,
@@ -54,9 +56,13 @@ impl CallKey {
 impl Call {
     /// `name_of` is the function's path. `template` is the key as written in the attribute; with several keys, the first one.
     #[must_use]
+    #[track_caller]
     pub fn new(name_of: &'static str, template: &'static str) -> Self {
         Self(Box::new(CallArguments {
-            name_of,
+            site: Site {
+                path: name_of,
+                location: Location::caller(),
+            },
             options: AcquireOptions::default(),
             key: CallKey::new(template),
             before: Vec::new(),
@@ -113,7 +119,7 @@ impl Call {
     /// With `once`, and without `result_name`: `closure` is the name of the type of a closure in the function.
     #[must_use]
     pub fn function(self, closure: &'static str) -> Self {
-        let path = self.0.name_of;
+        let path = self.0.site.path;
         let name = path.rsplit_once("::").map_or(path, |(_, name)| name);
         self.with_once(|once| once.function = Function::called(name, closure))
     }
@@ -187,12 +193,11 @@ impl Call {
         (!self.0.locked).then(name)
     }
 
-    /// Notes the templates of the keys, for the warning about those that are used with both kinds of lock.
-    #[cfg(feature = "transaction")]
-    pub(super) fn note_templates(&self, kind: super::templates::LockKind) {
+    /// Notes the templates of the keys, to warn about functions that don't exclude each other.
+    pub(super) fn note_templates(&self, kind: LockKind, manager: &LockManager) {
         let last = Some(&self.0.key).filter(|_| !self.0.fingerprint);
         for key in self.0.before.iter().chain(last) {
-            super::templates::note(key.template, kind);
+            templates::note(self.0.site, key.template, kind, manager.key_prefix());
         }
     }
 
@@ -292,7 +297,7 @@ impl Call {
     /// The locks that this call needs.
     pub(super) fn specs(self, manager: &LockManager) -> Result<CallSpecs, LockError> {
         let CallArguments {
-            name_of,
+            site: Site { path: name_of, .. },
             options,
             mut key,
             mut before,
@@ -334,9 +339,8 @@ impl Call {
                     permits: Vec::new(),
                 });
             }
-            #[cfg(feature = "transaction")]
-            self.note_templates(super::templates::LockKind::Plain);
             let manager = self.take_manager(false)?;
+            self.note_templates(LockKind::Plain, &manager);
             let specs = self.specs(&manager)?;
             run::enter(manager.watchdog(), specs).await
         })

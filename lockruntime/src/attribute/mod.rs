@@ -7,7 +7,6 @@ mod key_macro;
 #[cfg(feature = "transaction")]
 pub(crate) mod probe;
 pub(crate) mod refusal;
-#[cfg(feature = "transaction")]
 mod templates;
 #[cfg(feature = "transaction")]
 pub(crate) mod transaction;

@@ -1,6 +1,12 @@
-//! Warns if a process uses one key template both with `within` and with a plain lock. Those two don't exclude each other.
+//! Warns if two functions have the same key template, but don't exclude each other: one has
+//! `within` and the other a plain lock, or their managers have different names.
+//!
+//! There is one entry for each key of each attribute, however many managers call it.
 
+use std::panic::Location;
+use std::ptr;
 use std::sync::OnceLock;
+use std::sync::atomic::{Ordering, fence};
 
 use crate::telemetry;
 
@@ -11,50 +17,140 @@ pub(super) enum LockKind {
     Plain,
     /// Only in the caller's transaction.
     Within,
+    /// In both.
+    Transaction,
 }
 
-/// The templates that this process has used. It has no mutex, because a fork could leave one locked.
-static USED: OnceLock<Box<Used>> = OnceLock::new();
+/// An annotated function. Methods of different types can share a path, and functions from one
+/// `macro_rules` call share a location.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Site {
+    pub(super) path: &'static str,
+    pub(super) location: &'static Location<'static>,
+}
 
-struct Used {
+/// One key of one function.
+struct Usage {
+    site: Site,
     template: &'static str,
     kind: LockKind,
-    next: OnceLock<Box<Self>>,
+    /// The key prefix of the first call's manager.
+    prefix: Box<str>,
+    /// The first prefix that differed. Of these two, one differs from any other function's.
+    other_prefix: OnceLock<Box<str>>,
 }
 
-/// Notes a call. The first call that shows a template with both kinds warns.
-pub(super) fn note(template: &'static str, kind: LockKind) {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mismatch {
+    Kinds,
+    Names,
+}
+
+/// Spread by line number, so that a call doesn't search through all functions of the program.
+static USAGES: [List<Usage>; 61] = [const { List::new() }; 61];
+static WARNED: List<(Mismatch, &str)> = List::new();
+
+/// Notes a call whose manager has this key prefix. Each mismatch warns once per template.
+pub(super) fn note(site: Site, template: &'static str, kind: LockKind, prefix: &str) {
     // without that feature, a warning goes nowhere
     if !cfg!(feature = "tracing") {
         return;
     }
-    let (mut place, mut is_new) = (&USED, false);
-    loop {
-        let used = place.get_or_init(|| {
+    let Some(usages) = USAGES.get(site.location.line() as usize % USAGES.len()) else {
+        return;
+    };
+    // Addresses are faster to compare. If the compiler copies a constant, that only adds an entry.
+    let (usage, mut is_new) = usages.find_or_push(
+        |usage| {
+            ptr::eq(usage.site.location, site.location)
+                && ptr::eq(usage.site.path, site.path)
+                && ptr::eq(usage.template, template)
+                && usage.kind == kind
+        },
+        || Usage {
+            site,
+            template,
+            kind,
+            prefix: prefix.into(),
+            other_prefix: OnceLock::new(),
+        },
+    );
+    if *usage.prefix != *prefix {
+        usage.other_prefix.get_or_init(|| {
             is_new = true;
-            let next = OnceLock::new();
-            Box::new(Used {
-                template,
-                kind,
-                next,
-            })
+            prefix.into()
         });
-        if used.kind == kind && used.template == template {
-            break;
-        }
-        place = &used.next;
     }
-    // only the entries before the new one, so that two calls at once don't both warn
-    let earlier = std::iter::successors(USED.get(), |used| used.next.get())
-        .take_while(|used| used.kind != kind || used.template != template);
     if is_new {
-        let same = earlier.filter(|used| shape(used.template) == shape(template));
-        let kinds = Vec::from_iter(same.map(|used| used.kind));
-        if !kinds.is_empty() && !kinds.contains(&kind) {
-            telemetry::advise(&format!(
+        warn_of_mismatches(usage, prefix);
+    }
+}
+
+#[cold]
+fn warn_of_mismatches(usage: &Usage, prefix: &str) {
+    // Of two first calls at once, at least one must see the other's entry.
+    fence(Ordering::SeqCst);
+    let template = usage.template;
+    let own_shape = shape(template);
+    let warn_once = |mismatch, advice: String| {
+        let (_, is_first) = WARNED.find_or_push(
+            |(warned, template)| *warned == mismatch && shape(template) == own_shape,
+            || (mismatch, template),
+        );
+        if is_first {
+            telemetry::advise(&advice);
+        }
+    };
+    let usages = USAGES.iter().flat_map(List::iter);
+    for other in usages.filter(|other| shape(other.template) == own_shape) {
+        let kinds = [usage.kind, other.kind];
+        let mut prefixes = std::iter::once(&other.prefix).chain(other.other_prefix.get());
+        if kinds.contains(&LockKind::Plain) && kinds.contains(&LockKind::Within) {
+            let advice = format!(
                 "the key {template:?} is used by a function with `within`, and by one with a plain lock. The two don't exclude each other, and \
                  don't share results; give all functions of this key `within` or `transaction`"
-            ));
+            );
+            warn_once(Mismatch::Kinds, advice);
+        } else if other.site != usage.site
+            && let Some(other_prefix) = prefixes.find(|other| ***other != *prefix)
+        {
+            let advice = format!(
+                "the key {template:?} is used under different `app` and `env` names: by `{}` under \
+                 {prefix:?}, and by `{}` under {other_prefix:?}. These calls don't exclude each \
+                 other. If they change the same data, give both functions the same `manager`. A \
+                 function with `once` doesn't find its stored results under new names",
+                usage.site.path, other.site.path
+            );
+            warn_once(Mismatch::Names, advice);
+        }
+    }
+}
+
+/// A list that only grows. It has no mutex, because a fork could leave one locked.
+struct List<T>(OnceLock<Box<(T, Self)>>);
+
+impl<T> List<T> {
+    const fn new() -> Self {
+        Self(OnceLock::new())
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &T> {
+        std::iter::successors(self.0.get(), |node| node.1.0.get()).map(|node| &node.0)
+    }
+
+    /// Returns the item, and whether this call has added it.
+    fn find_or_push(&self, matches: impl Fn(&T) -> bool, new: impl Fn() -> T) -> (&T, bool) {
+        let mut list = self;
+        let mut is_new = false;
+        loop {
+            let (item, rest) = &**list.0.get_or_init(|| {
+                is_new = true;
+                Box::new((new(), Self::new()))
+            });
+            if is_new || matches(item) {
+                return (item, is_new);
+            }
+            list = rest;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Annotated functions with `transaction`.
 
 use super::Call;
+use super::templates::LockKind;
 use crate::call::nesting;
 use crate::call::once::replay;
 use crate::error::LockError;
@@ -24,6 +25,7 @@ pub async fn transact<D: Driver, R>(
         return outcome.map_err(nesting::failed);
     }
     let manager = call.take_manager(false)?;
+    call.note_templates(LockKind::Transaction, &manager);
     let locked = Locked {
         specs: call.specs(&manager)?,
         manager,

@@ -35,8 +35,8 @@ impl Call {
         if self.name_without_lock().is_some() {
             return Ok(None);
         }
-        self.note_templates(LockKind::Within);
         let manager = self.take_manager(true)?;
+        self.note_templates(LockKind::Within, &manager);
         let mut call = Box::new(manager.within(self.specs(&manager)?, Caller::Attribute));
         call.error_route = error_route;
         Ok(Some(call))
