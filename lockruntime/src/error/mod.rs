@@ -171,8 +171,12 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// A call with `once`: a result or a claim is stored, so the function didn't run. But there is no value to return. To let the function
-    /// run, delete what is stored with `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result).
+    /// A call with `once`: a result or a claim is stored, so the function didn't run. But there is no value to return.
+    ///
+    /// If you delete what is stored, the next call repeats the work, so check first what was done.
+    /// Then use `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result). With
+    /// `within` or `transaction`, the result is in your database: add `--database URL`, or use
+    /// `LockManager::forget_result_in`.
     #[error("lock {key:?}: {}", no_result(.reason, *.claimed))]
     #[non_exhaustive]
     NoResult {
@@ -333,7 +337,8 @@ pub enum LockError {
 fn how_to_configure(within: bool) -> &'static str {
     if within {
         "add `manager = LOCKS` to the attribute, and declare `static LOCKS: LazyLock<LockManager> = LazyLock::new(|| \
-         LockManager::without_storage(\"billing\", \"prod\").unwrap());` with the names of your service and its environment"
+         LockManager::without_storage(\"billing\", \"prod\").unwrap());` with the names of your service and its environment. \
+         Use this manager in every function with this key"
     } else {
         "call LockManager::from_env()?.install() at start-up, or run the call in LockManager::scope"
     }
@@ -509,8 +514,9 @@ fn no_result(reason: &str, claimed: bool) -> String {
              lockctl forget KEY --database URL, with this service's --app and --env"
         ),
         false => format!(
-            "a result is stored, so the function didn't run; but the result can't be returned: {reason}. To let the function run, delete \
-             the result: lockctl forget KEY, with this service's --app and --env"
+            "a result is stored, so the function didn't run; but the result can't be returned: {reason}. Only if its work may be \
+             repeated, delete the result: lockctl forget KEY, with this service's --app and --env, and \
+             with --database URL for `within` or `transaction`"
         ),
     }
 }
@@ -518,8 +524,8 @@ fn no_result(reason: &str, claimed: bool) -> String {
 /// The end of the message of [`LockError::SelfDeadlock`].
 fn outer_call(held: Sharing, in_transaction: bool) -> &'static str {
     if in_transaction {
-        "can't have a transaction inside another one, because it could wait for that one's connection or rows; name all keys in the \
-         outer call, and pass `tx` down to a function without `once`, whose result would outlast a rollback"
+        "can't have a transaction inside another one, because it could wait for that one's connection or rows; pass `tx` down, and give \
+         the inner function `within = tx` instead of `transaction` and `pool`"
     } else if held == Sharing::Read {
         "is held by an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
          call, or release the lock first"

@@ -77,7 +77,8 @@ impl LockManager {
     /// will one whose [result is late](crate::guide::failures#on-every-storage).
     ///
     /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"`, that is
-    /// `&key!("boleto:<id>")`.
+    /// `&key!("boleto:<id>")`. Results of `within` and `transaction` are in your database, so use
+    /// `forget_result_in` for those.
     ///
     /// # Cancel safety
     ///

@@ -134,8 +134,9 @@ impl LockManager {
         Ok(kept.max(self.stored_result(key).await?))
     }
 
-    /// Like [`forget_result`](Self::forget_result), for a function with `once` and `transaction`. It also deletes the result in this
-    /// database. Earlier holders of the key stay fenced.
+    /// Like [`forget_result`](Self::forget_result), for a function with `once` and either `within`
+    /// or `transaction`. It also deletes the result or the claim in this database.
+    /// Earlier holders of the key stay fenced.
     ///
     /// # Cancel safety
     ///

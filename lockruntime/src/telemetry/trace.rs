@@ -46,9 +46,11 @@ pub(super) fn event(event: &Event<'_>) {
         } => log!(
             warn,
             lock,
-            "function with `once` was dropped half-way, so a retry may repeat its work; to let it end, add the layer `web::RunToEnd` \
-             inside of your timeouts, or call it in `LockManager::run_to_end`; \
-             and await `LockManager::shutdown` before you stop actix-web or the runtime"
+            "function with `once` was dropped half-way, so a retry may repeat its work. `try_join`, \
+             `select!` and timeouts drop it even inside `web::RunToEnd`: use `join!` or `join_all`, and \
+             put timeouts outside of that layer. If its caller disconnected, it needs `web::RunToEnd` \
+             or `LockManager::run_to_end`. Before you stop actix-web or the runtime, await \
+             `LockManager::shutdown`"
         ),
         Event::Interrupted { lock, .. } => log!(info, lock, "function with `once` was interrupted"),
         Event::MarkFound {
