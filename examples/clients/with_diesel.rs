@@ -6,8 +6,9 @@
 use std::error::Error;
 
 use diesel::prelude::*;
-use futures_executor::block_on;
 use lockruntime::{LockManager, distributed_lock, within};
+// It can be nested, as when one locked function calls another. That of `futures` panics then.
+use pollster::block_on;
 
 /// The client: copy this module.
 mod client {
@@ -76,6 +77,12 @@ async fn pay(locks: &LockManager, tx: &mut PgConnection, id: i64) -> Result<i64,
     Ok(insert.returning(payments::receipt).get_result(tx)?)
 }
 
+/// Blocking code under one lock calls another locked function.
+#[distributed_lock(key = "account:<user>", wait = "5s", within = tx, manager = locks)]
+async fn checkout(locks: &LockManager, tx: &mut PgConnection, user: i64) -> Result<i64, Failure> {
+    tx.transaction(|tx| block_on(pay(locks, tx, 42)))
+}
+
 fn main() -> Result<(), Failure> {
     let locks = LockManager::without_storage("billing", "demo")?;
     let mut db = PgConnection::establish(&std::env::var("DATABASE_URL")?)?;
@@ -87,7 +94,7 @@ fn main() -> Result<(), Failure> {
     })?;
 
     for _ in 0..2 {
-        let receipt = db.transaction(|tx| block_on(pay(&locks, tx, 42)))?;
+        let receipt = db.transaction(|tx| block_on(checkout(&locks, tx, 7)))?;
         println!("diesel: boleto 42 has receipt {receipt}");
         assert_eq!(receipt, 1);
     }
