@@ -6,6 +6,9 @@
 //! ```
 //!
 //! With `LOCK_URL=redis://…`, all copies of this program share their locks.
+//!
+//! These locks only keep requests from overlapping, so a retry charges again. The examples
+//! `payments` and `idempotency_layer` also deduplicate requests.
 
 #![expect(clippy::print_stdout, reason = "it is what the example shows")]
 
@@ -15,6 +18,7 @@ use std::fmt;
 use actix_web::web::{Data, Json, Path, ServiceConfig};
 use actix_web::{App, HttpResponse, HttpServer, ResponseError, post};
 use examples::{Bank, Start};
+use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, distributed_lock};
 use serde::{Deserialize, Serialize};
 
@@ -113,12 +117,13 @@ pub(crate) fn app(bank: Bank) -> impl FnOnce(&mut ServiceConfig) {
 async fn main() -> Result<(), Box<dyn Error>> {
     let start = Start::from_args()?;
     let locks = examples::locks()?;
-    locks.install()?;
+    // When a client disconnects, a waiting handler leaves the queue, and a started one finishes.
+    let layer = RunToEnd::new(locks.clone()).for_every_lock();
 
     let bank = Bank::slow(examples::charge_time());
-    let server = HttpServer::new(move || App::new().configure(app(bank.clone())))
+    let server = HttpServer::new(move || App::new().configure(app(bank.clone())).wrap(layer.clone()))
         // By default, actix-web keeps a handler running after the client closed the connection, because the client may still read. It would
-        // wait in the queue, and hold the lock, for a client that has gone.
+        // wait in the queue for a client that has gone.
         .h1_allow_half_closed(false)
         // we shut the locks down first, see below
         .disable_signals()

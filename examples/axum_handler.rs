@@ -7,7 +7,8 @@
 //!
 //! With `LOCK_URL=redis://…`, all copies of this program share their locks.
 //!
-//! axum drops a handler when the client closes the connection. The handler then leaves the queue, or releases its lock, at once.
+//! These locks only keep requests from overlapping, so a retry charges again. The examples
+//! `payments` and `idempotency_layer` also deduplicate requests.
 
 #![expect(clippy::print_stdout, reason = "it is what the example shows")]
 
@@ -20,6 +21,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Json, Router};
 use examples::{Bank, Start};
+use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, distributed_lock};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -111,7 +113,8 @@ pub(crate) fn app(bank: Bank) -> Router {
 async fn main() -> Result<(), Box<dyn Error>> {
     let start = Start::from_args()?;
     let locks = examples::locks()?;
-    locks.install()?;
+    // When a client disconnects, a waiting handler leaves the queue, and a started one finishes.
+    let layer = RunToEnd::new(locks.clone()).for_every_lock();
 
     let listener = TcpListener::bind(start.address).await?;
     let address = listener.local_addr()?;
@@ -119,7 +122,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let drain = Arc::new(Notify::new());
     let drained = Arc::clone(&drain);
     let server = tokio::spawn(async move {
-        let server = axum::serve(listener, app(Bank::slow(examples::charge_time())));
+        let server = axum::serve(
+            listener,
+            app(Bank::slow(examples::charge_time())).layer(layer),
+        );
         server
             .with_graceful_shutdown(async move { drained.notified().await })
             .await

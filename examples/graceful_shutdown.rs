@@ -23,6 +23,18 @@ async fn pay(boleto: u64, takes: Duration) -> Result<(), LockError> {
     Ok(())
 }
 
+/// A running job still gets its inner locks during a shutdown, so it has to stop by itself.
+#[distributed_lock(key = "job:payout", mode = "skip")]
+async fn pay_all(locks: &LockManager) -> Result<(), Box<dyn Error>> {
+    for boleto in 100..200 {
+        if locks.is_shutting_down() {
+            return Err(format!("stopped before boleto {boleto}").into());
+        }
+        pay(boleto, Duration::from_millis(70)).await?;
+    }
+    Ok(())
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let locks = match std::env::var_os("LOCK_URL").filter(|url| !url.is_empty()) {
@@ -39,11 +51,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         start.elapsed()
     };
     // `biased` starts the calls in this order; spawned tasks may start in any order
-    let (quick, waiting, endless, taken) = tokio::join!(
+    let (quick, waiting, endless, job, taken) = tokio::join!(
         biased;
         locks.scope(pay(1, Duration::from_millis(300))),
         locks.scope(pay(1, Duration::ZERO)),
         locks.scope(pay(2, Duration::from_secs(3600))),
+        locks.scope(pay_all(&locks)),
         stop,
     );
     say(&format!("shut down after {} ms", taken.as_millis()));
@@ -52,6 +65,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     match waiting {
         Err(error @ LockError::ShuttingDown { .. }) => say(&format!("the waiting call: {error}")),
         other => return Err(format!("a waiting call must return an error, but: {other:?}").into()),
+    }
+    match job {
+        Err(error) if !error.is::<LockError>() => say(&format!("the job: {error}")),
+        other => return Err(format!("a job must stop by itself, but: {other:?}").into()),
     }
     match endless {
         Err(error) if error.is_lost() => say(&format!("the endless function: {error}")),

@@ -79,7 +79,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let listener = tokio::net::TcpListener::bind(start.address).await?;
     println!("listening on http://{}", listener.local_addr()?);
     let stop = async move {
-        drop(examples::signal().await);
+        lockruntime::web::shutdown_signal().await;
         locks.shutdown(examples::budget()).await;
     };
     Ok(axum::serve(listener, app)

@@ -79,7 +79,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     // the locks first, because a worker that ends drops the handlers whose clients have left
     let stop = async move {
-        drop(examples::signal().await);
+        lockruntime::web::shutdown_signal().await;
         locks.shutdown(examples::budget()).await;
     };
     let server = HttpServer::new(app)

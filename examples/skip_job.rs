@@ -21,10 +21,23 @@ const EVERY: Duration = Duration::from_secs(1);
 
 /// Does nothing if another replica runs the job of this tick, or has run it.
 #[distributed_lock(key = "job:<name>", mode = "skip", once = "600ms")]
-async fn report(name: &str, replica: &str, tick: u32, ran: &mut Vec<u32>) {
+async fn report(
+    locks: &LockManager,
+    name: &str,
+    replica: &str,
+    tick: u32,
+    ran: &mut Vec<u32>,
+) -> Result<(), Box<dyn Error>> {
     say(&format!("tick {tick}: {replica} runs {name}"));
-    sleep(Duration::from_millis(50)).await;
+    for _page in 0..5 {
+        // Stop between two steps, and with an `Err`: `once` would store an `Ok` as a finished job.
+        if locks.is_shutting_down() {
+            return Err("stopped by a shutdown".into());
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
     ran.push(tick);
+    Ok(())
 }
 
 /// The scheduler of one replica. Returns the ticks whose job it ran.
@@ -33,7 +46,9 @@ async fn replica(name: &str, locks: LockManager, midnight: Instant) -> Vec<u32> 
         let mut ran = Vec::new();
         for tick in 1..=TICKS {
             sleep_until(midnight + EVERY * tick).await;
-            report("report", name, tick, &mut ran).await;
+            if let Err(error) = report(&locks, "report", name, tick, &mut ran).await {
+                say(&format!("tick {tick}: {name} failed: {error}"));
+            }
         }
         ran
     };

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lockruntime::{FencingToken, HeldLock, LockError, LockManager};
+use lockruntime::{FencingToken, HeldLock, LockError, LockManager, key};
 
 /// A database that rejects reads and writes with an older fencing token than the last one.
 #[derive(Default)]
@@ -106,7 +106,7 @@ fn plan(
     }
     // each key has its own token
     let [of_payer, of_payee] = [from, to].map(|name| {
-        let lock = lock.of(&format!("account:{name}"));
+        let lock = lock.of(&key!("account:<name>"));
         lock.expect("both accounts are locked").fencing_token()
     });
     let (payer, payee) = (bank.read(from, of_payer)?, bank.read(to, of_payee)?);
@@ -128,7 +128,7 @@ async fn transfer(
     accounts: [&'static str; 2],
     amount: i64,
 ) -> Result<(), TransferError> {
-    let keys = accounts.map(|name| format!("account:{name}"));
+    let keys = accounts.map(|name| key!("account:<name>"));
     let body = async {
         let lock = lockruntime::current().expect("this function holds both locks");
         let writes = plan(bank, &lock, accounts, amount)?;
@@ -205,7 +205,9 @@ async fn run() -> Result<(), Box<dyn std::error::Error>> {
         }
         Ok(())
     };
-    tokio::try_join!(there, back)?;
+    // not `try_join!`, which would drop a running transfer when the other fails
+    let (there, back) = tokio::join!(there, back);
+    there.and(back)?;
 
     let refusal = overlap(&locks, &bank).await?;
     println!("a transfer without its lock is refused: {refusal}");

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use lockruntime::{LockError, distributed_lock};
+use lockruntime::{LockError, LockManager, distributed_lock};
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, PgPool, query, query_as, query_scalar};
 
@@ -25,7 +25,7 @@ pub(crate) async fn create_tables(db: &PgPool) -> Result<(), BankError> {
     let tables = "
         CREATE TABLE IF NOT EXISTS payments (receipt bigserial PRIMARY KEY, boleto bigint NOT NULL, amount bigint NOT NULL);
         CREATE TABLE IF NOT EXISTS accounts (name text PRIMARY KEY, balance bigint NOT NULL);
-        CREATE TABLE IF NOT EXISTS transfers (id bigint PRIMARY KEY, payer text NOT NULL, payee text NOT NULL, amount bigint NOT NULL);
+        CREATE TABLE IF NOT EXISTS transfers (id bigint, payer text, payee text NOT NULL, amount bigint NOT NULL, PRIMARY KEY (payer, id));
         CREATE TABLE IF NOT EXISTS closings (at timestamptz NOT NULL DEFAULT now(), payments bigint NOT NULL);
         INSERT INTO accounts VALUES ('anna', 10000), ('bruno', 10000) ON CONFLICT DO NOTHING;";
     sqlx::raw_sql(tables).execute(tx).await?;
@@ -79,12 +79,12 @@ async fn transfer(
     if from == to {
         return Err(BankError::Refused("the accounts are the same"));
     }
-    // `once` needs a single key, so the transfer's own row recognizes a repeated request
+    // The transfer's own row recognizes a retry. Clients choose the id, so each payer has its own.
     let insert = query("INSERT INTO transfers VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING");
     let insert = insert.bind(id).bind(from).bind(to).bind(amount);
     if insert.execute(&mut *tx).await?.rows_affected() == 0 {
         let same = query_scalar(
-            "SELECT (payer, payee, amount) = ($2, $3, $4) FROM transfers WHERE id = $1",
+            "SELECT (payee, amount) = ($3, $4) FROM transfers WHERE id = $1 AND payer = $2",
         );
         let same = same.bind(id).bind(from).bind(to).bind(amount);
         return match same.fetch_one(tx).await? {
@@ -111,10 +111,13 @@ async fn balance(tx: &mut PgConnection, name: &str) -> Result<i64, BankError> {
     balance.ok_or(BankError::Refused("there is no such account"))
 }
 
-pub(crate) async fn close_books_every_minute(db: PgPool) {
+pub(crate) async fn close_books_every_minute(locks: LockManager, db: PgPool) {
     let mut timer = tokio::time::interval(Duration::from_secs(60));
     loop {
         timer.tick().await;
+        if locks.is_shutting_down() {
+            return;
+        }
         if let Err(error) = close_books(&db).await {
             eprintln!("the books weren't closed: {error}");
         }

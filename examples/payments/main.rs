@@ -9,6 +9,7 @@
 //! `--demo` it sends itself some requests, and ends.
 //!
 //! To begin your own service, copy this file and `bank.rs`. You need `lockruntime` with the features `axum` and `sqlx-0_9`.
+//! Add your authentication: here anybody can name any payer.
 
 #![expect(clippy::print_stdout, reason = "the program shows what happens")]
 
@@ -20,10 +21,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use lockruntime::LockManager;
-use lockruntime::web::RunToEnd;
+use lockruntime::web::{RunToEnd, shutdown_signal};
 use sqlx::PgPool;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// How long running payments may take after the signal to stop.
 const BUDGET: Duration = Duration::from_secs(10);
@@ -40,11 +40,11 @@ async fn serve(
     locks.scope(bank::create_tables(&db)).await?;
 
     // every replica has this timer, and one of them runs the job
-    let job = tokio::spawn(locks.scope(bank::close_books_every_minute(db.clone())));
+    let job = tokio::spawn(locks.scope(bank::close_books_every_minute(locks.clone(), db.clone())));
 
     // `RunToEnd` lets a payment end even if its client leaves. The payment then loses the task-local values of outer layers, so add all
     // layers but timeouts before it.
-    let app = bank::routes(db.clone()).layer(RunToEnd::new(locks.clone()));
+    let app = bank::routes(db.clone()).layer(RunToEnd::new(locks.clone()).for_every_lock());
     let shutdown = tokio::spawn(async move {
         stop.await;
         // waiting calls get status 503, and running functions have their time
@@ -70,17 +70,8 @@ async fn run() -> Result<(), Box<dyn Error>> {
         let service = serve(listener, &urls, async { drop(stopped.await) });
         tokio::try_join!(service, demo::run(address, stop))?;
     } else {
-        // a container is stopped with SIGTERM
-        let mut terminate = signal(SignalKind::terminate())?;
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let stop = async move {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-        };
         demo::print_commands(address);
-        serve(listener, &urls, stop).await?;
+        serve(listener, &urls, shutdown_signal()).await?;
     }
     println!("shut down");
     Ok(())

@@ -13,4 +13,4 @@ pub use bank::{Bank, Charge};
 pub use client::{Call, Response};
 #[cfg(all(unix, feature = "postgres"))]
 pub use servers::Server;
-pub use start::{Start, budget, charge_time, locks, signal};
+pub use start::{Start, budget, charge_time, locks};

@@ -77,38 +77,24 @@ impl Start {
         if self.demo {
             demo::run(address).await
         } else {
-            Ok(signal().await?)
+            lockruntime::web::shutdown_signal().await;
+            Ok(())
         }
     }
 }
 
 /// Locks that hold over all copies of this program if `LOCK_URL` is set, else within this process.
+/// In your own service, call `LockManager::from_env`, which fails without `LOCK_URL`.
 ///
 /// # Errors
 /// When `LOCK_URL` is no URL of a lock server.
+#[expect(clippy::print_stderr, reason = "a service must not fall back silently")]
 pub fn locks() -> Result<LockManager, Box<dyn Error>> {
     match env::var_os("LOCK_URL").filter(|url| !url.is_empty()) {
         Some(_) => Ok(LockManager::from_env()?),
-        None => Ok(LockManager::memory()),
+        None => {
+            eprintln!("LOCK_URL isn't set, so these locks don't exclude other processes");
+            Ok(LockManager::memory())
+        }
     }
-}
-
-/// Ctrl-C, or the SIGTERM that stops a container.
-///
-/// # Errors
-/// When signals can't be received.
-#[cfg(unix)]
-pub async fn signal() -> std::io::Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminate = signal(SignalKind::terminate())?;
-    tokio::select! {
-        pressed = tokio::signal::ctrl_c() => pressed,
-        _ = terminate.recv() => Ok(()),
-    }
-}
-
-/// Ctrl-C.
-#[cfg(not(unix))]
-pub async fn signal() -> std::io::Result<()> {
-    tokio::signal::ctrl_c().await
 }
