@@ -1,48 +1,114 @@
-//! Takes code from the pages: the programs `readme_service` and `within_service`, and the examples with `within` and `transaction`.
+//! Extracts the code of the README and the guide for the tests in `pages/`. A snippet is found by
+//! words in it, so pages can be reordered. If those words change, the build fails and names them.
 
 use std::{env, fs, io};
 
+const README: &str = "../../README.md";
+const ONCE: &str = "../../lockruntime/src/docs/guide/once.md";
+const PAYMENTS: &str = "../../lockruntime/src/docs/guide/payments.md";
+const SHUTDOWN: &str = "../../lockruntime/src/docs/guide/shutdown.md";
+const TESTING: &str = "../../lockruntime/src/docs/testing.md";
+const TRANSACTION: &str = "../../lockruntime/src/docs/guide/transaction.md";
+const WITHIN: &str = "../../lockruntime/src/docs/guide/within.md";
+
+/// The macros of sqlx take long to build, so our tests drop this line and create the database.
+const SQLX_TEST: &str = "#[sqlx::test]";
+const ROUTER: &str = "axum::Router::new()";
+
 fn main() -> io::Result<()> {
-    let folder = env::var("OUT_DIR").map_err(io::Error::other)?;
-    let readme = blocks("../../README.md")?;
-    let [handler, main, exactly_once] = readme.as_slice() else {
-        return Err(io::Error::other("the README must have three Rust blocks"));
-    };
-    fs::write(format!("{folder}/readme.rs"), format!("{handler}{main}"))?;
-    fs::write(format!("{folder}/readme_within.rs"), exactly_once)?;
-    let guide = blocks("../../lockruntime/src/docs/guide/transaction.md")?;
-    for (name, block) in ["sqlx", "deadpool", "diesel"].iter().zip(guide) {
-        fs::write(format!("{folder}/guide_{name}.rs"), block)?;
+    for (name, page, words) in [
+        ("readme_within", README, "within = tx"),
+        ("guide_sqlx", TRANSACTION, "fn pay(db: &PgPool"),
+        ("guide_deadpool", TRANSACTION, "deadpool_postgres::Pool"),
+        ("guide_diesel", TRANSACTION, "diesel::table!"),
+        ("transfer", PAYMENTS, "\"transfer:"),
+        ("within_transfer", WITHIN, "\"transfer:"),
+        ("within_alone", WITHIN, "fn main("),
+        ("job", SHUTDOWN, "fn pay_all("),
+        ("actix_main", SHUTDOWN, "#[actix_web::main]"),
+    ] {
+        write(name, &snippet(page, words)?)?;
     }
-    let guide = blocks("../../lockruntime/src/docs/guide/within.md")?;
-    let [function, routes, alone, test, new_lines, ..] = guide.as_slice() else {
-        return Err(io::Error::other("within.md must have five Rust blocks"));
-    };
-    let payments = format!("{function}\n{routes}");
-    fs::write(format!("{folder}/payments.rs"), &payments)?;
-    fs::write(format!("{folder}/within_alone.rs"), alone)?;
-    // the attribute and the signature come before the two lines that the page replaces
-    let mut lines = Vec::from_iter(main.split_inclusive('\n'));
-    lines.splice(2..4, [new_lines.as_str()]);
-    let main = lines.concat();
-    let after_readme = format!("mod payments;\n{handler}{main}");
-    fs::write(format!("{folder}/within_after_readme.rs"), after_readme)?;
-    let tested = payments + sqlx_test(std::slice::from_ref(test))?;
-    fs::write(format!("{folder}/guide_within.rs"), tested)?;
-    let testing = blocks("../../lockruntime/src/docs/testing.md")?;
-    fs::write(format!("{folder}/testing.rs"), sqlx_test(&testing)?)
+    write(
+        "testing",
+        &snippet(TESTING, SQLX_TEST)?.replace(SQLX_TEST, ""),
+    )?;
+    let pattern = snippet(ONCE, "was_interrupted()")?;
+    let pattern = replace(&pattern, "fn find_charge(", "fn unused_find_charge(")?;
+    write(
+        "after_interruption",
+        &replace(&pattern, "fn charge(", "fn unused_charge(")?,
+    )?;
+
+    let handler = snippet(README, "fn pay(Path(")?;
+    let main = snippet(README, "fn main(")?;
+    write("readme", &format!("{handler}{main}"))?;
+    write("readme_main", &replace(&main, ROUTER, "routes(&locks)")?)?;
+    let observed = observe_payment(&handler)?;
+    write("readme_handler", &observed)?;
+    write(
+        "readme_once",
+        &replace(&observed, "key =", "once = \"24h\", key =")?,
+    )?;
+    write(
+        "bank_handler",
+        &observe_payment(&snippet(PAYMENTS, "was_interrupted()")?)?,
+    )?;
+
+    let payments = [
+        snippet(WITHIN, "static LOCKS")?,
+        snippet(WITHIN, "fn routes(")?,
+    ]
+    .join("\n");
+    let tested = format!("{payments}\n{}", snippet(WITHIN, SQLX_TEST)?);
+    write("payments", &payments)?;
+    write("payments_with_test", &tested)?;
+    write("guide_within", &tested.replace(SQLX_TEST, ""))?;
+    let main = replace_line(&main, "from_env()", "")?;
+    let main = replace_line(&main, ROUTER, &snippet(WITHIN, "from_env()")?)?;
+    write(
+        "within_after_readme",
+        &format!("mod payments;\n{handler}{main}"),
+    )
 }
 
-/// The function below `#[sqlx::test]`. The macros of sqlx take long to build, so our tests make its database themselves.
-fn sqlx_test(blocks: &[String]) -> io::Result<&str> {
-    let test = (blocks.iter()).find_map(|it| it.strip_prefix("#[sqlx::test]"));
-    test.ok_or_else(|| io::Error::other("a page has lost its #[sqlx::test]"))
+/// On a page, a sleep stands for the payment. The tests need one that they can count and pause.
+fn observe_payment(code: &str) -> io::Result<String> {
+    replace_line(code, "time::sleep(", "crate::ledger::pay(id).await;")
 }
 
-/// The Rust code of a page.
-fn blocks(path: &str) -> io::Result<Vec<String>> {
+fn replace_line(code: &str, words: &str, new: &str) -> io::Result<String> {
+    let line = code.lines().find(|line| line.contains(words));
+    replace(code, line.unwrap_or(words), new)
+}
+
+fn replace(code: &str, old: &str, new: &str) -> io::Result<String> {
+    if !code.contains(old) {
+        return Err(io::Error::other(format!("`{old}` is missing in: {code}")));
+    }
+    Ok(code.replacen(old, new, 1))
+}
+
+/// The one Rust block of a page that contains these words.
+fn snippet(path: &str, words: &str) -> io::Result<String> {
     println!("cargo::rerun-if-changed={path}");
     let page = fs::read_to_string(path)?.replace('\r', "");
-    let code = |block: &str| Some(block.split_once('\n')?.1.split("```").next()?.to_owned());
-    Ok(page.split("```rust").skip(1).filter_map(code).collect())
+    let found: Vec<_> = page
+        .split("```rust")
+        .skip(1)
+        .filter_map(|block| block.split_once('\n')?.1.split("```").next())
+        .filter(|code| code.contains(words))
+        .collect();
+    match found[..] {
+        [code] => Ok(code.to_owned()),
+        _ => Err(io::Error::other(format!(
+            "{path} needs one Rust block with `{words}`, and has {}",
+            found.len()
+        ))),
+    }
+}
+
+fn write(name: &str, code: &str) -> io::Result<()> {
+    let folder = env::var("OUT_DIR").map_err(io::Error::other)?;
+    fs::write(format!("{folder}/{name}.rs"), code)
 }

@@ -5,7 +5,7 @@ use lockruntime::{LockManager, distributed_lock};
 use sqlx::{PgConnection, PgPool};
 
 // The names of your service and its environment are part of every key.
-static LOCKS: LazyLock<LockManager> = LazyLock::new(|| LockManager::without_storage("billing", "prod").unwrap());
+pub static LOCKS: LazyLock<LockManager> = LazyLock::new(|| LockManager::without_storage("billing", "prod").unwrap());
 
 #[distributed_lock(key = "payment:<user>:<key>", once = "24h", fingerprint = cents, wait = "5s", within = tx, manager = LOCKS)]
 async fn pay(tx: &mut PgConnection, user: i64, key: &str, cents: i64) -> Result<i64> {
@@ -14,18 +14,17 @@ async fn pay(tx: &mut PgConnection, user: i64, key: &str, cents: i64) -> Result<
 }
 
 use axum::extract::{Json, Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
+use lockruntime::web::IdempotencyKey;
 
 pub fn routes(db: PgPool) -> axum::Router {
     axum::Router::new().route("/users/{user}/payments", axum::routing::post(handle)).with_state(db)
 }
 
 // In a real service, `user` comes from your authentication.
-async fn handle(State(db): State<PgPool>, Path(user): Path<i64>, headers: HeaderMap, Json(cents): Json<i64>) -> Result<String> {
-    let key = headers.get("idempotency-key").and_then(|key| key.to_str().ok());
-    let key = key.ok_or((StatusCode::BAD_REQUEST, "send the header Idempotency-Key\n"))?;
+async fn handle(State(db): State<PgPool>, Path(user): Path<i64>, key: IdempotencyKey, Json(cents): Json<u32>) -> Result<String> {
     let mut tx = db.begin().await.map_err(failed)?;
-    let id = pay(&mut tx, user, key, cents).await?; // an error drops `tx`, which rolls back
+    let id = pay(&mut tx, user, &key, cents.into()).await?; // an error drops `tx`, which rolls back
     tx.commit().await.map_err(failed)?;
     Ok(format!("payment {id}\n"))
 }
@@ -37,10 +36,8 @@ fn failed(error: sqlx::Error) -> StatusCode {
 
 #[sqlx::test]
 async fn a_repeated_request_pays_once(db: PgPool) {
-    let mut headers = HeaderMap::new();
-    headers.insert("idempotency-key", "8e03".parse().unwrap());
     for _ in 0..2 {
-        let response = handle(State(db.clone()), Path(7), headers.clone(), Json(990)).await;
+        let response = handle(State(db.clone()), Path(7), "8e03".parse().unwrap(), Json(990)).await;
         assert_eq!(response.unwrap(), "payment 1\n");
     }
     let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM payments").fetch_one(&db).await.unwrap();

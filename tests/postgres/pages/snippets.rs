@@ -1,22 +1,16 @@
 //! What the README, the guides and the page on testing show of `within` and `transaction`, taken from their text.
 
 use lockruntime::LockManager;
-use tests_postgres::{execute, pool};
-
-use crate::bank::SERVERS;
+use tests_postgres::execute;
 
 include!(concat!(env!("OUT_DIR"), "/guide_sqlx.rs"));
 include!(concat!(env!("OUT_DIR"), "/testing.rs"));
 
-const TESTING: &str = include_str!("../../lockruntime/src/docs/testing.md");
+const TESTING: &str = include_str!("../../../lockruntime/src/docs/testing.md");
 
 /// A new database with only the table `ledger`, as `#[sqlx::test]` makes it.
 async fn database(name: &str) -> (String, PgPool) {
-    SERVERS.postgres.create(name, "read committed").await;
-    let url = SERVERS.postgres.url("postgres", name);
-    execute(&url, "CREATE TABLE ledger (id bigserial, boleto bigint)").await;
-    let db = pool(&url, 2);
-    (url, db)
+    super::database(name, &["CREATE TABLE ledger (id bigserial, boleto bigint)"]).await
 }
 
 async fn rows(db: &PgPool) -> Vec<i64> {
@@ -46,14 +40,14 @@ async fn a_test_that_empties_its_table_pays_again_only_after_forgetting_the_resu
 
 #[test]
 fn each_install_line_keeps_the_warnings_and_all_commands_of_lockctl() {
-    let manifest = include_str!("../../lockruntime/Cargo.toml");
+    let manifest = include_str!("../../../lockruntime/Cargo.toml");
     let defaults = manifest.lines().find(|line| line.starts_with("default ="));
     assert!(defaults.unwrap().contains("tracing"));
     let pages = [
-        include_str!("../../README.md"),
-        include_str!("../../lockruntime/README.pt-BR.md"),
-        include_str!("../../lockruntime/src/docs/guide/within.md"),
-        include_str!("../../lockruntime/src/docs/settings.md"),
+        include_str!("../../../README.md"),
+        include_str!("../../../lockruntime/README.pt-BR.md"),
+        include_str!("../../../lockruntime/src/docs/guide/within.md"),
+        include_str!("../../../lockruntime/src/docs/settings.md"),
     ];
     for (words, feature) in [
         ("--no-default-features", "tracing"),
@@ -83,5 +77,32 @@ mod readme {
             tx.commit().await.unwrap();
         }
         assert_eq!(super::rows(&db).await, [1]);
+    }
+}
+
+#[expect(dead_code, reason = "the test has a bank of its own")]
+mod once {
+    use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+    include!(concat!(env!("OUT_DIR"), "/after_interruption.rs"));
+
+    static CHARGED: AtomicU64 = AtomicU64::new(0);
+
+    async fn find_charge(_: u64) -> Result<Option<u64>, PayError> {
+        Ok(Some(CHARGED.load(SeqCst)))
+    }
+
+    async fn charge(_: u64, cents: u64) {
+        CHARGED.fetch_add(cents, SeqCst);
+        std::panic::resume_unwind(Box::new("a crash after the charge"));
+    }
+
+    #[tokio::test]
+    async fn after_an_interruption_only_the_charged_amount_is_confirmed() {
+        let locks = lockruntime::LockManager::memory();
+        tokio::spawn(locks.scope(pay(1, 10))).await.unwrap_err();
+        locks.scope(pay(1, 500)).await.unwrap_err();
+        assert_eq!(locks.scope(pay(1, 10)).await.unwrap(), 10);
+        assert_eq!(CHARGED.load(SeqCst), 10);
     }
 }

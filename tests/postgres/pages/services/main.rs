@@ -1,0 +1,63 @@
+//! The services of the README and the guide, in one program that is linked once. Its argument
+//! chooses the page's `main`.
+
+#![expect(
+    clippy::duplicate_mod,
+    clippy::unwrap_used,
+    unreachable_pub,
+    reason = "the pages are short, and two services have the same module"
+)]
+
+/// Includes a snippet that `build.rs` has extracted.
+macro_rules! snippet {
+    ($name:literal) => {
+        include!(concat!(env!("OUT_DIR"), "/", $name, ".rs"));
+    };
+}
+
+mod ledger;
+mod routes;
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+mod on_axum {
+    use crate::routes::{for_axum as routes, readme::handle as pay};
+
+    snippet!("readme_main");
+
+    pub(super) const MAIN: fn() -> super::Outcome = main;
+}
+
+mod on_actix {
+    use crate::routes::for_actix as routes;
+
+    snippet!("actix_main");
+
+    pub(super) const MAIN: fn() -> super::Outcome = main;
+}
+
+mod within {
+    use tests::tracing_subscriber;
+
+    snippet!("within_alone");
+
+    pub(super) const MAIN: fn() -> super::Outcome = main;
+}
+
+mod within_after_readme {
+    use tests::tracing_subscriber;
+
+    snippet!("within_after_readme");
+
+    pub(super) const MAIN: fn() -> super::Outcome = main;
+}
+
+fn main() -> Outcome {
+    match std::env::args().nth(1).as_deref() {
+        Some("axum") => on_axum::MAIN(),
+        Some("actix") => on_actix::MAIN(),
+        Some("within") => within::MAIN(),
+        Some("within_after_readme") => within_after_readme::MAIN(),
+        other => Err(format!("there is no service {other:?}").into()),
+    }
+}

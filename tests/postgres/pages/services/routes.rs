@@ -1,0 +1,115 @@
+//! Routes for the pages' functions that come without a `main` of their own.
+
+use actix_web::web::{self, Data, ServiceConfig};
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use lockruntime::web::IdempotencyKey;
+use lockruntime::{LockError, LockManager};
+
+use crate::ledger::Failure;
+
+pub(crate) fn for_axum(locks: &LockManager) -> axum::Router {
+    let locks = locks.clone();
+    let handler = move |Path(path), key| respond(locks, path, key);
+    axum::Router::new().route("/{function}/{number}", axum::routing::post(handler))
+}
+
+pub(crate) fn for_actix(config: &mut ServiceConfig) {
+    let pay = |id: web::Path<u64>| readme::handle(Path(*id));
+    config.route("/boletos/{id}/pay", web::post().to(pay));
+    let handler = async |locks: Data<LockManager>, path: web::Path<(String, u8)>, key| {
+        let (status, body) = respond(LockManager::clone(&locks), path.into_inner(), key).await;
+        (
+            body,
+            actix_web::http::StatusCode::from_u16(status.as_u16()).unwrap(),
+        )
+    };
+    config.route("/{function}/{number}", web::post().to(handler));
+}
+
+async fn respond(
+    locks: LockManager,
+    (function, number): (String, u8),
+    key: IdempotencyKey,
+) -> (StatusCode, String) {
+    let outcome = match &*function {
+        "once" => readme_once::handle(number.into()).await,
+        "bank" => bank::handle(number.into()).await,
+        "payouts" => bank::run_job(&locks, number.into()).await,
+        "transfers" => transfer::handle(number.into(), &key).await,
+        "within" => within::run_transfer(number.into(), &key).await,
+        _ => Err(Failure::from("there is no such function")),
+    };
+    match outcome {
+        Ok(body) => (StatusCode::OK, body),
+        Err(error) => {
+            let body = error.to_string();
+            match error.downcast::<LockError>() {
+                Ok(error) => (error.into_response().status(), body),
+                Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, body),
+            }
+        }
+    }
+}
+
+pub(crate) mod readme {
+    snippet!("readme_handler");
+
+    pub(crate) async fn handle(id: Path<u64>) -> Result<String, LockError> {
+        pay(id).await
+    }
+}
+
+mod readme_once {
+    snippet!("readme_once");
+
+    pub(super) async fn handle(id: u64) -> Result<String, super::Failure> {
+        Ok(pay(Path(id)).await?)
+    }
+}
+
+mod bank {
+    snippet!("bank_handler");
+    snippet!("job");
+
+    pub(super) async fn handle(id: u64) -> Result<String, super::Failure> {
+        Ok(pay(Path(id)).await?)
+    }
+
+    pub(super) async fn run_job(
+        locks: &super::LockManager,
+        day: u64,
+    ) -> Result<String, super::Failure> {
+        let due: Vec<_> = (day * 100..).take(8).collect();
+        pay_all(locks, &day.to_string(), &due).await?;
+        Ok(format!("payout {day}"))
+    }
+}
+
+mod transfer {
+    use lockruntime::distributed_lock;
+
+    use crate::ledger;
+
+    snippet!("transfer");
+
+    pub(super) async fn handle(user: i64, key: &str) -> Result<String, super::Failure> {
+        Ok(transfer(user, key, 0, 10).await?.to_string())
+    }
+}
+
+#[expect(dead_code, reason = "the transfer only shares a file with the payment")]
+mod within {
+    snippet!("payments");
+    snippet!("within_transfer");
+
+    pub(super) async fn run_transfer(user: i64, key: &str) -> Result<String, super::Failure> {
+        let mut db = crate::ledger::connect().await;
+        let mut tx = sqlx::Connection::begin(&mut db).await?;
+        let receipt = transfer(&mut tx, user, key, 0, 10).await;
+        let receipt = receipt.map_err(|error| format!("{error:?}"))?;
+        tx.commit().await?;
+        Ok(receipt.to_string())
+    }
+}
