@@ -1,4 +1,4 @@
-# Alert rules for the metrics of lockruntime (feature `metrics`). For Prometheus: rule_files: [prometheus-alerts.yml]
+# Alert rules for the metrics of lockruntime (feature `metrics-0_25`). For Prometheus: rule_files: [prometheus-alerts.yml]
 # A counter only exists after its first event, and `increase` ignores that event. So the rules also count new counters.
 # Test: promtool test rules prometheus-alerts.test.yml
 groups:

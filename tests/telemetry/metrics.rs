@@ -261,3 +261,21 @@ async fn contention_is_counted_and_causes_no_warning() {
     assert_eq!(meters::value("lockruntime_lost_total", &[&by]), 1.0);
     tidy::end(&server, "contended", timing::lease(), 1).await;
 }
+
+#[tokio::test]
+async fn with_both_features_the_exporter_of_each_version_counts_a_call_once() {
+    meters::count();
+    let older = metrics_exporter_prometheus_0_18::PrometheusBuilder::new();
+    let older = older.install_recorder().unwrap();
+    let locks = LockManager::from_url("memory://").unwrap();
+    locks
+        .lock("both")
+        .template("both")
+        .run(async {})
+        .await
+        .unwrap();
+    let line = "lockruntime_wait_seconds_count{template=\"both\",mode=\"queue\"} 1\n";
+    for text in [older.render(), meters::scrape()] {
+        assert!(text.contains(line), "{text}");
+    }
+}

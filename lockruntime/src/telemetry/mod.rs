@@ -1,9 +1,9 @@
 //! Events of locks. All events go through this module, which passes them on to `tracing`, `metrics` and the callback.
 
 mod event;
-#[cfg(feature = "metrics")]
+#[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
 mod metrics;
-#[cfg(not(feature = "metrics"))]
+#[cfg(not(any(feature = "metrics", feature = "metrics-0_25")))]
 mod metrics {
     //! Does nothing, for builds without this feature.
     pub(super) fn event(_: &super::Event<'_>) {}

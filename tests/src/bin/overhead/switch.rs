@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use metrics_0_25::{
+    Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
+};
 
 /// Turns the recorder on and off.
 pub(crate) struct Switch(Arc<AtomicBool>);
@@ -13,7 +15,8 @@ struct Switched<R>(R, Arc<AtomicBool>);
 impl Switch {
     pub(crate) fn install(recorder: impl Recorder + Send + Sync + 'static) -> Self {
         let on = Arc::new(AtomicBool::new(false));
-        metrics::set_global_recorder(Switched(recorder, Arc::clone(&on))).expect("it is the first");
+        metrics_0_25::set_global_recorder(Switched(recorder, Arc::clone(&on)))
+            .expect("it is the first");
         Self(on)
     }
 

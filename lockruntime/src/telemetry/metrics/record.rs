@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
-use ::metrics::{Key, Label, Level, Metadata, counter, gauge, histogram, with_recorder};
-
-use super::{Event, Subject};
+use super::facade::{Key, Label, Level, Metadata, counter, gauge, histogram, with_recorder};
 use crate::error::LossReason;
 use crate::options::Mode;
+use crate::telemetry::{Event, Subject};
 
 macro_rules! count {
     ($name:literal, $lock:expr $(, $label:literal => $value:expr)*) => {
@@ -45,7 +44,7 @@ fn record(name: &'static str, lock: Subject<'_>, label: [&'static str; 2], time:
     with_recorder(|recorder| recorder.register_histogram(&key, &metadata)).record(time);
 }
 
-pub(super) fn event(event: &Event<'_>) {
+pub(crate) fn event(event: &Event<'_>) {
     match *event {
         Event::Acquired { lock, waited, .. } => {
             record(

@@ -1,0 +1,28 @@
+//! Each version of the `metrics` crate has its own global recorder, and an exporter only sees one
+//! of them. So `record.rs` is compiled once for each version that is enabled.
+
+#![cfg_attr(
+    all(feature = "metrics", feature = "metrics-0_25"),
+    expect(clippy::duplicate_mod, reason = "each copy uses another `facade`")
+)]
+
+#[cfg(feature = "metrics")]
+#[path = "."]
+mod v0_24 {
+    use ::metrics as facade;
+    pub(super) mod record;
+}
+
+#[cfg(feature = "metrics-0_25")]
+#[path = "."]
+mod v0_25 {
+    use ::metrics_0_25 as facade;
+    pub(super) mod record;
+}
+
+pub(super) fn event(event: &super::Event<'_>) {
+    #[cfg(feature = "metrics")]
+    v0_24::record::event(event);
+    #[cfg(feature = "metrics-0_25")]
+    v0_25::record::event(event);
+}
