@@ -5,7 +5,6 @@ use std::sync::Once;
 
 use tokio::sync::oneshot;
 
-use super::ErrorRoute;
 use super::sql::TxName;
 use super::turns::{Start, Turn};
 use crate::acquisition::CallSpec;
@@ -24,6 +23,19 @@ pub(crate) enum Caller {
     Attribute,
     /// `acquire_within` or `claim_within`. The library doesn't see the end of the work, so the call takes no turn.
     Request,
+}
+
+/// Where the errors of a call go.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorRoute {
+    /// To the caller, who rolls back.
+    Returned,
+    /// To an `or_else` whose value has no room for an error. The caller will commit, so each
+    /// statement gets a savepoint.
+    OrElse,
+    /// To the log. Each statement gets a savepoint, and the call panics if writes are lost anyway.
+    Logged,
 }
 
 /// One call. The attribute's code and the manager's requests drive it: [`enter`](Self::enter), the function, and with `once` [`end`](Self::end).

@@ -62,10 +62,9 @@ mod turns;
 mod upkeep;
 
 pub(crate) use call::Caller;
-pub use call::WithinCall;
+pub use call::{ErrorRoute, WithinCall};
 pub use client::{LockStatement, TransactionClient};
 pub use ending::Ending;
-pub use sending::ErrorRoute;
 pub use upkeep::{migrate, sweep};
 
 pub use crate::transaction::{DriverError, Reply};

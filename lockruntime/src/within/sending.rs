@@ -5,22 +5,9 @@ use std::future::poll_fn;
 
 use super::errors::explain_error;
 use super::savepoint::{self, Failure};
-use super::{DriverError, LockStatement, TransactionClient, WithinCall};
+use super::{DriverError, ErrorRoute, LockStatement, TransactionClient, WithinCall};
 use crate::error::LockError;
 use crate::schema::sqlstate::Task;
-
-/// Where the errors of a call go.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ErrorRoute {
-    /// To the caller, who rolls back.
-    Returned,
-    /// To an `or_else` whose value has no room for an error. The caller will commit, so each
-    /// statement gets a savepoint.
-    OrElse,
-    /// To the log. Each statement gets a savepoint, and the call panics if writes are lost anyway.
-    Logged,
-}
 
 impl WithinCall {
     pub(super) fn uses_savepoint(&self) -> bool {
