@@ -15,6 +15,7 @@ use crate::idempotency_site::{Call, FRAMEWORKS, Reply, Seen, Settings, Site};
 /// A service that stores only 2xx, and whose clients don't retry a 409.
 struct Service {
     sites: Vec<Site>,
+    managers: Vec<LockManager>,
     /// How many requests have found their key busy.
     busy: Arc<AtomicUsize>,
     may_finish: watch::Sender<bool>,
@@ -29,6 +30,7 @@ impl Service {
         };
         let mut service = Self {
             sites: Vec::new(),
+            managers: Vec::new(),
             busy: Arc::default(),
             may_finish: watch::Sender::new(false),
         };
@@ -41,6 +43,7 @@ impl Service {
             });
             let locks = builder.build().expect("a valid URL");
             calls::connect(&locks).await;
+            service.managers.push(locks.clone());
             let may_finish = service.may_finish.clone();
             let handler = move |seen| handle(seen, may_finish.subscribe());
             service
@@ -139,4 +142,22 @@ async fn a_duplicate_gets_409_when_its_wait_is_over_or_the_backend_fails() {
         }
         assert_eq!(service.runs(), 1);
     }
+}
+
+#[tokio::test]
+async fn a_waiting_duplicate_does_not_hold_up_a_shutdown() {
+    let redis = RedisServer::start();
+    let service = Service::start(&redis.url(), Duration::MAX).await;
+    let first = service.first("paid").await;
+    let duplicates = service.duplicates(2, "").await;
+    let managers = service.managers.iter();
+    let shutdowns = join_all(managers.map(|locks| locks.shutdown(timing::long_wait())));
+    let clients = async {
+        for duplicate in duplicates {
+            duplicate.whole().await.assert_problem(409, "lock-busy");
+        }
+        service.may_finish.send_replace(true);
+        first.whole().await.assert_fresh(201);
+    };
+    tokio::join!(shutdowns, clients);
 }

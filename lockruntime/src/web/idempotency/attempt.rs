@@ -165,10 +165,12 @@ impl Attempt {
         let locks = &self.settings.locks;
         let released = async {
             let mut pauses = POLLING;
-            while locks
-                .snapshot(&self.key)
-                .await
-                .is_ok_and(|lock| lock.held.is_some())
+            // A manager that shuts down can't fetch the response, so don't hold up its server.
+            while !locks.is_shutting_down()
+                && locks
+                    .snapshot(&self.key)
+                    .await
+                    .is_ok_and(|lock| lock.held.is_some())
             {
                 clock::sleep(pauses.advance()).await;
             }

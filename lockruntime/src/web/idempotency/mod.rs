@@ -361,8 +361,9 @@ impl<U> IdempotencyKeys<U> {
     /// How long a duplicate waits for the first response. By default it gets 409 at once.
     ///
     /// A duplicate that has waited never runs the handler. It gets the replay, or 409 if the time
-    /// runs out or the first response isn't stored. While it waits, it keeps its body in memory and
-    /// polls the backend, at intervals that grow from 10 to 100 ms.
+    /// runs out, the first response isn't stored, the backend fails or the manager shuts down.
+    /// While it waits, it keeps its body in memory and polls the backend, at intervals that grow
+    /// from 10 to 100 ms.
     #[must_use]
     pub fn wait(mut self, wait: Duration) -> Self {
         self.settings.wait = wait;
