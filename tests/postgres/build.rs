@@ -4,6 +4,7 @@
 use std::{env, fs, io};
 
 const README: &str = "../../README.md";
+const IDEMPOTENCY: &str = "../../lockruntime/src/docs/guide/idempotency.md";
 const ONCE: &str = "../../lockruntime/src/docs/guide/once.md";
 const PAYMENTS: &str = "../../lockruntime/src/docs/guide/payments.md";
 const SHUTDOWN: &str = "../../lockruntime/src/docs/guide/shutdown.md";
@@ -25,7 +26,6 @@ fn main() -> io::Result<()> {
         ("within_transfer", WITHIN, "\"transfer:"),
         ("within_alone", WITHIN, "fn main("),
         ("job", SHUTDOWN, "fn pay_all("),
-        ("actix_main", SHUTDOWN, "#[actix_web::main]"),
     ] {
         write(name, &snippet(page, words)?)?;
     }
@@ -39,6 +39,16 @@ fn main() -> io::Result<()> {
         "after_interruption",
         &replace(&pattern, "fn charge(", "fn unused_charge(")?,
     )?;
+
+    let main = snippet(SHUTDOWN, "#[actix_web::main]")?;
+    let main = replace(&main, "(routes)", "(|config| routes(config, &data))")?;
+    write("actix_main", &main)?;
+    let layer = [
+        snippet(IDEMPOTENCY, "fn with_replays(")?,
+        snippet(IDEMPOTENCY, "fn authenticate(")?,
+        snippet(IDEMPOTENCY, "fn app(")?,
+    ];
+    write("layer", &layer.concat())?;
 
     let handler = snippet(README, "fn pay(Path(")?;
     let main = snippet(README, "fn main(")?;
@@ -62,6 +72,9 @@ fn main() -> io::Result<()> {
     .join("\n");
     let tested = format!("{payments}\n{}", snippet(WITHIN, SQLX_TEST)?);
     write("payments", &payments)?;
+    let shared = replace(&payments, "async fn pay(", "pub async fn pay(")?;
+    let shared = replace(&shared, "fn failed(", "pub fn failed(")?;
+    write("shared_payments", &shared)?;
     write("payments_with_test", &tested)?;
     write("guide_within", &tested.replace(SQLX_TEST, ""))?;
     let main = replace_line(&main, "from_env()", "")?;

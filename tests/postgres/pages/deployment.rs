@@ -32,7 +32,7 @@ pub(super) struct Deployment {
     db: PgPool,
     pause: PgConnection,
     locks: LockManager,
-    redis: RedisServer,
+    pub(super) redis: RedisServer,
     _folder: Folder,
 }
 

@@ -81,6 +81,22 @@ pub(super) async fn a_retry_after_a_kill_does_what_the_page_says(mut site: Deplo
     );
 }
 
+#[tokio::test]
+async fn within_covers_a_kill_between_the_commit_and_the_layer_storing_its_response() {
+    let mut site = Deployment::start(super::table::LAYER_AND_WITHIN).await;
+    let _call = site.start_work().await;
+    site.redis
+        .raw()
+        .run::<()>(&["CLIENT", "PAUSE", "600000", "WRITE"]);
+    site.resume().await;
+    timing::until_async("it commits", async || site.effects().await == 1).await;
+    site.first.process.kill();
+    site.redis.raw().run::<()>(&["CLIENT", "UNPAUSE"]);
+    assert!(site.expire_leases(), "the layer has stored its response");
+    assert_eq!(success(site.retry().await).await, "payment 1\n");
+    assert_eq!(site.effects().await, 1);
+}
+
 /// Checks that no duplicate starts beside the paused work, and resumes it. Returns the responses
 /// of the duplicates that have waited.
 async fn finish_beside(site: &mut Deployment, mut duplicates: Vec<Call>) -> Vec<String> {

@@ -64,6 +64,18 @@ const JOB: Service = Service {
     after_kill: (200, 8),
     ..BANK
 };
+const LAYER: Service = Service {
+    path: "/charges",
+    while_busy: Some(409),
+    after_kill: (200, 2),
+    ..BANK
+};
+pub(super) const LAYER_AND_WITHIN: Service = Service {
+    path: "/payments",
+    while_busy: Some(409),
+    has_lease: true,
+    ..WITHIN
+};
 
 macro_rules! services {
     ($($name:ident: $service:expr,)*) => {$(
@@ -101,6 +113,9 @@ services! {
     transfer_on_actix: Service { program: "actix", ..TRANSFER },
     transfer_in_transaction: Service { path: "/within/{user}", effects: CREDITS, ..WITHIN },
     transfer_in_transaction_on_actix: Service { program: "actix", path: "/within/{user}", effects: CREDITS, ..WITHIN },
+    layer: LAYER,
+    layer_on_actix: Service { program: "actix", ..LAYER },
+    layer_and_within: LAYER_AND_WITHIN,
     job: JOB,
     job_on_actix: Service { program: "actix", ..JOB },
 }

@@ -15,6 +15,7 @@ macro_rules! snippet {
     };
 }
 
+mod layer;
 mod ledger;
 mod routes;
 

@@ -10,12 +10,14 @@ use lockruntime::{LockError, LockManager};
 use crate::ledger::Failure;
 
 pub(crate) fn for_axum(locks: &LockManager) -> axum::Router {
+    let routes = crate::layer::for_axum(locks);
     let locks = locks.clone();
     let handler = move |Path(path), key| respond(locks, path, key);
-    axum::Router::new().route("/{function}/{number}", axum::routing::post(handler))
+    routes.route("/{function}/{number}", axum::routing::post(handler))
 }
 
-pub(crate) fn for_actix(config: &mut ServiceConfig) {
+pub(crate) fn for_actix(config: &mut ServiceConfig, locks: &LockManager) {
+    crate::layer::for_actix(config, locks);
     let pay = |id: web::Path<u64>| readme::handle(Path(*id));
     config.route("/boletos/{id}/pay", web::post().to(pay));
     let handler = async |locks: Data<LockManager>, path: web::Path<(String, u8)>, key| {
