@@ -227,9 +227,20 @@ fn quote(
     }
     // This unreachable return makes the compiler check `?`, early returns and the last expression against the output's type. The user's
     // block is the arm of a match, because an arm drops the temporaries of its last expression before the arguments in every edition.
-    let edge = quote_spanned! {at_output=>
-        if let __lockruntime_private::Some(__lockruntime_never) = __lockruntime_private::None::<#output> {
-            return __lockruntime_never;
+    let edge = if output.to_string().ends_with("Infallible") {
+        // From Rust 1.100 on, this type is `!`, and returning it draws "unreachable expression". So
+        // the compiler only learns the type after the `return`.
+        quote_spanned! {at_output=>
+            match __lockruntime_private::None {
+                __lockruntime_private::Some(__lockruntime_never) => return __lockruntime_never,
+                __lockruntime_none => { let _ = [__lockruntime_none, __lockruntime_private::None::<#output>]; }
+            }
+        }
+    } else {
+        quote_spanned! {at_output=>
+            if let __lockruntime_private::Some(__lockruntime_never) = __lockruntime_private::None::<#output> {
+                return __lockruntime_never;
+            }
         }
     };
     let guard = args

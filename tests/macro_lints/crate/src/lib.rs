@@ -61,6 +61,7 @@
 )]
 
 use std::future::{pending, ready};
+use std::process::abort;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -350,4 +351,29 @@ impl Book for Service {
 #[distributed_lock(key = "outside")]
 pub async fn outside(tx: &mut Transaction<'_>) -> Answer<usize> {
     return book(tx).await;
+}
+
+/// Names a return type, which may be `!`.
+pub trait Returns {
+    /// That type.
+    type Output;
+}
+
+impl<T> Returns for fn() -> T {
+    type Output = T;
+}
+
+/// What the standard library's type of this name is from Rust 1.100 on.
+pub type Infallible = <fn() -> ! as Returns>::Output;
+
+/// A leader with that type.
+#[distributed_lock(key = "leader", or_else = |_| abort())]
+pub async fn lead_infallibly() -> Infallible {
+    abort()
+}
+
+/// A leader that never returns.
+#[distributed_lock(key = "leader", or_else = |_| abort())]
+pub async fn lead_forever() -> ! {
+    abort()
 }
