@@ -195,7 +195,7 @@ impl Within {
     /// Without `once`, this evaluates the expression only once, so it may consume its client.
     fn before_body(&self, once: bool) -> TokenStream {
         let mixed = Span::mixed_site();
-        let client = self.client();
+        let client = self.client_with_cache();
         let enter = step(&quote_spanned!(mixed=> enter(#client).await), once);
         let wait = step(&quote_spanned!(mixed=> wait_for_turn().await), false);
         let enter_again = once.then_some(&enter);
@@ -211,8 +211,8 @@ impl Within {
     /// Without `once`, this never awaits, so the function's output needn't be `Send`.
     fn after_body(&self, once: bool, output: &TokenStream) -> Option<TokenStream> {
         let mixed = Span::mixed_site();
-        let client = self.client();
         if once {
+            let client = self.client_with_cache();
             let end = step(
                 &quote_spanned!(mixed=> end(__lockruntime_ending, #client).await),
                 false,
@@ -224,17 +224,44 @@ impl Within {
         }
         self.outlasts_body.then(|| {
             let expression = syn::parse2(self.expression.clone()).expect("it was an expression");
+            let client = self.client();
             let check = step(&quote_spanned!(mixed=> check_open(#client)), false);
             lending::guard_by_types(&expression, output, &check)
         })
     }
 
+    /// Finding deadpool's statement cache evaluates the expression again, so one with a call, which
+    /// may have side effects, goes without it.
+    fn client_with_cache(&self) -> TokenStream {
+        let client = self.client();
+        let expression = syn::parse2(self.expression.clone()).expect("it was an expression");
+        if lending::root(&expression).is_none() {
+            return client;
+        }
+        let receiver = self.receiver();
+        quote_spanned! {Span::mixed_site()=>
+            __lockruntime_private::probes::statement_cache::WithCache(
+                {
+                    // the statement ends the borrow before the call awaits, so it needn't be `Send`
+                    let __lockruntime_cache = #receiver.as_within_holder().find_statement_cache();
+                    __lockruntime_cache
+                },
+                #client,
+            ).into_within_client()
+        }
+    }
+
     fn client(&self) -> TokenStream {
+        let receiver = self.receiver();
+        quote_spanned!(self.span=> #receiver.within_needs_a_transaction_of_an_enabled_client())
+    }
+
+    fn receiver(&self) -> TokenStream {
         let expression = &self.expression;
         // The compiler only prints the message of `TransactionClient` for a receiver without a lifetime, so not for a reference.
         let deref = self.is_reference.then(|| quote_spanned!(self.span=> *));
         // the same span as the expression, so that an error shows all of it
-        quote_spanned!(self.span=> (#deref #expression).within_needs_a_transaction_of_an_enabled_client())
+        quote_spanned!(self.span=> (#deref #expression))
     }
 }
 
@@ -249,7 +276,7 @@ fn step(method: &TokenStream, replays: bool) -> TokenStream {
     };
     quote_spanned! {mixed=>
         {
-            use __lockruntime_private::Lend as _;
+            use __lockruntime_private::{Lend as _, probes::statement_cache::methods::*};
             #[allow(unused_parens)]
             let __lockruntime_reply = __lockruntime_within.#method;
             if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {

@@ -4,6 +4,7 @@
 #[path = "../macro_ui/compiler.rs"]
 mod compiler;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
@@ -31,7 +32,9 @@ fn a_misuse_of_a_transaction_is_reported_at_the_users_code() {
         if let Some((_, words)) = line.split_once(" //~ ") {
             let place = format!("src/lib.rs:{number}:");
             let is_it = |error: &str| {
-                let is_from_rustc = error.contains("error[") && !error.contains("[E0277]");
+                let is_from_rustc = error.contains("error[")
+                    && !error.contains("[E0277]")
+                    && !error.contains("[E0599]");
                 error.starts_with(&place) && (error.contains(words) || is_from_rustc && !is_pinned)
             };
             assert!(printed.lines().any(is_it), "{line}\n{printed}");
@@ -39,11 +42,12 @@ fn a_misuse_of_a_transaction_is_reported_at_the_users_code() {
         }
     }
     if is_pinned {
-        assert_eq!(
-            printed.matches("src/lib.rs:").count(),
-            reported,
-            "{printed}"
-        );
+        // rustc may reject both borrows of one expression
+        let errors = printed
+            .lines()
+            .filter(|line| line.starts_with("src/lib.rs:"));
+        let places: BTreeSet<_> = errors.map(|error| error.split(' ').next()).collect();
+        assert_eq!(places.len(), reported, "{printed}");
     }
     assert!(!printed.contains("__lockruntime"), "{printed}");
 }

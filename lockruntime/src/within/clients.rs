@@ -60,26 +60,30 @@ sqlx_client!(sqlx_0_8, v0_8);
 sqlx_client!(sqlx, v0_9);
 
 #[cfg(feature = "tokio-postgres-0_7")]
-mod tokio_postgres_0_7 {
-    use tokio_postgres::Transaction;
+pub(super) mod tokio_postgres_0_7 {
     use tokio_postgres::types::Type;
+    use tokio_postgres::{Client, Error, Row, Transaction};
 
     use crate::transaction::drivers::tokio_postgres::failed;
-    use crate::within::{LockStatement, Reply, TransactionClient};
+    use crate::within::{DriverError, LockStatement, Reply, TransactionClient};
 
     /// tokio-postgres has no cache of statements, so each is sent without a name, in one round trip.
-    fn fetch<'a>(
-        tx: &'a Transaction<'_>,
+    pub(crate) fn fetch<'a>(
+        client: &'a Client,
         statement: LockStatement<'a>,
     ) -> Reply<'a, Option<Vec<u8>>> {
-        let client = tx.client();
         Box::pin(async move {
             let parameters = statement.parameters.iter();
             let parameters = Vec::from_iter(parameters.map(|it| (it as _, Type::BYTEA)));
-            let rows = client.query_typed(statement.sql, &parameters).await;
-            let reply = rows.map_err(failed)?.pop().map(|row| row.try_get("reply"));
-            reply.transpose().map_err(failed)
+            read_reply(client.query_typed(statement.sql, &parameters).await)
         })
+    }
+
+    pub(crate) fn read_reply(
+        rows: Result<Vec<Row>, Error>,
+    ) -> Result<Option<Vec<u8>>, DriverError> {
+        let reply = rows.map_err(failed)?.pop().map(|row| row.try_get("reply"));
+        reply.transpose().map_err(failed)
     }
 
     impl TransactionClient for &Transaction<'_> {
@@ -87,14 +91,14 @@ mod tokio_postgres_0_7 {
             &'a mut self,
             statement: LockStatement<'a>,
         ) -> Reply<'a, Option<Vec<u8>>> {
-            fetch(self, statement)
+            fetch(self.client(), statement)
         }
 
         fn pipelined<'a>(
             &'a self,
             statement: LockStatement<'a>,
         ) -> Option<Reply<'a, Option<Vec<u8>>>> {
-            Some(fetch(self, statement))
+            Some(fetch(self.client(), statement))
         }
     }
 }

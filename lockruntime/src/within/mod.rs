@@ -52,6 +52,8 @@
 mod call;
 mod client;
 mod clients;
+#[cfg(feature = "deadpool-postgres-0_15")]
+pub(crate) mod deadpool;
 mod ending;
 mod entering;
 mod errors;

@@ -12,6 +12,7 @@ use diesel_async::{
     AnsiTransactionManager, AsyncConnection, AsyncPgConnection, SimpleAsyncConnection,
     TransactionManager,
 };
+use lockruntime::__private::probes::statement_cache::CachedTransaction;
 use lockruntime::BackendErrorKind;
 use lockruntime::transaction::drivers::{DeadpoolPostgres0_15, Sqlx0_8, Sqlx0_9};
 use lockruntime::transaction::{AsDatabase, Connection, Database, Driver, DriverError, Reply};
@@ -143,7 +144,7 @@ impl TransactionClient for &mut Tx<'_> {
                 Tx::Sqlx09(open) => Sqlx0_9::tx(open).fetch_reply(statement).await,
                 Tx::Sqlx08(open) => Sqlx0_8::tx(open).fetch_reply(statement).await,
                 Tx::TokioPostgres(open) => {
-                    (&**DeadpoolPostgres0_15::tx(open))
+                    CachedTransaction::new(DeadpoolPostgres0_15::tx(open))
                         .fetch_reply(statement)
                         .await
                 }
@@ -173,7 +174,7 @@ impl Kind {
         std::env::var("LOCK_TEST_DRIVER").map_or(Self::Sqlx09, parse)
     }
 
-    /// A pool that connects when it is used, and keeps no named statement.
+    /// A pool that connects when it is used.
     ///
     /// # Panics
     /// If `url` is no URL.
@@ -210,7 +211,10 @@ impl Kind {
             Self::TokioPostgres => {
                 let manager =
                     deadpool_postgres::Manager::new(url.parse().expect("the URL is valid"), NoTls);
-                let pool = deadpool_postgres::Pool::builder(manager).max_size(size as usize);
+                let mut pool = deadpool_postgres::Pool::builder(manager).max_size(size as usize);
+                if !has_pooler {
+                    pool = pool.post_create(warm_cache());
+                }
                 Pool::TokioPostgres(pool.build().expect("it has no timeouts"))
             }
             Self::DieselDeadpool => {
@@ -225,6 +229,17 @@ impl Kind {
             }
         }
     }
+}
+
+/// `within` only uses deadpool's statement cache if the service does.
+fn warm_cache() -> deadpool_postgres::Hook {
+    deadpool_postgres::Hook::async_fn(|client, _| {
+        Box::pin(async {
+            // if a test has broken the connection, the next statement reports that
+            drop(client.prepare_cached("SELECT").await);
+            Ok(())
+        })
+    })
 }
 
 /// diesel-async prepares two statements when it connects. Only a transaction keeps them on one server of a pooler.

@@ -29,6 +29,9 @@ pub(crate) const NAMES: [&str; 4] = [
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Client {
     Sqlx,
+    /// `within` is the attribute, which uses deadpool's statement cache.
+    Deadpool,
+    /// `within` is `claim_within`, which prepares nothing.
     TokioPostgres,
 }
 
@@ -96,7 +99,8 @@ impl Rival {
     pub(crate) async fn pay(&self, client: Client, key: &str, pause: Duration) -> Outcome<i64> {
         match client {
             Client::Sqlx => self.pay_with_sqlx(key, pause).await,
-            Client::TokioPostgres => self.pay_with_tokio_postgres(key, pause).await,
+            Client::Deadpool => self.pay_with_tokio_postgres(key, pause, true).await,
+            Client::TokioPostgres => self.pay_with_tokio_postgres(key, pause, false).await,
         }
     }
 
@@ -127,7 +131,12 @@ impl Rival {
         }
     }
 
-    async fn pay_with_tokio_postgres(&self, key: &str, pause: Duration) -> Outcome<i64> {
+    async fn pay_with_tokio_postgres(
+        &self,
+        key: &str,
+        pause: Duration,
+        prepares: bool,
+    ) -> Outcome<i64> {
         match &self.way {
             Way::ByHand => {
                 let mut client = self.deadpool.get().await?;
@@ -143,6 +152,12 @@ impl Rival {
                 let receipt = book_with_tokio_postgres(&tx, key, pause).await?;
                 let store = tx.prepare_cached(STORE).await?;
                 tx.execute(&store, &[&key, &receipt]).await?;
+                Ok(tx.commit().await.map(|()| receipt)?)
+            }
+            Way::Within(locks) if prepares => {
+                let mut client = self.deadpool.get().await?;
+                let tx = client.transaction().await?;
+                let receipt = book_once_with_deadpool(locks, &tx, key, pause).await?;
                 Ok(tx.commit().await.map(|()| receipt)?)
             }
             Way::Within(locks) => {
@@ -220,6 +235,16 @@ async fn book_with_tokio_postgres(
     take(pause).await;
     let book = tx.prepare_cached(BOOK).await?;
     Ok(tx.query_one(&book, &[&key]).await?.get(0))
+}
+
+#[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks)]
+async fn book_once_with_deadpool(
+    locks: &LockManager,
+    tx: &deadpool_postgres::Transaction<'_>,
+    key: &str,
+    pause: Duration,
+) -> Outcome<i64> {
+    book_with_tokio_postgres(tx, key, pause).await
 }
 
 async fn add_one(tx: &mut PgConnection, read: &'static str, account: &str) -> Outcome<()> {

@@ -61,7 +61,7 @@ const STEADY: Load = Load {
     today: [0.76, 0.33, 0.25],
     goals: None,
 };
-pub(crate) const LOADS: [Load; 7] = [
+pub(crate) const LOADS: [Load; 8] = [
     Load {
         name: "16 tasks, `fsync = off`",
         fsync: "fsync=off",
@@ -94,7 +94,14 @@ pub(crate) const LOADS: [Load; 7] = [
         ..STEADY
     },
     Load {
-        name: "tokio-postgres",
+        name: "tokio-postgres, prepared",
+        client: Client::Deadpool,
+        turns: 12,
+        today: [0.60, 0.29, 0.21],
+        ..STEADY
+    },
+    Load {
+        name: "tokio-postgres, unprepared",
         client: Client::TokioPostgres,
         turns: 12,
         today: [0.35, 0.29, 0.21],

@@ -6,6 +6,7 @@ use diesel_async::{
 };
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
+use lockruntime::__private::probes::statement_cache::CachedTransaction;
 use lockruntime::transaction::Driver;
 use lockruntime::transaction::drivers::{DeadpoolPostgres0_15, Sqlx0_8, Sqlx0_9};
 use lockruntime::within::{LockStatement, Reply, TransactionClient};
@@ -36,7 +37,7 @@ pub(crate) trait Client: Send {
     /// What the attribute would get from a user of this client.
     fn lend(&mut self) -> Box<dyn Lent + '_>;
 
-    fn as_shared(&self) -> Option<&tokio_postgres::Transaction<'_>> {
+    fn as_shared(&self) -> Option<&deadpool_postgres::Transaction<'_>> {
         None
     }
 }
@@ -71,7 +72,7 @@ macro_rules! lent {
 lent!(
     &mut sqlx::PgConnection,
     &mut sqlx_0_8::PgConnection,
-    &tokio_postgres::Transaction<'_>,
+    CachedTransaction<'_>,
     &mut AsyncPgConnection
 );
 
@@ -85,7 +86,7 @@ impl TransactionClient for &mut (dyn Client + '_) {
     }
 
     fn pipelined<'a>(&'a self, statement: LockStatement<'a>) -> Option<Reply<'a, Option<Vec<u8>>>> {
-        let tx = self.as_shared()?;
+        let tx = CachedTransaction::new(self.as_shared()?);
         Some(Box::pin(async move {
             tx.pipelined(statement)
                 .expect("tokio-postgres has a pipeline")
@@ -167,7 +168,7 @@ impl From<tokio_postgres::Error> for SqlError {
     }
 }
 
-async fn number_of(tx: &tokio_postgres::Transaction<'_>, query: &str) -> Result<i64, SqlError> {
+async fn number_of(tx: &deadpool_postgres::Transaction<'_>, query: &str) -> Result<i64, SqlError> {
     let messages = tx.simple_query(query).await?;
     let number = messages.iter().find_map(|message| {
         let SimpleQueryMessage::Row(row) = message else {
@@ -192,9 +193,9 @@ impl Client for deadpool_postgres::Transaction<'_> {
         true
     }
     fn lend(&mut self) -> Box<dyn Lent + '_> {
-        Box::new(&**self)
+        Box::new(CachedTransaction::new(self))
     }
-    fn as_shared(&self) -> Option<&tokio_postgres::Transaction<'_>> {
+    fn as_shared(&self) -> Option<&deadpool_postgres::Transaction<'_>> {
         Some(self)
     }
 }
@@ -215,7 +216,7 @@ impl Savepoint for deadpool_postgres::Transaction<'_> {
 }
 
 /// Joined calls share their transaction.
-impl Client for &tokio_postgres::Transaction<'_> {
+impl Client for &deadpool_postgres::Transaction<'_> {
     fn run<'a>(&'a mut self, sql: &'a str) -> Sql<'a, ()> {
         self.batch_execute(sql).err_into().boxed()
     }
@@ -229,9 +230,9 @@ impl Client for &tokio_postgres::Transaction<'_> {
         true
     }
     fn lend(&mut self) -> Box<dyn Lent + '_> {
-        Box::new(*self)
+        Box::new(CachedTransaction::new(self))
     }
-    fn as_shared(&self) -> Option<&tokio_postgres::Transaction<'_>> {
+    fn as_shared(&self) -> Option<&deadpool_postgres::Transaction<'_>> {
         Some(self)
     }
 }

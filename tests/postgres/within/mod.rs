@@ -27,6 +27,7 @@ macro_rules! begin {
 
 mod claims;
 mod clients;
+mod deadpool;
 mod ended;
 mod errors;
 mod forms;

@@ -48,8 +48,7 @@ on_each_driver! {
             begin!(tx, &bank.db);
             pay(&locks, &mut tx, &bank.key, "").await.unwrap();
             let kept = tx.value("SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE 'INSERT INTO lockruntime%'").await;
-            let has_cache = bank.kind != tests_postgres::Kind::TokioPostgres;
-            assert_eq!(kept.unwrap(), if caches && has_cache { "2" } else { "0" });
+            assert_eq!(kept.unwrap(), if caches { "2" } else { "0" });
             roll_back(tx).await;
         }
     }

@@ -10,6 +10,8 @@
     reason = "only generated code calls these, and the receiver ranks them"
 )]
 
+pub mod statement_cache;
+
 use std::marker::PhantomData;
 use std::ops::Deref;
 
@@ -18,6 +20,7 @@ use crate::within::{ErrorRoute, TransactionClient};
 
 /// The traits that have the questions, without their names.
 pub mod probes {
+    pub use super::statement_cache;
     pub use super::{
         AnyType as _, Client as _, FollowPointer as _, NoRoomForError as _, Wrapper as _,
         WrapsClient as _,

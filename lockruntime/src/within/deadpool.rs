@@ -1,0 +1,115 @@
+//! The client for deadpool-postgres, which keeps our statements in its connection's cache.
+//!
+//! # Invariants
+//!
+//! 1. **The cache is only used if the service uses it** on this connection. A service that doesn't
+//!    may be behind a pooler without prepared statements.
+//! 2. **A statement is sent at the first poll.** On a cache miss it goes out unprepared, right
+//!    behind the request to prepare it. So joined calls keep their order and their round trips.
+//! 3. **A call never waits for another call's prepare**, as deadpool would make it do, because that
+//!    call may never be polled again. It sends its statement unprepared instead.
+//!
+//! If a call is dropped while it prepares, the next call prepares the statement again.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use deadpool_postgres::{StatementCache, Transaction};
+use futures_util::FutureExt;
+use futures_util::future::join;
+use tokio::task::coop::unconstrained;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::clients::tokio_postgres_0_7::{fetch, read_reply};
+use super::{DriverError, LockStatement, Reply, TransactionClient};
+use crate::mutex::lock;
+use crate::transaction::drivers::tokio_postgres::failed;
+
+/// A transaction of deadpool-postgres, with the statement cache of its connection.
+///
+/// The trait isn't implemented for deadpool's own type, because a program may have done that with
+/// a marker of its own, which the compiler could then no longer infer.
+#[derive(Debug)]
+pub struct CachedTransaction<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) cache: Arc<StatementCache>,
+}
+
+impl<'a> CachedTransaction<'a> {
+    /// The client that the attribute makes of this transaction.
+    #[must_use]
+    pub fn new(tx: &'a Transaction<'_>) -> Self {
+        Self {
+            client: tx.client(),
+            cache: Arc::clone(&tx.statement_cache),
+        }
+    }
+}
+
+impl TransactionClient for CachedTransaction<'_> {
+    fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
+        // a statement without parameters has nothing to plan
+        if statement.may_cache && !statement.parameters.is_empty() && self.cache.size() > 0 {
+            Box::pin(fetch_cached(self.client, &self.cache, statement))
+        } else {
+            fetch(self.client, statement)
+        }
+    }
+
+    fn pipelined<'a>(&'a self, statement: LockStatement<'a>) -> Option<Reply<'a, Option<Vec<u8>>>> {
+        Some(fetch(self.client, statement))
+    }
+}
+
+async fn fetch_cached(
+    client: &Client,
+    cache: &StatementCache,
+    statement: LockStatement<'_>,
+) -> Result<Option<Vec<u8>>, DriverError> {
+    let Some(guard) = CacheGuard::try_new(cache) else {
+        return fetch(client, statement).await;
+    };
+    // tokio's budget could otherwise delay the prepare until after the statement
+    let mut prepare = pin!(unconstrained(async move {
+        let _guard = guard;
+        let types = vec![Type::BYTEA; statement.parameters.len()];
+        cache
+            .prepare_typed(client, statement.sql, &types)
+            .await
+            .map_err(failed)
+    }));
+    if let Some(prepared) = prepare.as_mut().now_or_never() {
+        let parameters: Vec<_> = statement.parameters.iter().map(|it| it as _).collect();
+        return read_reply(client.query(&prepared?, &parameters).await);
+    }
+    match join(prepare, fetch(client, statement)).await {
+        // the second error only says that the first has aborted the transaction
+        (Err(cause), Err(_)) => Err(cause),
+        (_, reply) => reply,
+    }
+}
+
+/// The addresses of the caches in which a call is looking up or preparing a statement.
+static CACHES_IN_USE: Mutex<Vec<usize>> = Mutex::new(Vec::new());
+
+/// Keeps other calls out of a connection's cache (invariant 3).
+struct CacheGuard(usize);
+
+impl CacheGuard {
+    fn try_new(cache: &StatementCache) -> Option<Self> {
+        let address = std::ptr::from_ref(cache).addr();
+        let mut in_use = lock(&CACHES_IN_USE);
+        if in_use.contains(&address) {
+            return None;
+        }
+        in_use.push(address);
+        Some(Self(address))
+    }
+}
+
+impl Drop for CacheGuard {
+    fn drop(&mut self) {
+        lock(&CACHES_IN_USE).retain(|address| *address != self.0);
+    }
+}

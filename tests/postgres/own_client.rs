@@ -1,0 +1,40 @@
+//! A program's own `TransactionClient` for deadpool's transaction still compiles, and is the one that
+//! calls use. It would apply to a whole test program, so this is a program of its own.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use deadpool_postgres::Transaction;
+use lockruntime::within::{LockStatement, Reply, TransactionClient};
+use lockruntime::{LockError, LockManager, distributed_lock};
+use tests_postgres::{Kind, Pool, Postgres, ROLE};
+
+enum Marker {}
+
+static STATEMENTS: AtomicU32 = AtomicU32::new(0);
+
+impl TransactionClient<Marker> for &Transaction<'_> {
+    fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
+        STATEMENTS.fetch_add(1, Ordering::Relaxed);
+        Box::pin(async move { (&***self).fetch_reply(statement).await })
+    }
+}
+
+#[distributed_lock(key = "a", once = "24h", within = tx, manager = locks)]
+async fn pay(locks: &LockManager, tx: &Transaction<'_>) -> Result<(), LockError> {
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_programs_own_client_for_deadpool_gets_all_statements() {
+    let postgres = Postgres::start(&["fsync=off"]).await;
+    postgres.create_bank("bank", "read committed").await;
+    let Pool::TokioPostgres(db) = Kind::TokioPostgres.pool(&postgres.url(ROLE, "bank"), 1) else {
+        unreachable!()
+    };
+    let locks = LockManager::without_storage("billing", "prod").unwrap();
+    let mut client = db.get().await.unwrap();
+    let tx = client.transaction().await.unwrap();
+    pay(&locks, &tx).await.unwrap();
+    locks.lock("b").acquire_within(&tx).await.unwrap();
+    assert_eq!(STATEMENTS.load(Ordering::Relaxed), 3);
+}

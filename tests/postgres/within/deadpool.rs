@@ -1,0 +1,146 @@
+//! `within` and the statement cache of deadpool-postgres.
+
+use std::sync::Arc;
+
+use deadpool_postgres::tokio_postgres::{NoTls, types::Type};
+use deadpool_postgres::{Manager, Object, Pool, Transaction};
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use lockruntime::{LockError, LockManager, distributed_lock};
+use tests::timing::soon;
+use tests_postgres::ROLE;
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::bank::{Bank, SERVERS};
+
+/// A connection with an empty cache.
+async fn connect(bank: &Bank) -> Object {
+    let manager = Manager::new(bank.url(ROLE).parse().unwrap(), NoTls);
+    Pool::builder(manager).build().unwrap().get().await.unwrap()
+}
+
+/// A transaction of a service that uses the cache.
+async fn begin_warm(client: &mut Object) -> Transaction<'_> {
+    client.prepare_cached("SELECT").await.unwrap();
+    client.transaction().await.unwrap()
+}
+
+/// An aggregate over our statements that the session has prepared.
+async fn prepared(tx: &Transaction<'_>, aggregate: &str) -> i64 {
+    let query = format!(
+        "SELECT {aggregate}::bigint FROM pg_prepared_statements WHERE statement LIKE '%lockruntime%'"
+    );
+    tx.query_typed_one(&query, &[]).await.unwrap().get(0)
+}
+
+#[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks)]
+async fn pay(locks: &LockManager, tx: &Transaction<'_>, key: &str) -> Result<i64, LockError> {
+    const BOOK: &str = "INSERT INTO ledger (payment) VALUES ($1) RETURNING receipt";
+    Ok(tx
+        .query_typed_one(BOOK, &[(&key, Type::TEXT)])
+        .await
+        .unwrap()
+        .get(0))
+}
+
+#[tokio::test]
+async fn statements_are_prepared_once_and_then_reused() {
+    let bank = Bank::new();
+    let mut client = connect(&bank).await;
+    for payments in 0..3 {
+        let tx = begin_warm(&mut client).await;
+        pay(&bank.locks, &tx, &bank.key).await.unwrap();
+        assert_eq!(prepared(&tx, "count(*)").await, 2);
+        if bank.has_version(14).await {
+            assert_eq!(
+                prepared(&tx, "sum(generic_plans + custom_plans)").await,
+                2 * payments
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_only_uses_query_typed_prepares_nothing_behind_a_pooler() {
+    SERVERS
+        .postgres
+        .create_bank("only_typed", "read committed")
+        .await;
+    let bank = Bank::at("only_typed", true);
+    let clients = [(); 4].map(async |()| {
+        let mut client = connect(&bank).await;
+        for key in 0..10 {
+            let tx = client.transaction().await.unwrap();
+            pay(&bank.locks, &tx, &key.to_string()).await.unwrap();
+            assert_eq!(prepared(&tx, "count(*)").await, 0);
+            tx.commit().await.unwrap();
+        }
+    });
+    join_all(clients).await;
+    assert_eq!(bank.count("ledger").await, 10);
+}
+
+#[tokio::test]
+async fn a_call_in_a_savepoint_prepares_nothing() {
+    #[distributed_lock(key = "<key>", mode = "skip", within = tx, manager = locks)]
+    async fn job(locks: &LockManager, tx: &Transaction<'_>, key: &str) -> Option<()> {
+        Some(())
+    }
+    let bank = Bank::new();
+    let mut client = connect(&bank).await;
+    let tx = begin_warm(&mut client).await;
+    job(&bank.locks, &tx, &bank.key).await.unwrap();
+    assert_eq!(prepared(&tx, "count(*)").await, 0);
+}
+
+#[tokio::test]
+async fn a_call_that_is_left_unpolled_while_it_prepares_blocks_no_other_key() {
+    let bank = Bank::new();
+    let mut client = connect(&bank).await;
+    let tx = begin_warm(&mut client).await;
+    let mut unpolled = Box::pin(pay(&bank.locks, &tx, &bank.key));
+    assert!(unpolled.as_mut().now_or_never().is_none());
+    let [second, third] = [2, 3].map(|number| format!("{}-{number}", bank.key));
+    soon("another key is paid", pay(&bank.locks, &tx, &second))
+        .await
+        .unwrap();
+
+    drop(unpolled);
+    pay(&bank.locks, &tx, &third).await.unwrap();
+    assert_eq!(tx.statement_cache.size(), 3, "the cache is used again");
+}
+
+#[tokio::test]
+async fn an_error_of_the_prepare_is_the_one_that_the_caller_gets() {
+    let bank = Bank::at("postgres", false);
+    let mut client = connect(&bank).await;
+    let tx = begin_warm(&mut client).await;
+    let error = pay(&bank.locks, &tx, &bank.key).await.unwrap_err();
+    assert!(error.to_string().contains("within.sql"), "{error}");
+}
+
+#[tokio::test]
+async fn the_cache_is_found_behind_fields_and_deref_but_not_behind_a_call() {
+    let bank = Bank::new();
+    macro_rules! check {
+        ($tx:ident: $type:ty = $value:expr, $within:expr, $cached:literal) => {{
+            #[distributed_lock(key = "<key>", within = $within, manager = locks)]
+            async fn lock(locks: &LockManager, $tx: $type, key: &str) -> Result<(), LockError> {
+                Ok(())
+            }
+            let mut client = connect(&bank).await;
+            let cache = Arc::clone(&client.statement_cache);
+            let $tx = begin_warm(&mut client).await;
+            // `boxed` needs a future that is `Send`
+            lock(&bank.locks, $value, &bank.key).boxed().await.unwrap();
+            assert_eq!(cache.size(), $cached, stringify!($type));
+        }};
+    }
+    check!(tx: &Transaction<'_> = &tx, tx, 2);
+    check!(tx: &mut Transaction<'_> = &mut { tx }, tx, 2);
+    check!(tx: (Transaction<'_>,) = (tx,), tx.0, 2);
+    check!(tx: &Arc<Box<Transaction<'_>>> = &Arc::new(Box::new(tx)), tx, 2);
+    check!(tx: MutexGuard<'_, Transaction<'_>> = Mutex::new(tx).lock().await, tx, 2);
+    check!(tx: &Transaction<'_> = &tx, &**tx, 1);
+    check!(tx: &Mutex<Transaction<'_>> = &Mutex::new(tx), tx.lock().await, 1);
+}
