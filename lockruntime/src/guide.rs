@@ -1,61 +1,18 @@
-//! From the first lock to production.
-//!
-//! # The path
+//! The manual. Read these three pages first, and look the others up when you need them.
 //!
 //! 1. [`payments`]: how not to pay twice.
-//! 2. [`within`]: paying once in your transaction.
-//! 3. [`idempotency`]: repeated HTTP requests, and the order of layers.
+//! 2. [`within`]: exactly-once writes in your own PostgreSQL transaction.
+//! 3. [`idempotency`]: retried HTTP requests, and the order of layers.
 //!
-//! All other pages are reference.
+//! | Topic | Pages |
+//! |---|---|
+//! | Reference | [`choosing`], [`settings`], [`once`], [`transaction`], [`patterns`] |
+//! | Safety | [`guarantees`], [`failures`], [`fencing`], [`cancellation`], [`edge_cases`] |
+//! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
+//! | Operations | [`shutdown`], [`operating`], [`errors`], [`database`], [`wire`] |
+//! | Evaluating this crate | [`comparison`], [`review`] |
 //!
-//! # Calls
-//!
-//! - [`choosing`]: how to choose lease, wait, limits, mode and storage.
-//! - [`settings`]: all settings with their defaults, URLs, and Cargo features.
-//! - [`once`]: how to keep a repeated request or job from doing its work again.
-//! - [`transaction`]: how to let the library open the transaction.
-//! - [`transactions`]: `within` and `transaction` in detail.
-//! - [`database`]: the schema in PostgreSQL, its rights, and poolers.
-//!
-//! # Safety
-//!
-//! - [`guarantees`]: what is guaranteed, and what isn't.
-//! - [`failures`]: what happens when something fails.
-//! - [`fencing`]: how your database rejects late writes.
-//! - [`cancellation`]: what stops a function, and why it must not block.
-//!
-//! # Storages
-//!
-//! - [`memory`]: locks within one process.
-//! - [`redis`]: one Redis.
-//! - [`sentinel`]: Redis with Sentinel.
-//! - [`cluster`]: a Redis Cluster.
-//! - [`quorum`]: a majority of independent masters.
-//! - [`managed`]: Redis as a managed service.
-//! - [`postgres`]: locks in PostgreSQL.
-//!
-//! # More uses
-//!
-//! - [`sharing`]: permits, readers and writers.
-//! - [`leader`]: how to have one process of a service do a job all the time.
-//!
-//! # Operation
-//!
-//! - [`shutdown`]: how to stop a service without leaving locks behind.
-//! - [`oncall`]: what to do when something is wrong.
-//! - [`operating`]: `lockctl`, the web page, metrics and events.
-//! - [`errors`]: errors of the storage, and how long calls try again.
-//! - [`rights`]: the rights of a Redis user.
-//! - [`wire`]: the keys and commands in Redis.
-//!
-//! # Deciding
-//!
-//! - [`faq`]: questions and objections.
-//! - [`review`]: for the person who approves the dependency.
-//! - [`comparison`]: other libraries beside this one.
-//! - [`migrating`]: coming from Redisson, ShedLock, redsync or rslock.
-//!
-//! To test your own code, see the module `testing` (with the feature of that name).
+//! To test your own code, see the `testing` module, behind the feature of that name.
 
 // A page links to another page or to an item by a label. The page's own definitions of these labels lead to files, for those who
 // read it in the repository. Rustdoc takes those of `links.md`, because they come first.
@@ -83,29 +40,44 @@ pages! {
     once: "guide/once",
     within: "guide/within" if "axum" && "sqlx-0_9",
     transaction: "guide/transaction" if "sqlx-0_9",
-    transactions: "transactions",
+    edge_cases: "edge_cases",
     database: "database",
     fencing: "guide/fencing" if "sqlx-0_9",
     cancellation: "guide/cancellation",
-    memory: "storage/memory",
-    redis: "storage/redis" if "redis",
-    sentinel: "storage/sentinel",
-    cluster: "storage/cluster",
-    quorum: "storage/quorum",
+    redis: "backends/redis" if "redis",
+    failover: "backends/failover",
+    quorum: "backends/quorum",
     managed: "guide/managed",
-    postgres: "storage/postgres",
-    sharing: "sharing",
-    leader: "guide/leader",
+    postgres: "backends/postgres",
+    patterns: "patterns",
     shutdown: "guide/shutdown" if "axum",
-    oncall: "guide/oncall",
     operating: "operating",
     errors: "errors",
-    rights: "rights",
     wire: "wire",
-    faq: "guide/faq",
     review: "review",
     comparison: "comparison",
-    migrating: "guide/migrating",
+}
+
+// Released programs and their docs may link to these names.
+macro_rules! moved {
+    ($($name:ident: $note:literal,)*) => {$(
+        #[doc(hidden)]
+        #[deprecated(since = "0.1.4", note = $note)]
+        pub mod $name {}
+    )*};
+}
+
+moved! {
+    cluster: "see `guide::failover`",
+    faq: "see `guide::comparison`",
+    leader: "see `guide::patterns`",
+    memory: "see `guide::choosing`",
+    migrating: "see `guide::comparison`",
+    oncall: "see `guide::operating`",
+    rights: "see `guide::redis`",
+    sentinel: "see `guide::failover`",
+    sharing: "see `guide::patterns`",
+    transactions: "see `guide::edge_cases`",
 }
 
 #[cfg(test)]
@@ -266,7 +238,7 @@ mod tests {
             "[only in a browser](guide/once.md)",
             "[no such heading](#nowhere)",
             "[no such file][once]\n\n[once]: once.md",
-            "[another page][once]\n\n[once]: guide/faq.md",
+            "[another page][once]\n\n[once]: guide/payments.md",
             "[another heading][once#limits]\n\n[once#limits]: guide/once.md#handlers",
             "[not in links.md][new]\n\n[new]: guide/once.md",
             "[`LockError`] in another file\n\n[`LockError`]: ../lib.rs",

@@ -1,4 +1,7 @@
-//! Runs an async function one call at a time per key, across all processes that share a Redis or a PostgreSQL.
+//! Distributed locks and idempotency for async Rust, backed by Redis or PostgreSQL.
+//!
+//! Add one attribute, and calls with the same key run one at a time across all instances of your
+//! service. Here the key is a boleto, a Brazilian payment slip:
 //!
 #![cfg_attr(feature = "macros", doc = "```")]
 #![cfg_attr(not(feature = "macros"), doc = "```ignore")]
@@ -20,24 +23,29 @@
 //! # }
 //! ```
 //!
-//! (A boleto is a Brazilian payment slip.)
+//! Callers wait in a FIFO queue that all processes share, unless you choose `mode = "reject"` or
+//! `"skip"`. The lock's lease is renewed while your function runs, and the lock is released however
+//! the function exits. If the lock is lost, the function is **cancelled at its next `.await`**, and
+//! its [`FencingToken`] lets your database reject any late write.
 //!
-//! - The function runs under a lock, which is renewed while the function runs, and released however the function ends.
-//! - Calls wait in a queue that all processes share, first in, first out. With `mode = "reject"` or `"skip"`, they don't wait.
-//! - With `once`, a function that has succeeded doesn't run again. Later calls get its result.
-//! - A function that loses its lock is **stopped at its next `.await`**. Each holder gets a [`FencingToken`], so that your database can
-//!   reject late writes.
-//! - Without the attribute, [`LockManager::lock`] returns a [`LockGuard`]. [`LockRequest::blocking_run`] is for code that isn't async.
+//! A lock alone doesn't stop a retry from paying again. Add `once` to store and replay the result,
+//! and `within` to commit that result atomically with your writes in PostgreSQL.
 //!
-//! | to | read |
+//! You can also lock without the attribute: [`LockManager::lock`] gets you a [`LockGuard`], and
+//! [`LockRequest::blocking_run`] works in synchronous code.
+//!
+//! # Where to go next
+//!
+//! | To | Read |
 //! | --- | --- |
-//! | keep a payment from happening twice | [`guide::payments`] |
-//! | lock inside a transaction that your code has opened | [`guide::within`] |
-//! | know what you can rely on | [`guide::guarantees`], [`guide::failures`] |
-//! | choose lease, `wait` and a storage | [`guide::choosing`] |
-//! | look up a setting, a URL or a Cargo feature | [`guide::settings`] |
-//! | run a service | [`guide::shutdown`], [`guide::operating`], [`guide::oncall`] |
-//! | write a storage of your own | [`backend`] |
+//! | Prevent a double payment | [`guide::payments`] |
+//! | Write exactly once in your own transaction | [`guide::within`] |
+//! | Handle the `Idempotency-Key` header | [`guide::idempotency`] |
+//! | Learn what you can rely on | [`guide::guarantees`], [`guide::failures`] |
+//! | Choose a lease, a timeout and a backend | [`guide::choosing`] |
+//! | Look up a setting, URL or Cargo feature | [`guide::settings`] |
+//! | Run a service in production | [`guide::shutdown`], [`guide::operating`] |
+//! | Write your own backend | [`backend`] |
 //!
 //! The [`guide`] lists all pages.
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -152,7 +152,7 @@ pub enum Event<'a> {
         /// How long the lock was held.
         held: Duration,
     },
-    /// A call has held a lock for longer than `warn_after`. Emitted once for each call.
+    /// A call has held a lock for longer than `warn_after`. Emitted once for each key of a call.
     #[non_exhaustive]
     StuckHold {
         /// Which lock.
@@ -160,7 +160,7 @@ pub enum Event<'a> {
         /// How long the call has held the lock so far.
         held: Duration,
     },
-    /// A call has waited for longer than `warn_after`. Emitted once per call.
+    /// A call has waited for longer than `warn_after`. Emitted once for each key of a call.
     #[non_exhaustive]
     StuckWait {
         /// Which lock.

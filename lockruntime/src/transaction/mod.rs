@@ -32,7 +32,7 @@
 //!    each. Work that needs several requests gives its transaction a time limit. Only `migrate` has none.
 //! 8. **With `once`, a function that ends its own transaction leaves a claim.** Its `COMMIT` commits the claim. Its `ROLLBACK` removes the
 //!    claim, and its later writes commit one by one, so the cleanup writes the claim again. Until then the function can run a second time:
-//!    the [reference](crate::guide::transactions#a-function-that-ends-its-transaction) lists those cases.
+//!    the [reference](crate::guide::edge_cases#a-function-that-ends-its-transaction) lists those cases.
 //! 9. **A connection only returns to the pool if nothing unexpected has happened on it.** Any other connection keeps its place in the pool
 //!    while the server works for it, and is then closed. So the pool's limit holds, however calls end.
 //! 10. **A confirmed commit is durable**, whatever `synchronous_commit` says. This needs migration 3.

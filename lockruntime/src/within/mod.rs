@@ -41,7 +41,7 @@
 //!    with a rollback, which clients report as `Ok`. So a call returns each error that it receives and that has aborted the transaction. A
 //!    call that can't return an error sends its statements in a savepoint, and panics if the transaction is lost all the same.
 //!
-//! The [reference](crate::guide::transactions#limits-of-within) lists where these invariants end.
+//! The [reference](crate::guide::edge_cases#limits-of-within) lists where these invariants end.
 //!
 //! # Dropping
 //!

@@ -108,7 +108,7 @@ pub(crate) const LOADS: [Load; 8] = [
         ..STEADY
     },
     Load {
-        name: "repeated calls",
+        name: "replays",
         work: Work::RepeatedCalls,
         turns: 12,
         today: [0.61, 0.35, 0.21],

@@ -1,12 +1,12 @@
 //! The rights from the documentation.
 
-/// The ACL rule of `docs/rights.md` after the user's name and password, for locks of this application, word by word.
+/// The ACL rule of `docs/backends/redis.md` after the user's name and password, for locks of this application, word by word.
 ///
 /// # Panics
 /// If the page has no such line.
 #[must_use]
 pub fn documented_rights(app: &str, environment: &str) -> Vec<String> {
-    let page = include_str!("../../../lockruntime/src/docs/rights.md");
+    let page = include_str!("../../../lockruntime/src/docs/backends/redis.md");
     let line = page
         .lines()
         .find_map(|line| line.strip_prefix("ACL SETUSER locks on >password "))

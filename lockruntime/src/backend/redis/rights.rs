@@ -332,7 +332,7 @@ mod tests {
     fn the_docs_have_the_line() {
         let line = acl_line("lib_lock:app:prod:");
         assert!(
-            include_str!("../../docs/rights.md").contains(&line),
+            include_str!("../../docs/backends/redis.md").contains(&line),
             "{line}"
         );
     }
