@@ -1,8 +1,8 @@
 //! Measures acquisitions, releases, handoffs and renewals, and what happens to a lock if its critical section is interrupted.
 //! Compares with the raw commands and two other crates (the peers), in interleaved windows. See `benches/README.md`.
 //!
-//! `cargo bench -p lockruntime --features quorum` starts its own servers, prints a table, and writes `target/bench/lock.json` and
-//! two pictures; with `-- uncontended` it runs the sections whose names contain the word.
+//! `cargo bench -p lockruntime --features quorum` starts its own servers, prints a table, and writes `target/bench/lock.json`.
+//! With `-- uncontended` it runs the sections whose names contain the word.
 #![expect(
     clippy::disallowed_methods,
     reason = "the benchmark spawns tasks and reads the clock like an application"

@@ -1,6 +1,5 @@
-//! Reports the results of a run as a table, as JSON and as charts.
+//! Reports the results of a run as a table and as JSON.
 
-mod chart;
 mod goal;
 mod table;
 
@@ -62,12 +61,8 @@ impl Report {
         let json = json!({ "quick": quick, "processors": processors(), "rows": self.rows });
         std::fs::write(folder.join("lock.json"), format!("{json:#}\n"))
             .expect("the target folder is writable");
-        chart::write(&self.rows, &folder);
         say(&table::whole(&self.rows));
-        say(&format!(
-            "written: {}, lock-light.svg and lock-dark.svg in the same folder",
-            folder.join("lock.json").display()
-        ));
+        say(&format!("written: {}", folder.join("lock.json").display()));
         say("what the attribute costs the compiler: tests/compile_cost/run");
         let missed = self
             .rows

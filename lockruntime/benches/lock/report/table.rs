@@ -54,7 +54,7 @@ pub(super) fn whole(rows: &[Row]) -> String {
     text
 }
 
-pub(super) fn figure(row: &Row) -> String {
+fn figure(row: &Row) -> String {
     let Some(value) = row.value else {
         return "not measured".to_owned();
     };
@@ -71,14 +71,14 @@ pub(super) fn figure(row: &Row) -> String {
 
 /// The scale of the bars: linear, or logarithmic if the values are far apart.
 #[derive(Clone, Copy)]
-pub(super) struct Scale {
+struct Scale {
     least: f64,
     most: f64,
-    pub(super) logarithmic: bool,
+    logarithmic: bool,
 }
 
 impl Scale {
-    pub(super) fn over(least: f64, most: f64) -> Self {
+    fn over(least: f64, most: f64) -> Self {
         let logarithmic = least > 0.0 && most / least > 30.0;
         Self {
             least,
@@ -88,7 +88,7 @@ impl Scale {
     }
 
     /// From 0 to 1.
-    pub(super) fn part(self, value: f64) -> f64 {
+    fn part(self, value: f64) -> f64 {
         if self.logarithmic {
             // keeps the shortest bar visible
             let decades = (self.most / self.least).log10();
