@@ -9,6 +9,10 @@
 /// # Panics
 ///
 /// Outside of a tokio runtime with I/O enabled.
+#[cfg_attr(
+    not(any(feature = "actix", feature = "axum")),
+    expect(unreachable_pub, reason = "only `web` exports it")
+)]
 pub async fn shutdown_signal() {
     let ctrl_c = std::pin::pin!(async {
         // A handler that can't be installed is no reason to exit. Its signal keeps its default.

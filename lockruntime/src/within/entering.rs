@@ -195,7 +195,9 @@ impl WithinCall {
             pending().await
         });
         match limit {
-            Some(limit) => drop(select(pin!(self.watchdog.sleep(limit)), watch).await),
+            Some(limit) => {
+                select(pin!(self.watchdog.sleep(limit)), watch).await;
+            }
             None => watch.await,
         }
     }
