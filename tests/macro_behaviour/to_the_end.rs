@@ -311,3 +311,27 @@ async fn a_shutdown_is_visible_from_its_first_poll_and_stays_so() {
         assert!(manager.is_shutting_down());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_short_shutdown_does_not_stop_the_function_of_another_manager() {
+    let (_locks, own, shop) = shop();
+    let outer = TestLocks::new().manager().clone();
+    let call = outer.run_to_end(own.scope(Arc::clone(&shop).handler(SECOND * 3, SECOND)));
+    assert!(timeout(SECOND, call).await.is_err());
+    outer.shutdown(SECOND).await;
+    own.shutdown(SECOND * 20).await;
+    assert_eq!(shop.notes(), WHOLE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_future_holds_on_to_no_manager_of_its_later_functions() {
+    let (_locks, manager, shop) = shop();
+    let tenant = TestLocks::new().manager().clone();
+    let job = async move {
+        let handler = || Arc::clone(&shop).handler(SECOND, SECOND);
+        handler().await.unwrap();
+        tenant.scope(handler()).await.unwrap();
+        timeout(SECOND, tenant.shutdown(SECOND * 20)).await
+    };
+    assert!(manager.run_to_end(job).await.is_ok());
+}

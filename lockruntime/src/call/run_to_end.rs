@@ -9,20 +9,20 @@
 //!
 //! 1. The whole future moves, because the function may borrow from it, and needn't be `Send` or
 //!    `'static` itself.
-//! 2. A shutdown waits for a started future, whether it shuts down the future's manager or one that
-//!    a protected function names. Services often shut down only the former.
+//! 2. Two managers' shutdowns wait for a started future: that of its first protected function, and
+//!    its own, which is often the only one that a service shuts down. Only the former stops it, so
+//!    that a short shutdown doesn't cut off the payment of a manager that has more time.
 //! 3. Only `once` changes what later calls return, see [`has_begun`].
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use futures_util::future::{select, select_all};
+use futures_util::future::select;
 use tokio::runtime::Handle;
 
 use crate::blocking::block_on;
-use crate::mutex::lock;
 use crate::watchdog::{Watchdog, Work};
 
 /// The work that keeps a future from being dropped.
@@ -38,8 +38,13 @@ struct Progress {
     watchdog: Watchdog,
     protects_every_lock: AtomicBool,
     has_once: AtomicBool,
-    /// One for each manager whose shutdown waits. Empty until protected work starts.
-    works: Mutex<Vec<Work>>,
+    started: OnceLock<Started>,
+}
+
+/// Keeps the two shutdowns of invariant 2 waiting.
+struct Started {
+    of_function: Work,
+    _of_future: Work,
 }
 
 tokio::task_local! {
@@ -49,20 +54,18 @@ tokio::task_local! {
 impl Progress {
     /// Protected work starts under a lock of this watchdog (invariant 2).
     fn start(&self, watchdog: &Watchdog) {
-        let mut works = lock(&self.works);
-        for watchdog in [&self.watchdog, watchdog] {
-            if !works.iter().any(|work| work.watchdog().is(watchdog)) {
-                works.push(Work::begin(watchdog.clone()));
-            }
-        }
+        self.started.get_or_init(|| Started {
+            of_function: Work::begin(watchdog.clone()),
+            _of_future: Work::begin(self.watchdog.clone()),
+        });
     }
 
     /// What has started in an inner future has also started in this one.
     fn include(&self, inner: &Self) {
         self.has_once
             .fetch_or(inner.has_once.load(Relaxed), Relaxed);
-        for work in lock(&inner.works).iter() {
-            self.start(work.watchdog());
+        if let Some(started) = inner.started.get() {
+            self.start(started.of_function.watchdog());
         }
     }
 }
@@ -118,7 +121,7 @@ impl<F> RunsToEnd<F> {
                 watchdog: watchdog.clone(),
                 protects_every_lock: AtomicBool::new(protects == Protects::EveryLock),
                 has_once: AtomicBool::new(false),
-                works: Mutex::default(),
+                started: OnceLock::new(),
             }),
         });
         Self { running, spawn }
@@ -146,7 +149,7 @@ impl<F: Future> Future for RunsToEnd<F> {
 
 impl<F> Drop for RunsToEnd<F> {
     fn drop(&mut self) {
-        let has_started = |running: &mut Running<F>| !lock(&running.progress.works).is_empty();
+        let has_started = |running: &mut Running<F>| running.progress.started.get().is_some();
         if let Some(running) = self.running.take_if(has_started) {
             (self.spawn)(running);
         }
@@ -162,13 +165,12 @@ impl<F: Future> Running<F> {
 
     /// Runs the rest of a future that has started. Nobody is there to get its output.
     pub(crate) async fn rest(mut self) {
-        let stopped = select_all(
-            lock(&self.progress.works)
-                .iter()
-                .map(|work| Box::pin(work.stopped())),
-        );
+        let Some(started) = self.progress.started.get() else {
+            return;
+        };
+        let stopped = started.of_function.stopped();
         let ends = std::future::poll_fn(|context| self.poll(context).map(drop));
-        select(pin!(ends), stopped).await;
+        select(pin!(ends), pin!(stopped)).await;
     }
 }
 

@@ -24,8 +24,8 @@ use crate::telemetry::in_current_span;
 /// [`for_every_lock`](Self::for_every_lock) extends this to functions without `once`.
 ///
 /// `max_hold` and a lost lock still stop the function. [`LockManager::shutdown`] on this layer's
-/// manager waits for the handler, even if the function names another manager, and stops it when its
-/// time is nearly over.
+/// manager waits for the handler, even if the function names another manager. A shutdown of the
+/// function's manager also stops it when its time is nearly over.
 /// Your server's graceful shutdown doesn't wait for a handler without a client, so call both. **With actix-web, let `shutdown` return
 /// before you stop the server**, because its workers drop such handlers when they end: see the [guide](crate::guide::shutdown#actix-web).
 ///
