@@ -74,7 +74,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .layer(from_fn(authenticate))
         // Compression and catching panics belong here. Only timeouts come after `RunToEnd`, because a handler whose client has left loses
         // the task-local values of the layers there.
-        .layer(RunToEnd::new(locks.clone()));
+        .layer(RunToEnd::new(locks.clone()).for_every_lock());
 
     let listener = tokio::net::TcpListener::bind(start.address).await?;
     println!("listening on http://{}", listener.local_addr()?);

@@ -68,7 +68,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .environment("example")
         .build()?;
 
-    let layer = RunToEnd::new(locks.clone());
+    let layer = RunToEnd::new(locks.clone()).for_every_lock();
     // Wrap your other middleware before `RunToEnd`, and only timeouts after it: a handler whose client has left loses the task-local
     // values of the layers there.
     let app = move || {

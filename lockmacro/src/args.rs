@@ -399,7 +399,8 @@ impl Args {
                 .map(|tx| format!(", within = {}", tx.to_token_stream()));
             (
                 "a second attribute on top of this one".to_owned(),
-                within.unwrap_or_default(),
+                // outside of a transaction, a crash can leave a transfer half done
+                within.unwrap_or_else(|| ", on_interrupted = \"refuse\"".to_owned()),
             )
         };
         let manager = if self.has("manager") {
@@ -470,7 +471,7 @@ mod tests {
     #[test]
     fn the_advice_for_once_with_several_keys_keeps_the_result_in_the_transaction() {
         for (arguments, place, end) in [
-            ("", "on top", "&amount))]`"),
+            ("", "on top", "on_interrupted = \"refuse\")]`"),
             (
                 "within = tx, manager = LOCKS",
                 "on top",

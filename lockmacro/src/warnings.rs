@@ -41,7 +41,10 @@ pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenSt
         );
         warnings.extend(warning("TRANSACTION_IS_NEVER_USED", &note, name.span()));
     }
-    warnings.extend(locks_below(function).find_map(|lower| check_order(args, &lower)));
+    warnings.extend(
+        locks_below(function)
+            .find_map(|lower| check_order(args, &lower).or_else(|| check_kinds(args, &lower))),
+    );
     warnings
 }
 
@@ -89,6 +92,27 @@ fn check_order(upper: &Args, lower: &Args) -> Option<TokenStream> {
          `#[allow(deprecated)]`"
     );
     Some(warning("ONCE_BELONGS_ON_TOP", &note, once))
+}
+
+/// A `&mut PgConnection` may be in no transaction, but the other attribute's `within` shows that it
+/// is. Permits only limit concurrency, so they needn't last until the commit.
+fn check_kinds(upper: &Args, lower: &Args) -> Option<TokenStream> {
+    let plain = match (upper.has("within"), lower.has("within")) {
+        (true, false) => lower,
+        (false, true) => upper,
+        _ => return None,
+    };
+    if plain.has("permits") || plain.has("transaction") {
+        return None;
+    }
+    let note = "the other attribute has `within`, but this lock is released before the caller \
+                commits, so the next holder reads stale rows. Give both attributes the same \
+                `within`. If this lock protects no rows, add `#[allow(deprecated)]`";
+    Some(warning(
+        "LOCK_ENDS_BEFORE_THE_COMMIT",
+        note,
+        plain.span("key")?,
+    ))
 }
 
 fn warning(name: &str, note: &str, at: Span) -> TokenStream {

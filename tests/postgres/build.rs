@@ -62,7 +62,7 @@ fn main() -> io::Result<()> {
     )?;
     write(
         "bank_handler",
-        &observe_payment(&snippet(PAYMENTS, "was_interrupted()")?)?,
+        &observe_payment(&snippet(PAYMENTS, "fn is_charged(")?)?,
     )?;
 
     let payments = [

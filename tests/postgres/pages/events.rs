@@ -6,9 +6,11 @@ use examples::Call;
 use futures_util::future::join_all;
 use tests::timing;
 use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 use super::deployment::Deployment;
 use super::instance::response;
+use super::table::{LAYER_AND_WITHIN, Service, WITHIN};
 
 pub(super) async fn concurrent_duplicates_never_overlap(mut site: Deployment) {
     let first = site.start_work().await;
@@ -83,7 +85,7 @@ pub(super) async fn a_retry_after_a_kill_does_what_the_page_says(mut site: Deplo
 
 #[tokio::test]
 async fn within_covers_a_kill_between_the_commit_and_the_layer_storing_its_response() {
-    let mut site = Deployment::start(super::table::LAYER_AND_WITHIN).await;
+    let mut site = Deployment::start(LAYER_AND_WITHIN).await;
     let _call = site.start_work().await;
     site.redis
         .raw()
@@ -95,6 +97,22 @@ async fn within_covers_a_kill_between_the_commit_and_the_layer_storing_its_respo
     assert!(site.expire_leases(), "the layer has stored its response");
     assert_eq!(success(site.retry().await).await, "payment 1\n");
     assert_eq!(site.effects().await, 1);
+}
+
+#[tokio::test]
+async fn sigterm_closes_the_listener_so_that_no_new_transaction_starts() {
+    let service = Service {
+        program: "within_after_readme",
+        ..WITHIN
+    };
+    let mut site = Deployment::start(service).await;
+    disconnect(site.start_work().await).await;
+    site.terminate().await;
+    let is_closed = async || TcpStream::connect(site.first.address).await.is_err();
+    timing::until_async("the listener closes", is_closed).await;
+    assert!(site.first.process.runs());
+    site.resume().await;
+    assert_clean_exit(site).await;
 }
 
 /// Checks that no duplicate starts beside the paused work, and resumes it. Returns the responses

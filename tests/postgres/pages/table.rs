@@ -44,7 +44,7 @@ const README: Service = Service {
     has_once: false,
     ..BANK
 };
-const WITHIN: Service = Service {
+pub(super) const WITHIN: Service = Service {
     path: "/users/{user}/payments",
     effects: "SELECT count(*) FROM payments",
     has_lease: false,

@@ -107,3 +107,16 @@ impl Unit {
         Ok(())
     }
 }
+
+#[distributed_lock(key = "a", once = "1h", within = tx)]
+#[distributed_lock(key = "b")] //~ Give both attributes the same `within`
+async fn plain_lock_below(tx: &mut Open) -> Result<(), LockError> {
+    Ok(())
+}
+
+#[distributed_lock(key = "a")] //~ Give both attributes the same `within`
+#[distributed_lock(key = "b", within = tx)]
+#[distributed_lock(key = "c", permits = 3)]
+async fn plain_lock_above(tx: &mut Open) -> Result<(), LockError> {
+    Ok(())
+}
