@@ -53,6 +53,10 @@ pub(crate) fn outlasts_body(expression: &Expr, function: &Function) -> bool {
             _ => {}
         }
     }
+    // In an impl for a reference, an associated type can have that reference's lifetime.
+    if root == "self" && !is_self_reference && mentions(function.output(), &|word| word == "Self") {
+        return false;
+    }
     let block = match &function.boxed {
         Some(_) if !is_self_reference => return false,
         Some(boxed) => boxed.block.stream(),
@@ -69,34 +73,53 @@ pub(crate) fn outlasts_body(expression: &Expr, function: &Function) -> bool {
     mentions(block.clone(), &|word| *word == name) && only_borrows(block, &name, is_self_reference)
 }
 
-/// Runs `check` unless the output borrows, or the expression would run a wrapper's `Deref`.
+/// Runs `check` unless the output borrows, or the expression would run a wrapper's `Deref`. That
+/// may panic once the function has committed through the wrapper, as `self.0.as_mut().unwrap()` does.
 pub(crate) fn guard_by_types(
     expression: &Expr,
     output: &TokenStream,
     check: &TokenStream,
 ) -> TokenStream {
     let mixed = Span::mixed_site();
-    let type_of = |place: &Expr| quote_spanned!(mixed=> __lockruntime_private::TypeOf::value(&#place).follow_pointer().follow_pointer().follow_pointer());
     let mut place = strip_borrows(expression);
-    let client = type_of(place);
-    let mut is_direct = quote_spanned!(mixed=> #client.is_client_itself());
+    let client_type = type_behind_pointers(place);
+    let client = quote_spanned!(mixed=> __lockruntime_client.ask());
+    let mut runs_no_deref = quote_spanned! {mixed=>
+        (!#client.has_deref() || #client.is_mutable_client() || #client.is_shared_client())
+    };
     while let Expr::Field(field) = place {
         place = strip_borrows(&field.base);
-        let owner = type_of(place);
-        is_direct = quote_spanned!(mixed=> #owner.has_own_fields() && #is_direct);
+        let owner = type_behind_pointers(place);
+        // The field may be behind the owner's `Deref`, unless that leads to a client, which has no
+        // such field, or couldn't lend the field mutably.
+        runs_no_deref.extend(quote_spanned! {mixed=>
+            && (!#owner.has_deref()
+                || #owner.derefs_to_client()
+                || !#owner.has_deref_mut() && #client.is_mutable_client())
+        });
     }
+    let type_of = quote_spanned!(mixed=> __lockruntime_private::TypeOf);
     quote_spanned! {mixed=>
-        #[allow(unreachable_code, unused_variables, clippy::type_complexity)]
+        use __lockruntime_private::probes::*;
+        let __lockruntime_signature = #type_of::<fn(&()) -> #type_of<#output>>::named();
+        // After `&&`, a call that never returns causes no warning about unreachable code.
+        if __lockruntime_signature.ask().is_owned_output()
+            && __lockruntime_signature.ask().assume_owned_output()
         {
-            use __lockruntime_private::probes::*;
-            let __lockruntime_signature = __lockruntime_private::TypeOf::<fn(&()) -> __lockruntime_private::TypeOf<#output>>::named();
-            if __lockruntime_signature.ask().is_owned_output() {
-                __lockruntime_signature.ask().assume_owned_output();
-                if #is_direct {
-                    #check
-                }
+            let __lockruntime_client = #client_type;
+            if #runs_no_deref {
+                #check
             }
         }
+    }
+}
+
+/// A probe can't recurse, so this follows three pointers, as in `&mut MutexGuard<Box<T>>`. A fourth
+/// counts as a wrapper.
+fn type_behind_pointers(place: &Expr) -> TokenStream {
+    quote_spanned! {Span::mixed_site()=>
+        __lockruntime_private::TypeOf::place(|| &#place)
+            .follow_pointer().follow_pointer().follow_pointer()
     }
 }
 
@@ -157,20 +180,13 @@ fn any_pair(
     })
 }
 
-/// Whether each use of the variable is `&mut *name`, or for a reference also `name.`, and none is
-/// in a `move` closure or block.
+/// Whether each use of the variable is `&mut *name`, or for a reference also `name.`, and no
+/// `move` can capture it, not even through a macro.
 fn only_borrows(block: TokenStream, name: &str, is_reference: bool) -> bool {
     let tokens: Vec<TokenTree> = block.into_iter().collect();
     tokens.iter().enumerate().all(|(place, token)| match token {
         TokenTree::Group(group) => only_borrows(group.stream(), name, is_reference),
-        TokenTree::Ident(word) if word == "move" => {
-            // As text, because a format string captures variables too.
-            let mut statement = tokens
-                .iter()
-                .skip(place)
-                .take_while(|it| !is(Some(it), ";"));
-            !statement.any(|token| token.to_string().contains(name))
-        }
+        TokenTree::Ident(word) if word == "move" => false,
         TokenTree::Ident(word) if word == name => {
             if is(tokens.get(place + 1), ".") {
                 return is_reference;
@@ -203,7 +219,7 @@ mod tests {
             ("tx", "(tx: C<'a>) { g(&mut *tx) }", false),
             ("tx", "(tx: C) {}", false),
             ("tx", "(tx: C) { tx.commit() }", false),
-            ("self.tx", "(&mut self) { g(move || 1); self.h() }", true),
+            ("self.tx", "(&mut self) { g(|| 1); self.h() }", true),
             ("self.tx", "(&mut self) { g(move || self.h()) }", false),
             (
                 "self.tx",
@@ -212,6 +228,7 @@ mod tests {
             ),
             ("self.tx", "(&mut self) { g(self) }", false),
             ("self.tx", "(&'a mut self) { self.h() }", false),
+            ("self", "(self) -> Self::Rows { g(&mut *self) }", false),
             ("self.tx()", "(&mut self) { self.h() }", false),
         ] {
             let item = format!("async fn f{function}").parse().unwrap();

@@ -196,8 +196,13 @@ impl Within {
     fn before_body(&self, once: bool) -> TokenStream {
         let mixed = Span::mixed_site();
         let client = self.client_with_cache();
-        let enter = step(&quote_spanned!(mixed=> enter(#client).await), once);
-        let wait = step(&quote_spanned!(mixed=> wait_for_turn().await), false);
+        let refused = if once {
+            quote_spanned!(mixed=> __lockruntime_private::replay_within(__lockruntime_format, __lockruntime_error))
+        } else {
+            failure()
+        };
+        let enter = step(&quote_spanned!(mixed=> enter(#client).await), &refused);
+        let wait = step(&quote_spanned!(mixed=> wait_for_turn().await), &failure());
         let enter_again = once.then_some(&enter);
         quote_spanned! {mixed=>
             #enter
@@ -215,7 +220,7 @@ impl Within {
             let client = self.client_with_cache();
             let end = step(
                 &quote_spanned!(mixed=> end(__lockruntime_ending, #client).await),
-                false,
+                &failure(),
             );
             return Some(quote_spanned! {mixed=>
                 let __lockruntime_ending = __lockruntime_private::ending(__lockruntime_format, &__lockruntime_output);
@@ -223,9 +228,9 @@ impl Within {
             });
         }
         self.outlasts_body.then(|| {
-            let expression = syn::parse2(self.expression.clone()).expect("it was an expression");
+            let expression = self.parse_expression();
             let client = self.client();
-            let check = step(&quote_spanned!(mixed=> check_open(#client)), false);
+            let check = step(&quote_spanned!(mixed=> check_open(#client)), &failure());
             lending::guard_by_types(&expression, output, &check)
         })
     }
@@ -234,13 +239,13 @@ impl Within {
     /// may have side effects, goes without it.
     fn client_with_cache(&self) -> TokenStream {
         let client = self.client();
-        let expression = syn::parse2(self.expression.clone()).expect("it was an expression");
+        let expression = self.parse_expression();
         if lending::root(&expression).is_none() {
             return client;
         }
         let receiver = self.receiver();
         quote_spanned! {Span::mixed_site()=>
-            __lockruntime_private::probes::statement_cache::WithCache(
+            __lockruntime_private::statement_cache::WithCache(
                 {
                     // the statement ends the borrow before the call awaits, so it needn't be `Send`
                     let __lockruntime_cache = #receiver.as_within_holder().find_statement_cache();
@@ -249,6 +254,10 @@ impl Within {
                 #client,
             ).into_within_client()
         }
+    }
+
+    fn parse_expression(&self) -> Expr {
+        syn::parse2(self.expression.clone()).expect("`hoist` only renames a variable in it")
     }
 
     fn client(&self) -> TokenStream {
@@ -265,25 +274,24 @@ impl Within {
     }
 }
 
-/// Calls a method of the `WithinCall`, and returns its error, or with `replays` the stored result.
+/// Calls a method of the `WithinCall`, and returns `on_error` if that fails.
 /// The `let` drops the expression's temporaries, such as a mutex guard, before the next step.
-fn step(method: &TokenStream, replays: bool) -> TokenStream {
+fn step(method: &TokenStream, on_error: &TokenStream) -> TokenStream {
     let mixed = Span::mixed_site();
-    let returned = if replays {
-        quote_spanned!(mixed=> __lockruntime_private::replay_within(__lockruntime_format, __lockruntime_error))
-    } else {
-        quote_spanned!(mixed=> __lockruntime_private::Err(__lockruntime_error))
-    };
     quote_spanned! {mixed=>
         {
-            use __lockruntime_private::{Lend as _, probes::statement_cache::methods::*};
+            use __lockruntime_private::{Lend as _, statement_cache::methods::*};
             #[allow(unused_parens)]
             let __lockruntime_reply = __lockruntime_within.#method;
             if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {
-                return #returned;
+                return #on_error;
             }
         }
     }
+}
+
+fn failure() -> TokenStream {
+    quote_spanned!(Span::mixed_site()=> __lockruntime_private::Err(__lockruntime_error))
 }
 
 /// An expression for the call's `ErrorRoute`, which decides whether it uses a savepoint.

@@ -18,7 +18,7 @@ use std::pin::Pin;
 pub use crate::attribute::Call;
 pub use crate::attribute::argument::{AsManager, OrElse};
 #[cfg(feature = "transaction")]
-pub use crate::attribute::probe::{Pointer, TypeOf, probes};
+pub use crate::attribute::probe::{Pointer, TypeOf, probes, statement_cache};
 pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
 #[cfg(feature = "transaction")]
 pub use crate::attribute::transaction::transact;

@@ -12,7 +12,7 @@ use diesel_async::{
     AnsiTransactionManager, AsyncConnection, AsyncPgConnection, SimpleAsyncConnection,
     TransactionManager,
 };
-use lockruntime::__private::probes::statement_cache::CachedTransaction;
+use lockruntime::__private::statement_cache::CachedTransaction;
 use lockruntime::BackendErrorKind;
 use lockruntime::transaction::drivers::{DeadpoolPostgres0_15, Sqlx0_8, Sqlx0_9};
 use lockruntime::transaction::{AsDatabase, Connection, Database, Driver, DriverError, Reply};

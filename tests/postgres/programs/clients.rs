@@ -6,7 +6,7 @@ use diesel_async::{
 };
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
-use lockruntime::__private::probes::statement_cache::CachedTransaction;
+use lockruntime::__private::statement_cache::CachedTransaction;
 use lockruntime::transaction::Driver;
 use lockruntime::transaction::drivers::{DeadpoolPostgres0_15, Sqlx0_8, Sqlx0_9};
 use lockruntime::within::{LockStatement, Reply, TransactionClient};

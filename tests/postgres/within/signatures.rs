@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use diesel_async::pooled_connection::{bb8, deadpool};
 use diesel_async::{AnsiTransactionManager, AsyncPgConnection, TransactionManager};
-use lockruntime::within::TransactionClient;
+use lockruntime::within::{LockStatement, Reply, TransactionClient};
 use lockruntime::{LockError, distributed_lock};
 use sqlx::{Connection, PgConnection};
 use tests_postgres::{Kind, Pool};
@@ -75,6 +75,29 @@ impl Deref for Newtype {
     }
 }
 
+/// Its `Deref` has nothing to do with its transaction. It is also a client that is lent by `&`.
+struct Context<T = Tx> {
+    name: &'static str,
+    tx: T,
+}
+
+impl<T> Deref for Context<T> {
+    type Target = str;
+    fn deref(&self) -> &str {
+        self.name
+    }
+}
+
+impl TransactionClient for &Context<Mutex<Tx>> {
+    fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
+        Box::pin(async move { (&mut *self.tx.lock().await).fetch_reply(statement).await })
+    }
+
+    fn is_transaction_open(&mut self) -> bool {
+        self.tx.try_lock().unwrap().is_in_transaction()
+    }
+}
+
 #[async_trait::async_trait]
 trait Boxed {
     async fn f(&mut self) -> Done;
@@ -113,6 +136,8 @@ async fn is_checked<T>(call: impl Future<Output = Done<T>> + Send) -> bool {
 /// Defines the function `f`, and calls it with these arguments.
 macro_rules! function {
     ([$($within:tt)*] ($($argument:expr),*) $($rest:tt)*) => {{
+        // generated code must not need to allow these
+        #[forbid(unreachable_code, unused_variables, clippy::type_complexity)]
         #[distributed_lock(key = "signature", within = $($within)*)]
         async fn f $($rest)*
         is_checked(f($($argument),*)).await
@@ -156,6 +181,7 @@ table! {
     a_reference_argument_is_checked: "`tx: &mut T`, where `T` is a client's own type or an alias of it" => "yes" {
         function!([tx] (&mut it) (tx: &mut PgConnection) -> Done { end(tx).await });
         function!([tx] (&mut it) (tx: &mut Tx) -> Done { async move { end(tx).await }.await });
+        function!([own] (&Context { name: "", tx: Mutex::new(it) }) (own: &Context<Mutex<Tx>>) -> Done { end(&mut *own.tx.lock().await).await });
         function!([&mut **tx] (&mut it) (tx: &mut Tx) -> Done { end(tx).await });
         function!([tx] (&mut it) <'c>(tx: &mut sqlx::PgTransaction<'c>) -> Done { end(tx).await });
         function!([tx] (&mut it) (tx: Lent<'_>) -> Done { end(&mut *tx).await });
@@ -175,7 +201,7 @@ table! {
         function!([outer.0.tx] (&mut (&mut unit(it),)) (outer: &mut (&mut Unit,)) -> Done { end(&mut outer.0.tx).await });
         method!([self.tx] (it) (&mut self) -> Done { end(self.connection()).await });
         method!([&mut *self.tx] (it) (self: &mut Self) -> Done { end(&mut self.tx).await });
-        method!([self.tx] (it) (&mut self) -> Done { async move {}.await; end(&mut self.tx).await });
+        function!([context.tx] (&mut Context { name: "", tx: it }) (context: &mut Context) -> Done { end(&mut context.tx).await });
         {
             #[async_trait::async_trait]
             impl Boxed for Unit<Row> {
@@ -213,7 +239,7 @@ table! {
         function!([tx] (&mut it, end) <'a, F: Future<Output = Done>>(tx: Lent<'a>, work: fn(Lent<'a>) -> F) -> Done { work(&mut *tx).await });
         method!([self.tx] (it, end) <'a, F: Future<Output = Done>>(&'a mut self, work: fn(Lent<'a>) -> F) -> Done { work(&mut self.tx).await });
     }
-    a_wrapper_is_not_checked: "a client or a field behind any other `Deref`, such as your own wrapper or a generic type" => "no" {
+    a_wrapper_is_not_checked: "a client behind any other `Deref`, such as your own wrapper, or a field of a type with `DerefMut` to anything but a client" => "no" {
         function!([work] (&mut Work(Some(it))) (work: &mut Work<Tx>) -> Done { commit(work.0.take().unwrap()).await });
         function!([&mut **work] (&mut Work(Some(it))) (work: &mut Work<Tx>) -> Done { commit(work.0.take().unwrap()).await });
         function!([work.tx] (&mut Work(Some(unit(it)))) (work: &mut Work<Unit>) -> Done { commit(work.0.take().unwrap().tx).await });
@@ -231,7 +257,7 @@ table! {
         function!([tx] (it) (mut tx: Tx) -> Done { commit(tx).await });
         method!([self.tx] (it) (mut self) -> Done { commit(self.tx).await });
     }
-    a_moved_receiver_is_not_checked: "`self.tx` if the body passes `self` on or uses it in a `move` block, as `#[instrument]` or another lock above does" => "no" {
+    a_moved_receiver_is_not_checked: "`self.tx` if the body passes `self` on or has a `move`, which `#[instrument]` or another lock above adds" => "no" {
         method!([self.tx] (it) (&mut self) -> Done { end(&mut std::convert::identity(self).tx).await });
         method!([self.tx] (it) (&mut self) -> Done { async move { end(&mut self.tx).await }.await });
         method!(#[distributed_lock(key = "above", permits = 1, manager = lockruntime::LockManager::memory())] [self.tx] (it) (&mut self) -> Done { end(&mut self.tx).await });

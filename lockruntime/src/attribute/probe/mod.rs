@@ -1,8 +1,8 @@
 //! Questions about the types of a function with `within`. The macro only sees names, which may be
 //! aliases or a service's own, so it lets the compiler answer.
 //!
-//! Each question is a method of [`TypeOf`] with several implementations. The compiler picks the
-//! first that fits: the one for `TypeOf`, then for `&TypeOf`, then for `&mut TypeOf`.
+//! Each question is a method with two implementations. The compiler picks the one for [`TypeOf`]
+//! if its bounds hold, and otherwise borrows the receiver and finds the default in [`AnyType`].
 
 #![expect(
     clippy::must_use_candidate,
@@ -13,17 +13,16 @@
 pub mod statement_cache;
 
 use std::marker::PhantomData;
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 use super::refusal::FromSkipped;
 use crate::within::{ErrorRoute, TransactionClient};
 
 /// The traits that have the questions, without their names.
 pub mod probes {
-    pub use super::statement_cache;
     pub use super::{
-        AnyType as _, Client as _, FollowPointer as _, NoRoomForError as _, Wrapper as _,
-        WrapsClient as _,
+        AnyType as _, FollowPointer as _, HasDeref as _, HasDerefMut as _, MutableClient as _,
+        NoRoomForError as _, SharedClient as _, WrapsClient as _,
     };
 }
 
@@ -37,8 +36,11 @@ impl<T: ?Sized> TypeOf<T> {
         Self(PhantomData)
     }
 
-    /// For the type of a value.
-    pub fn value(_: &T) -> Self {
+    /// For the type of a place, which isn't evaluated.
+    pub fn place<'a>(_: impl FnOnce() -> &'a T) -> Self
+    where
+        T: 'a,
+    {
         Self(PhantomData)
     }
 
@@ -71,7 +73,9 @@ impl<R> TypeOf<fn(&()) -> TypeOf<R>> {
     }
 
     /// See [`AnyType::assume_owned_output`].
-    pub fn assume_owned_output(self) {}
+    pub fn assume_owned_output(self) -> bool {
+        true
+    }
 }
 
 /// The answers if no other implementation fits.
@@ -82,14 +86,29 @@ pub trait AnyType: Sized {
     /// There is no pointer to follow.
     fn follow_pointer(self) -> Self::Same;
 
-    /// Without `Deref`, the type itself must be the client.
-    fn is_client_itself(self) -> bool {
-        true
+    /// See [`MutableClient`].
+    fn is_mutable_client(self) -> bool {
+        false
     }
 
-    /// Without `Deref`, a field is the type's own.
-    fn has_own_fields(self) -> bool {
-        true
+    /// See [`SharedClient`].
+    fn is_shared_client(self) -> bool {
+        false
+    }
+
+    /// See [`WrapsClient`].
+    fn derefs_to_client(self) -> bool {
+        false
+    }
+
+    /// See [`HasDeref`].
+    fn has_deref(self) -> bool {
+        false
+    }
+
+    /// See [`HasDerefMut`].
+    fn has_deref_mut(self) -> bool {
+        false
     }
 
     /// The value of `or_else` may tell the caller to roll back.
@@ -109,7 +128,7 @@ pub trait AnyType: Sized {
     }
 }
 
-impl<T: ?Sized> AnyType for &mut TypeOf<T> {
+impl<T: ?Sized> AnyType for &TypeOf<T> {
     type Same = TypeOf<T>;
 
     fn follow_pointer(self) -> TypeOf<T> {
@@ -154,44 +173,32 @@ pub trait FollowPointer<T: Deref, Marker>: Sized {
 
 impl<T: Pointer<Marker>, Marker> FollowPointer<T, Marker> for TypeOf<T> {}
 
-/// A client, even if it has `Deref` as sqlx's `Transaction` does.
-pub trait Client<'a, Marker>: Sized {
-    /// Asking it runs no `Deref`.
-    fn is_client_itself(self) -> bool {
-        true
-    }
+macro_rules! question {
+    ($doc:literal, $name:ident<$($lifetime:lifetime, $marker:ident)?>::$method:ident where $($bounds:tt)*) => {
+        #[doc = $doc]
+        pub trait $name<$($lifetime, $marker)?>: Sized {
+            /// The bounds hold.
+            fn $method(self) -> bool {
+                true
+            }
+        }
+
+        impl<$($lifetime, $marker,)? T: ?Sized> $name<$($lifetime, $marker)?> for TypeOf<T> where $($bounds)* {}
+    };
 }
 
-impl<'a, T: ?Sized + 'a, Marker> Client<'a, Marker> for TypeOf<T> where
-    &'a mut T: TransactionClient<Marker>
-{
+question! {
+    "A client that is lent by `&mut`.",
+    MutableClient<'a, M>::is_mutable_client where T: 'a, &'a mut T: TransactionClient<M>
 }
-
-/// A wrapper that dereferences to a client.
-pub trait WrapsClient<'a, Marker>: Sized {
-    /// The field with the transaction can't be the client's.
-    fn has_own_fields(self) -> bool {
-        true
-    }
+question! {
+    "A client that is lent by `&`.",
+    SharedClient<'a, M>::is_shared_client where T: 'a, &'a T: TransactionClient<M>
 }
-
-impl<'a, T: Deref<Target: 'a> + ?Sized, Marker> WrapsClient<'a, Marker> for TypeOf<T> where
-    &'a mut T::Target: TransactionClient<Marker>
-{
+question! {
+    "A wrapper of a client.",
+    WrapsClient<'a, M>::derefs_to_client
+    where T: Deref<Target: 'a>, &'a mut T::Target: TransactionClient<M>
 }
-
-/// Any other type with `Deref`. That may panic once the function has committed through the
-/// wrapper, as with `self.0.as_mut().expect(…)`, so it must not run after the body.
-pub trait Wrapper: Sized {
-    /// The client is behind `Deref`.
-    fn is_client_itself(self) -> bool {
-        false
-    }
-
-    /// The field may be behind `Deref`.
-    fn has_own_fields(self) -> bool {
-        false
-    }
-}
-
-impl<T: Deref + ?Sized> Wrapper for &TypeOf<T> {}
+question! { "A type with `Deref`.", HasDeref<>::has_deref where T: Deref }
+question! { "A type with `DerefMut`.", HasDerefMut<>::has_deref_mut where T: DerefMut }
