@@ -185,3 +185,27 @@ async fn a_response_is_stored_if_its_handler_got_over_a_refusal_or_had_started()
         }
     }
 }
+
+#[tokio::test]
+async fn a_success_is_stored_even_if_its_body_is_a_refusal() {
+    let accepted = async || (StatusCode::ACCEPTED, refused::<LockError>().await);
+    let keys = store_everything().axum(LockManager::memory());
+    let axum = Router::new().route("/", post(accepted)).layer(keys);
+    let actix = |app: &mut web::ServiceConfig| {
+        let accepted = async || {
+            (
+                refused::<LockError>().await,
+                actix_web::http::StatusCode::ACCEPTED,
+            )
+        };
+        let keys = store_everything().actix(LockManager::memory());
+        app.service(web::resource("/").to(accepted).wrap(keys));
+    };
+    for site in Site::both(axum, actix).await {
+        let first = site.post("/", "8e03", &[], "").await;
+        first.assert_fresh(202);
+        site.post("/", "8e03", &[], "")
+            .await
+            .assert_replay(202, &first.body);
+    }
+}

@@ -35,7 +35,10 @@ impl<U> IdempotencyKeys<U> {
         user: impl FnOnce(&U) -> String,
         admitted: &mut Admitted,
     ) -> Result<Option<String>, Problem> {
-        admitted.header = Arc::clone(&self.settings.header);
+        // An inner layer must not hide an outer one's header from the optional extractor.
+        if admitted.header.is_empty() || header.is_some() {
+            admitted.header = Arc::clone(&self.settings.header);
+        }
         if !self.methods.contains(&method) || header.is_none() && !self.required {
             return Ok(None);
         }

@@ -341,7 +341,8 @@ impl<U> IdempotencyKeys<U> {
     /// * An `Err` of inner middleware, which isn't a response yet.
     /// * The 409 or 503 of a [`LockError`](crate::LockError) whose function didn't start and can be
     ///   retried. The layer can't recognize one that you map to a status yourself, or that a
-    ///   spawned task has reduced to its status.
+    ///   spawned task has reduced to its status. Once a handler has converted such an error, its own
+    ///   response with the same status isn't stored either.
     ///
     /// # Panics
     ///
@@ -363,7 +364,7 @@ impl<U> IdempotencyKeys<U> {
     /// A duplicate that has waited never runs the handler. It gets the replay, or 409 if the time
     /// runs out, the first response isn't stored, the backend fails or the manager shuts down.
     /// While it waits, it keeps its body in memory and polls the backend, at intervals that grow
-    /// from 10 to 100 ms.
+    /// from 10 to 100 ms. With stacked layers, set this on the outermost one.
     #[must_use]
     pub fn wait(mut self, wait: Duration) -> Self {
         self.settings.wait = wait;
@@ -439,6 +440,22 @@ mod tests {
         let keys = keys.required();
         assert_eq!(read(&keys, "POST", None), Err(Problem::NoKey));
         assert_eq!(read(&keys, "GET", None), Ok(None));
+    }
+
+    #[test]
+    fn the_extractor_is_left_the_header_that_the_request_has() {
+        let keys = IdempotencyKeys::new(LockManager::memory(), Duration::from_secs(1), ());
+        for sent in ["Outer", "Inner"] {
+            let mut admitted = Admitted::default();
+            for name in ["Outer", "Inner"] {
+                let value = (name == sent).then_some(b"8e03".as_slice());
+                let layer = keys.clone().header(name);
+                layer
+                    .admit("PUT", value, |()| String::new(), &mut admitted)
+                    .unwrap();
+            }
+            assert_eq!(&*admitted.header, sent);
+        }
     }
 
     #[test]

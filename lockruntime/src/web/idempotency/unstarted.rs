@@ -31,7 +31,13 @@ pub(super) async fn watch<R: Recordable, E>(
     }
     // A response that was made in another task has left no note, but may carry its error.
     let carried = response.lock_error().map(Refusal::of);
-    let is_refusal = carried.is_some_and(|refusal| refusal.invites_a_retry())
-        || noted.is_some_and(|status| status == response.head().status);
+    let carried = carried
+        .filter(Refusal::invites_a_retry)
+        .map(|refusal| refusal.status);
+    // A handler that answers with another status, such as 202, may have done its work.
+    let is_refusal = [noted, carried]
+        .into_iter()
+        .flatten()
+        .any(|status| status == response.head().status);
     Ok((response, is_refusal))
 }
