@@ -1,4 +1,4 @@
-//! The names of the first release, for all items that can stand beside today's. The changelog lists the others.
+//! The names of the first release, for all items that can stand beside today's. `UPGRADING.md` lists the others.
 //!
 //! Rustdoc hides them. cargo-semver-checks still guards them, because they are deprecated.
 #![expect(deprecated, reason = "these items refer to each other")]

@@ -26,7 +26,7 @@
 //! Callers wait in a FIFO queue that all processes share, unless you choose `mode = "reject"` or
 //! `"skip"`. The lock's lease is renewed while your function runs, and the lock is released however
 //! the function exits. If the lock is lost, the function is **cancelled at its next `.await`**, and
-//! its [`FencingToken`] lets your database reject any late write.
+//! its [`FencingToken`] lets your database reject late writes.
 //!
 //! A lock alone doesn't stop a retry from paying again. Add `once` to store and replay the result,
 //! and `within` to commit that result atomically with your writes in PostgreSQL.
