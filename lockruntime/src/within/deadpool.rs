@@ -19,6 +19,7 @@ use futures_util::FutureExt;
 use futures_util::future::join;
 use tokio::task::coop::unconstrained;
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
 use super::clients::tokio_postgres_0_7::{fetch, read_reply};
@@ -81,7 +82,15 @@ async fn fetch_cached(
     }));
     if let Some(prepared) = prepare.as_mut().now_or_never() {
         let parameters: Vec<_> = statement.parameters.iter().map(|it| it as _).collect();
-        return read_reply(client.query(&prepared?, &parameters).await);
+        let rows = client.query(&prepared?, &parameters).await;
+        if rows
+            .as_ref()
+            .is_err_and(|error| error.code() == Some(&SqlState::UNDEFINED_PSTATEMENT))
+        {
+            // A pooler or `DISCARD ALL` has dropped it. Otherwise every later call would fail too.
+            cache.clear();
+        }
+        return read_reply(rows);
     }
     match join(prepare, fetch(client, statement)).await {
         // the second error only says that the first has aborted the transaction

@@ -6,6 +6,7 @@ use deadpool_postgres::tokio_postgres::{NoTls, types::Type};
 use deadpool_postgres::{Manager, Object, Pool, Transaction};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use lockruntime::within::{LockStatement, Reply, TransactionClient};
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::timing::soon;
 use tests_postgres::ROLE;
@@ -143,4 +144,45 @@ async fn the_cache_is_found_behind_fields_and_deref_but_not_behind_a_call() {
     check!(tx: MutexGuard<'_, Transaction<'_>> = Mutex::new(tx).lock().await, tx, 2);
     check!(tx: &Transaction<'_> = &tx, &**tx, 1);
     check!(tx: &Mutex<Transaction<'_>> = &Mutex::new(tx), tx.lock().await, 1);
+}
+
+#[tokio::test]
+async fn a_connection_that_has_lost_its_statements_goes_back_to_unprepared_ones() {
+    let bank = Bank::new();
+    let mut client = connect(&bank).await;
+    client.prepare_cached("SELECT").await.unwrap();
+    for succeeds in [true, false, true, true] {
+        let tx = client.transaction().await.unwrap();
+        assert_eq!(pay(&bank.locks, &tx, &bank.key).await.is_ok(), succeeds);
+        tx.rollback().await.unwrap();
+        client.batch_execute("DISCARD ALL").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn looking_for_the_cache_runs_no_deref_of_an_own_client() {
+    struct Own<'a>(Transaction<'a>);
+    impl<'a> std::ops::Deref for Own<'a> {
+        type Target = Transaction<'a>;
+        fn deref(&self) -> &Self::Target {
+            panic!("not begun")
+        }
+    }
+    impl TransactionClient for &mut Own<'_> {
+        fn fetch_reply<'a>(
+            &'a mut self,
+            statement: LockStatement<'a>,
+        ) -> Reply<'a, Option<Vec<u8>>> {
+            Box::pin(async move { (&*self.0).fetch_reply(statement).await })
+        }
+    }
+    #[distributed_lock(key = "<bank.key>", within = tx, manager = bank.locks)]
+    async fn lock(bank: &Bank, tx: &mut Own<'_>) -> Result<(), LockError> {
+        Ok(())
+    }
+    let bank = Bank::new();
+    let mut client = connect(&bank).await;
+    lock(&bank, &mut Own(begin_warm(&mut client).await))
+        .await
+        .unwrap();
 }

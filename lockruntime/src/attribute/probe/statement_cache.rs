@@ -18,7 +18,7 @@ pub use crate::within::deadpool::CachedTransaction;
 /// The traits that have the methods, without their names.
 pub mod methods {
     #[cfg(feature = "deadpool-postgres-0_15")]
-    pub use super::deadpool::FindCache as _;
+    pub use super::deadpool::{FindCache as _, IsClient as _};
     pub use super::{AsHolder as _, FindNoCache as _, KeepClient as _};
 }
 
@@ -41,10 +41,10 @@ pub struct WithCache<Cache, Client>(pub Cache, pub Client);
 /// The holder leads to no transaction of deadpool.
 pub struct NoCache;
 
-/// The compiler prefers a method that needs no borrow, so this is the fallback.
+/// The compiler tries `self` and `&self` before `&mut self`, so this is the fallback.
 pub trait FindNoCache {
     /// Finds nothing.
-    fn find_statement_cache(&self) -> NoCache {
+    fn find_statement_cache(&mut self) -> NoCache {
         NoCache
     }
 }
@@ -70,16 +70,27 @@ mod deadpool {
 
     use deadpool_postgres::{StatementCache, Transaction};
 
-    use super::{CachedTransaction, Holder, WithCache};
+    use super::{CachedTransaction, Holder, NoCache, WithCache};
+    use crate::within::TransactionClient;
+
+    /// A client of your own never gets the cache, and its `Deref` may panic before it has begun.
+    pub trait IsClient<Marker>: Sized {
+        /// Doesn't look for it.
+        fn find_statement_cache(self) -> NoCache {
+            NoCache
+        }
+    }
+
+    impl<'a, T: ?Sized, M> IsClient<M> for Holder<'a, T> where &'a mut T: TransactionClient<M> {}
 
     /// A holder of deadpool's transaction. `Depth` has one tuple for each `Deref` on the way.
     pub trait FindCache<Depth> {
         /// The cache of its connection.
-        fn find_statement_cache(self) -> Arc<StatementCache>;
+        fn find_statement_cache(&self) -> Arc<StatementCache>;
     }
 
     impl FindCache<()> for Holder<'_, Transaction<'_>> {
-        fn find_statement_cache(self) -> Arc<StatementCache> {
+        fn find_statement_cache(&self) -> Arc<StatementCache> {
             Arc::clone(&self.0.statement_cache)
         }
     }
@@ -88,8 +99,8 @@ mod deadpool {
     where
         Holder<'a, T::Target>: FindCache<Depth>,
     {
-        fn find_statement_cache(self) -> Arc<StatementCache> {
-            Holder(&**self.0).find_statement_cache()
+        fn find_statement_cache(&self) -> Arc<StatementCache> {
+            FindCache::find_statement_cache(&Holder(&**self.0))
         }
     }
 
