@@ -40,7 +40,7 @@ pub(crate) struct Load {
     pool: u32,
     /// How long the function takes besides its `INSERT`.
     pause: Duration,
-    /// The lowest ratios in `results.md`, in the order of its columns. A ratio fails below half of that.
+    /// The baseline ratios, in the order of the columns of `results.md`. A ratio fails below half of that.
     today: [f64; 3],
     /// The ratios that we want, in the same order.
     goals: Option<[f64; 3]>,
@@ -97,7 +97,7 @@ pub(crate) const LOADS: [Load; 8] = [
         name: "tokio-postgres, prepared",
         client: Client::Deadpool,
         turns: 12,
-        today: [0.60, 0.29, 0.21],
+        today: [0.75, 0.29, 0.21],
         ..STEADY
     },
     Load {
