@@ -55,7 +55,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .url("memory://")
         .on_event(|event| {
             if let Event::WaitTimedOut { lock, waited, .. } = event {
-                println!("{} was not free within {} ms", lock.key, waited.as_millis());
+                println!(
+                    "{} timed out after waiting {} ms",
+                    lock.key,
+                    waited.as_millis()
+                );
             }
         })
         .build()?;

@@ -44,9 +44,11 @@ pub use lockmacro::fill_key;
 ///
 /// The trait only exists so that the compiler can show a helpful error that names the value.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` can't be part of a lock's key: it has no `Display`",
-    label = "a placeholder of this key is a `{Self}`",
-    note = "name one of its fields, as in `<req.id>`, or implement `std::fmt::Display` for it, or compute a value: `with(id = order.id())`. For an `Option`, reject `None` before the call: with a default value, unrelated calls would share a key and its result"
+    message = "`{Self}` can't be part of a lock key because it doesn't implement `Display`",
+    label = "a placeholder in this key has type `{Self}`",
+    note = "use one of its fields, as in `<req.id>`, implement `std::fmt::Display` for it, or \
+            compute a value: `with(id = order.id())`. For an `Option`, reject `None` before the \
+            call: with a default value, unrelated calls would share a key and its result"
 )]
 pub trait KeyValue {
     #[doc(hidden)]
@@ -71,9 +73,10 @@ impl<V: Display + ?Sized> KeyValue for V {
 
 /// The value of `fingerprint = expression`: anything with `Serialize`.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` can't be a fingerprint: it has no `serde::Serialize`",
-    label = "this is a `{Self}`",
-    note = "write `#[derive(serde::Serialize)]` for your type, or name its parts: `fingerprint = (order.amount, &order.payee)`"
+    message = "`{Self}` can't be a fingerprint because it doesn't implement `serde::Serialize`",
+    label = "this has type `{Self}`",
+    note = "add `#[derive(serde::Serialize)]` to your type, or list its fields: `fingerprint = \
+            (order.amount, &order.payee)`"
 )]
 pub trait FingerprintValue {
     #[doc(hidden)]

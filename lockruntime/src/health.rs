@@ -177,50 +177,57 @@ impl fmt::Display for Finding {
         match self {
             Self::Evicts { policy } => write!(
                 f,
-                "the server's maxmemory-policy is {policy}: if it is full, it removes keys, including held locks; set it to noeviction, or \
-                 use another server for locks"
+                "the server's maxmemory-policy is {policy}, so it evicts keys, including held \
+                 locks, when its memory is full; set it to noeviction, or use a separate server \
+                 for locks"
             ),
             Self::TooOld { version } => write!(
                 f,
-                "the server is version {version}; the locks need 6.2 or later"
+                "the server is version {version}, but locks require 6.2 or later"
             ),
             Self::Replica => f.write_str(
-                "the server is a replica and refuses writes; give the address of its master",
+                "the server is a replica and rejects writes; use the address of its master",
             ),
             Self::MissingRights { rights } => write!(
                 f,
-                "the user has no right to {}, which every lock needs",
+                "the user lacks the ACL permissions {}, which every lock needs",
                 rights.join(" ")
             ),
             Self::MissingCommands { commands } => write!(
                 f,
-                "the server has no command {}, which every lock needs; it is renamed or disabled, or a proxy doesn't support it",
+                "the server doesn't support {}, which every lock needs; the command is renamed or \
+                 disabled, or a proxy doesn't support it",
                 commands.join(" ")
             ),
             Self::NoHandoffMessages { rights } => write!(
                 f,
-                "the user has no right to {}: waiters get their lock up to a heartbeat (500 ms by default) late",
+                "the user lacks the ACL permissions {}, so waiters are delayed by up to one \
+                 heartbeat (500 ms by default)",
                 rights.join(" ")
             ),
             Self::Uncovered { slots } => write!(
                 f,
-                "{slots} of the cluster's 16384 slots have no master, so locks in them don't work; see CLUSTER INFO"
+                "{slots} of the cluster's 16384 slots have no master, so locks in those slots \
+                 fail; check CLUSTER INFO"
             ),
             Self::Unchecked { right } => write!(
                 f,
-                "version, role and memory policy couldn't be checked: the user has no right to {right}"
+                "version, role and memory policy couldn't be checked: the user lacks the ACL \
+                 permission {right}"
             ),
             Self::NotChecked { what, reason } => write!(f, "{what} couldn't be checked: {reason}"),
             Self::Other { problem } => f.write_str(problem),
-            Self::LockFails { reason } => write!(f, "a lock for this check failed: {reason}"),
-            Self::MasterFails { reason } => write!(f, "a master of the quorum fails: {reason}"),
+            Self::LockFails { reason } => write!(f, "a test lock failed: {reason}"),
+            Self::MasterFails { reason } => {
+                write!(f, "a master in the quorum is failing: {reason}")
+            }
             Self::IgnoresMinReplicas { version } => write!(
                 f,
-                "Redis {version} ignores min-replicas-to-write in scripts, so an old master still gives out locks after a failover; \
-                 update to 6.2.7 or later"
+                "Redis {version} ignores min-replicas-to-write in scripts, so an old master keeps \
+                 granting locks after a failover; upgrade to 6.2.7 or later"
             ),
             Self::CredentialsNotRenewed { reason } => {
-                write!(f, "the credentials aren't renewed: {reason}")
+                write!(f, "failed to refresh the credentials: {reason}")
             }
         }
     }

@@ -10,7 +10,7 @@
 ///
 /// If the operating system has no random numbers. Without them, owner tokens wouldn't be unique.
 pub(crate) fn random() -> u64 {
-    getrandom::u64().expect("the operating system gives random numbers")
+    getrandom::u64().expect("failed to get random numbers from the operating system")
 }
 
 /// A random number from 0 to less than 1, so that callers don't all act at the same moment.

@@ -185,10 +185,14 @@ impl Display for InvalidKey {
             }
             Self::EmptyValue(name) => write!(
                 f,
-                "the value of <{name}> is empty, so different callers would use the same key; check it before the call"
+                "the value of <{name}> is empty, so unrelated callers would share a key; validate \
+                 it before the call"
             ),
-            Self::Display(name) => write!(f, "the Display of <{name}> reported an error"),
-            Self::Serialize => f.write_str("the Serialize of the fingerprint reported an error"),
+            Self::Display(name) => write!(
+                f,
+                "the Display implementation of <{name}> returned an error"
+            ),
+            Self::Serialize => f.write_str("failed to serialize the fingerprint"),
         }
     }
 }

@@ -128,27 +128,30 @@ pub(crate) fn why(snapshot: &Snapshot) -> String {
     };
     let dead = first.alive_for.is_none();
     let first = if dead {
-        "The first waiter is dead; the next heartbeat or request of another waiter removes it"
+        "The first waiter is dead, and will be removed by another waiter's next heartbeat or \
+         request"
     } else {
         "The first waiter"
     };
     match (&snapshot.held, dead) {
         (Some(held), false) => match held.renewal_state() {
             RenewalState::Overdue { .. } => format!(
-                "{first} waits for a holder that no longer renews. It gets the lock in {} at the latest, when the lease ends.",
+                "{first} is blocked by a holder that has stopped renewing. It gets the lock in {} \
+                 at the latest, when the lease expires.",
                 time(held.left)
             ),
             RenewalState::Renewed | RenewalState::Unknown => {
                 format!(
-                    "{first} waits for the holder, whose renewals are in time. It gets the lock as soon as the holder releases it."
+                    "{first} is waiting for the holder, which is renewing on time. It gets the \
+                     lock as soon as the holder releases it."
                 )
             }
         },
-        (Some(_), true) => format!("{first}. The lock is held meanwhile."),
+        (Some(_), true) => format!("{first}. The lock is still held."),
         (None, false) => {
-            format!("{first} gets the free lock with its next heartbeat (every 500 ms by default).")
+            format!("{first} gets the lock at its next heartbeat (every 500 ms by default).")
         }
-        (None, true) => format!("{first}. Then the next living waiter gets the lock."),
+        (None, true) => format!("{first}. The next live waiter then gets the lock."),
     }
 }
 

@@ -52,7 +52,7 @@ async fn ls_and_show_say_who_holds_who_waits_and_why() {
         "ago; renewals are on time",
         "tests::pay",
         "tests::wait",
-        "waits for the holder, whose renewals are in time",
+        "is waiting for the holder, which is renewing on time",
     ] {
         assert!(output.out.contains(words), "{words} in {}", output.out);
     }

@@ -31,7 +31,7 @@ async fn locks_work_through_a_proxy_that_hangs_up_at_every_other_command() {
     contend([&one, &two], "boleto:strict").await;
     let advice = tests::lockctl::lockctl(&url, &["doctor"]).out;
     assert!(
-        advice.contains("add subscribe=no") && !advice.contains("no right"),
+        advice.contains("add subscribe=no") && !advice.contains("lacks the ACL permission"),
         "{advice}"
     );
     let health = two.health().await.unwrap();

@@ -41,7 +41,7 @@ async fn a_reply_beyond_a_limit_is_refused_before_it_has_arrived() {
         ("*1\r\n".repeat(10_000), "32 levels"),
         (
             "HTTP/1.1 400 Bad Request\r\n".to_owned(),
-            "isn't in the protocol of Redis",
+            "isn't valid Redis protocol",
         ),
     ] {
         for protocol in [2, 3] {

@@ -114,7 +114,10 @@ async fn missing(server: &RedisServer, right: &str) {
         );
         assert!(!error.is_retryable());
         let message = error.to_string();
-        let named = message.split("no right to ").nth(1).unwrap_or_default();
+        let named = message
+            .split("lacks the ACL permissions ")
+            .nth(1)
+            .unwrap_or_default();
         let named = named.split(';').next().unwrap_or_default();
         assert!(named.contains(right), "{right} isn't named: {message}");
         assert!(message.contains(&server.address()), "{message}");

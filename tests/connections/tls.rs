@@ -141,7 +141,7 @@ async fn each_bad_certificate_is_named() {
     // a port without TLS waits for more input and never replies
     let plain = build(&url(&server.address(), ""), own(settings(certificates)));
     let error = plain.lock("boleto:tls").try_acquire().await.unwrap_err();
-    assert!(error.to_string().contains("that it speaks TLS"), "{error}");
+    assert!(error.to_string().contains("that TLS is enabled"), "{error}");
     assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
     assert_eq!(logs::panics(), Vec::<String>::new());
 }

@@ -62,7 +62,7 @@ async fn a_wrong_password() {
         for error in refused(&manager, "password").await {
             assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
             assert!(!error.is_retryable());
-            assert_mentions(&error, &[&server.address(), "password"]);
+            assert_mentions(&error, &[&server.address(), "authentication failed"]);
             assert!(
                 !error.to_string().contains("wrong") || credentials != ":wrong@",
                 "the password stands in {error}"

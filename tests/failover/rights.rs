@@ -42,7 +42,11 @@ async fn sentinels_and_servers_have_passwords_of_their_own() {
             "sentinel_password=secret",
             "sentinel_password",
         ),
-        ("locks:word@", "locks:secret@", "refused user, password"),
+        (
+            "locks:word@",
+            "locks:secret@",
+            "authentication failed or permission denied",
+        ),
     ] {
         let locks = manager_builder(&url.replace(right, wrong)).build().unwrap();
         let error = locks.lock(KEY).try_acquire().await.map(drop).unwrap_err();
@@ -55,7 +59,9 @@ async fn sentinels_and_servers_have_passwords_of_their_own() {
         .unwrap();
     let error = unknown.lock(KEY).try_acquire().await.map(drop).unwrap_err();
     assert!(
-        error.to_string().contains("no master of this name"),
+        error
+            .to_string()
+            .contains("don't monitor a master with this name"),
         "{error}"
     );
 }

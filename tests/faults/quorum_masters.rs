@@ -132,7 +132,10 @@ async fn leases_are_bounded_by_what_a_forgetful_node_waits() {
     let error = locks.lock(KEY).lease(Duration::from_secs(61)).acquire();
     let error = error.await.unwrap_err();
     assert!(matches!(error, LockError::InvalidLease { .. }), "{error:?}");
-    assert!(error.to_string().contains("100 ms to 1m"), "{error}");
+    assert!(
+        error.to_string().contains("between 100 ms and 1m"),
+        "{error}"
+    );
     let guard = locks.lock(KEY).acquire().await.unwrap();
     let error = guard.extend(Duration::from_secs(61)).await.unwrap_err();
     assert!(matches!(error, LockError::InvalidLease { .. }), "{error:?}");
@@ -439,7 +442,7 @@ async fn a_majority_decides_alone() {
         LockError::NoQuorum { .. } | LockError::Backend { .. }
     );
     assert!(
-        named && error.to_string().contains("2 are needed"),
+        named && error.to_string().contains("2 are required"),
         "{error:?}"
     );
     timing::soon("the lock is lost", guard.lost()).await;

@@ -75,10 +75,7 @@ async fn a_function_never_gets_the_value_of_its_namesake() {
         assert_no_result(Refund.run(2).await, "of another type");
 
         assert_eq!(cards::settle(3).await.unwrap(), "cards");
-        assert_no_result(
-            slips::settle(3).await,
-            "another function with the name `settle`",
-        );
+        assert_no_result(slips::settle(3).await, "another function named `settle`");
         assert_eq!(cards::settle(3).await.unwrap(), "cards");
     };
     LockManager::memory().scope(calls).await;

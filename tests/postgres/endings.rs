@@ -206,7 +206,7 @@ async fn a_transaction_that_waits_a_lease_for_its_own_holder_warns() {
         let has_warned = || {
             logs::warnings_about(&[&bank.key])
                 .concat()
-                .contains("neither ever ends")
+                .contains("they are deadlocked")
         };
         timing::until("it warns", timing::timeout(), has_warned).await;
         first.end().await

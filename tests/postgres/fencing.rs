@@ -44,7 +44,7 @@ everywhere! {
         assert!(since.elapsed() >= timing::lease() / 3, "the old holder had its time");
         assert!(bank.events("evicted") > 0);
         let warnings = logs::warnings_about(&[&bank.key]);
-        assert!(warnings.concat().contains("ended the connection"), "{warnings:?}");
+        assert!(warnings.concat().contains("terminated the connection"), "{warnings:?}");
         assert!(open.end().await.unwrap_err().is_retryable());
         assert_eq!(bank.receipts().await, [receipt]);
     }

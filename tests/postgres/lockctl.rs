@@ -189,7 +189,7 @@ fn sweep_says_what_is_wrong_with_its_database() {
         ("", 2, "LOCK_DATABASE_URL"),
         ("mysql://anna:secret@127.0.0.1/bank", 2, "must look like"),
         (&url("postgres"), 1, "lockctl schema"),
-        (&url("nowhere"), 1, "name an existing database"),
+        (&url("nowhere"), 1, "specify an existing database"),
     ] {
         let output = lockctl("", &["sweep", "--database", database]);
         let said = &output.complaints;

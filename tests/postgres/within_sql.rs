@@ -187,7 +187,7 @@ async fn it_is_enough_for_lockctl_and_doctor_still_checks_the_sweep() {
     assert_says(&["sweep"], 0, "deleted 1 expired row");
     assert_says(&["doctor"], 0, "no problems");
     bank.sql("DROP FUNCTION lockruntime.take_gates").await;
-    assert_says(&["doctor"], 4, "lacks the migrations");
+    assert_says(&["doctor"], 4, "is missing migrations");
 }
 
 /// Runs the reference's command that applies the migrations.

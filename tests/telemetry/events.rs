@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lockruntime::{Event, LockManager, LockManagerBuilder, OnLost};
+use lockruntime::{Event, LockError, LockManager, LockManagerBuilder, OnLost, distributed_lock};
 use tests::calls::patient;
 use tests::{RedisServer, logs, timing, wire};
 
@@ -167,7 +167,7 @@ async fn losses_caps_and_outages_emit_events() {
         "{lines:?}"
     );
     assert!(
-        lines[1].contains("runs on") && !lines[1].contains("stopped"),
+        lines[1].contains("keeps running") && !lines[1].contains("stopped"),
         "{lines:?}"
     );
 
@@ -280,4 +280,23 @@ async fn a_refused_release_and_a_guard_at_its_cap() {
     guard.lost().await;
     let error = guard.release().await.unwrap_err().to_string();
     assert!(!error.contains("stopped"), "{error}");
+}
+
+#[tokio::test]
+async fn the_warning_of_a_cancelled_once_function_names_a_lost_outer_lock() {
+    #[distributed_lock(key = "events:inner", once = "1h", manager = locks)]
+    #[distributed_lock(key = "events:outer", manager = locks)]
+    async fn pay(locks: &LockManager, server: &RedisServer) -> Result<(), LockError> {
+        server
+            .raw()
+            .run::<()>(&["DEL", &wire::record("events:outer")]);
+        std::future::pending().await
+    }
+
+    let server = RedisServer::start();
+    let locks = server.manager();
+    let outcome = timing::soon("it is stopped", pay(&locks, &server)).await;
+    assert!(outcome.unwrap_err().is_lost());
+    let warnings = logs::warnings_about(&["events:inner"]).concat();
+    assert!(warnings.contains("an outer lock was lost"), "{warnings}");
 }

@@ -95,7 +95,7 @@ async fn an_invalid_key_gets_the_400_of_the_layer_even_if_it_is_optional() {
 async fn requests_without_a_key_never_share_a_result() {
     for site in sites().await {
         let refused = site.request("POST /required", &[]).await;
-        refused.assert_problem(400, "needs the header Idempotency-Key");
+        refused.assert_problem(400, "The Idempotency-Key header is required");
         let refused = site.request("POST /without-when", &[]).await;
         refused.assert_problem(422, "lock-invalid-key");
         let first = site.request("POST /optional", &[]).await;
@@ -122,7 +122,7 @@ async fn under_the_layer_the_key_comes_from_the_header_of_the_layer() {
             let answer = site.request(target, &[other, "x-key: \"8e03\""]).await;
             assert_eq!(answer.text(), "8e03");
             let refused = site.request(target, &[other]).await;
-            refused.assert_problem(400, "needs the header X-Key");
+            refused.assert_problem(400, "The X-Key header is required");
         }
     }
 }

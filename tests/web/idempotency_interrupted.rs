@@ -89,7 +89,7 @@ async fn only_a_rerun_after_an_interruption_logs_a_warning() {
         let reruns = || {
             logs::warnings_about(&[lock.text()])
                 .concat()
-                .matches("runs again")
+                .matches("again after an interrupted")
                 .count()
         };
         assert!(

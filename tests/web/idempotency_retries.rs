@@ -46,7 +46,7 @@ async fn the_refusal_of_a_key_names_what_is_wrong() {
             ("a\tb", "(U+0009) at position 2"),
             ("\"\"", "is empty"),
             ("\"a", "must end with one"),
-            (r#""a"b""#, "write a quote as"),
+            (r#""a"b""#, "escape a quote as"),
             (r#""a\b""#, "and a backslash as"),
         ] {
             site.post("/", key, &[], "")
@@ -123,7 +123,7 @@ async fn the_largest_request_is_a_setting() {
             };
             let site = counting(framework, LockManager::memory(), settings).await;
             let refused = site.post("/", "k", &[], &"x".repeat(limit + 1)).await;
-            refused.assert_problem(413, &format!("up to {limit} bytes"));
+            refused.assert_problem(413, &format!("must not exceed {limit} bytes"));
             let accepted = site.post("/", "k", &[], &"x".repeat(limit)).await;
             assert_eq!(accepted.text(), "1");
         }

@@ -76,7 +76,7 @@ fn keys(locks: &LockManager) -> IdempotencyKeys<fn(&Parts) -> String> {
 #[actix_web::test]
 async fn run_to_end_keeps_the_task_local_values_inside_of_it_and_explains_a_panic_without_them() {
     logs::listen();
-    let explanations = || logs::warnings_about(&["outside of all layers but timeouts"]).len();
+    let explanations = || logs::warnings_about(&["outside all layers except timeouts"]).len();
     for case in ["actix", "actix with keys", "axum", "axum with keys"] {
         for is_outside in [true, false] {
             let (books, locks, before) = (

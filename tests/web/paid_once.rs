@@ -290,7 +290,7 @@ async fn the_response_to_an_inner_refusal_says_that_work_has_begun() {
             "{body}"
         );
         assert!(
-            body.contains(name) && !body.contains("Nothing was done"),
+            body.contains(name) && !body.contains("was not processed"),
             "{body}"
         );
     }

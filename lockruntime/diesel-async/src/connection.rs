@@ -99,8 +99,8 @@ fn transaction_depth(connection: &mut AsyncPgConnection) -> Result<Option<NonZer
 
 /// Refuses a connection that the pool hands out inside a transaction. It goes back to the pool, so that the test's writes still roll back.
 pub(crate) fn check_outside(connection: &mut AsyncPgConnection) -> Result<(), DriverError> {
-    let message = "its connection is in a test transaction (`begin_test_transaction`), in which nothing can commit; give this test a \
-                   database of its own, or use `within`";
+    let message = "the connection is in a test transaction (`begin_test_transaction`), so nothing \
+                   can commit; give this test its own database, or use `within`";
     match transaction_depth(connection) {
         Ok(Some(_)) => Err(DriverError::of_client(Kind::Unsupported, message)),
         Ok(None) | Err(_) => Ok(()),

@@ -138,7 +138,8 @@ impl CallSpec {
             Some(Ok(value)) => LockError::AlreadyDone { key, mode, value },
             Some(Err(Mismatch::Function(function))) => {
                 let reason = format!(
-                    "it is the result of {function}, and each function with `once` needs a key of its own (after a rename, give the old name in `result_name`)"
+                    "it was stored by {function}, and each function with `once` needs its own key \
+                     (if you renamed the function, set `result_name` to the old name)"
                 );
                 LockError::NoResult {
                     key,
@@ -164,7 +165,7 @@ impl CallSpec {
     /// The error of a call with `once` that has no lock of its own.
     pub(crate) fn not_once(&self, reason: &str) -> LockError {
         self.misused(&format!(
-            "`once` needs a key with a lock of its own, and {reason}"
+            "`once` requires its own exclusive lock on a single key, but {reason}"
         ))
     }
 
@@ -181,7 +182,7 @@ impl CallSpec {
     /// Whether this call may run under a lock that its call chain holds with the sharing `outer`.
     pub(crate) fn nests_in(&self, outer: Sharing) -> Result<(), LockError> {
         if self.once.is_some() {
-            return Err(self.not_once("an outer function holds it"));
+            return Err(self.not_once("an outer function already holds this key"));
         }
         if self.reentrant == Some(false) {
             Err(self.self_deadlock(outer))

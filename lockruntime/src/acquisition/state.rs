@@ -645,7 +645,8 @@ impl<'a> Step<'a> {
         if self.state.late_grants == MOST_LATE_GRANTS {
             let spec = &self.acquisition.spec;
             let message = format!(
-                "a lease of {} ms is too short, because the lock took {} ms to reach this call; use a longer lease",
+                "a lease of {} ms is too short, because acquiring the lock took {} ms; use a \
+                 longer lease",
                 spec.lease.as_millis(),
                 self.now.since(sent.max(self.acquisition.since)).as_millis()
             );
@@ -799,7 +800,8 @@ impl<'a> Step<'a> {
             Some(failures) if lasts(&failures) => spec.failed(failures.error),
             _ if !self.state.replied => {
                 let storage = &self.acquisition.observer.storage;
-                let message = format!("the storage at {storage} gave no reply in time");
+                let message =
+                    format!("timed out waiting for a reply from the backend at {storage}");
                 let error = BackendError::new(BackendErrorKind::Timeout, message);
                 spec.failed(error)
             }
@@ -1100,7 +1102,8 @@ impl<'a> Step<'a> {
                 {
                     leaving.reported = true;
                     let message = format!(
-                        "the storage doesn't take a result of {size} bytes, so the success is stored without its value: {error}"
+                        "the backend rejected a result of {size} bytes, so the call is recorded \
+                         as successful without its value: {error}"
                     );
                     let error = Box::new(BackendError::new(error.kind(), message));
                     self.effects.event = Some(PendingEvent::ReleaseFailed(error));
@@ -1348,6 +1351,6 @@ impl<'a> Step<'a> {
 pub(crate) fn watchdog_ended() -> BackendError {
     BackendError::new(
         BackendErrorKind::Protocol,
-        "the lock manager's watchdog has ended; build a new manager",
+        "the lock manager's watchdog thread has stopped; build a new manager",
     )
 }

@@ -8,7 +8,7 @@ use crate::manager::LockManager;
 
 /// The value of the argument `manager`: a [`LockManager`], or a reference, an `Arc` or a `LazyLock` of one.
 #[diagnostic::on_unimplemented(
-    message = "`manager` must be a `LockManager`, and this is a `{Self}`",
+    message = "`manager` must be a `LockManager`, found `{Self}`",
     label = "not a lock manager",
     note = "use a `LockManager`, a reference to one, or an `Arc` of one: `manager = self.locks`"
 )]
@@ -46,9 +46,11 @@ impl<M: AsManager, F: FnOnce() -> M> AsManager for LazyLock<M, F> {
 
 /// The value of the argument `or_else`: a function that converts a [`LockError`] to the return type `R`.
 #[diagnostic::on_unimplemented(
-    message = "`or_else` must be a function from `LockError` to what the annotated function returns",
+    message = "`or_else` must be a function from `LockError` to the annotated function's return \
+               type",
     label = "not a function from `LockError` to `{R}`",
-    note = "name one, as in `or_else = busy` with `fn busy(error: LockError) -> {R}`, or write a closure, as in `|error| …`"
+    note = "pass a function, as in `or_else = busy` with `fn busy(error: LockError) -> {R}`, or a \
+            closure, as in `|error| …`"
 )]
 pub trait OrElse<R> {
     #[doc(hidden)]

@@ -6,8 +6,8 @@ use crate::telemetry;
 /// A type that an annotated function can return. The type must be able to hold a [`LockError`]. An example is `Result<T, E>` where
 /// `E: From<LockError>`.
 #[diagnostic::on_unimplemented(
-    message = "a locked function needs a return type with room for a `LockError`, and `{Self}` has none",
-    label = "no room for a `LockError`",
+    message = "a locked function must be able to return a `LockError`, but `{Self}` can't hold one",
+    label = "can't hold a `LockError`",
     note = "return `Result<T, E>` where `E: From<lockruntime::LockError>`, or convert the error with `or_else`"
 )]
 pub trait FromLockError {
@@ -24,9 +24,11 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
 /// The error type of an annotated function. The type must implement `From<LockError>`. The trait only exists so that the compiler can show
 /// a helpful error.
 #[diagnostic::on_unimplemented(
-    message = "a locked function needs an error type with `From<LockError>`, and `{Self}` has none",
-    label = "`{Self}` has no `From<LockError>`",
-    note = "write `impl From<lockruntime::LockError> for {Self}` if that type is yours, else return an error type of your own, or convert the error with `or_else`"
+    message = "the error type of a locked function must implement `From<LockError>`, but `{Self}` \
+               doesn't",
+    label = "`{Self}` doesn't implement `From<LockError>`",
+    note = "add `impl From<lockruntime::LockError> for {Self}` if you own that type; otherwise \
+            return your own error type, or convert the error with `or_else`"
 )]
 pub trait FromRefusal {
     /// Converts the error to the function's error type.
@@ -48,8 +50,9 @@ impl<E: From<LockError>> FromRefusal for E {
 /// The call can also fail, for example if Redis is down. If the return type is a `Result`, the call then returns `Err`. The types `()` and
 /// `Option<T>` can't hold an error. For these two types, the error is logged as a warning.
 #[diagnostic::on_unimplemented(
-    message = "with `mode = \"skip\"`, a function needs a return value for calls that don't run, and `{Self}` has none",
-    label = "no value for a call that doesn't run",
+    message = "`mode = \"skip\"` requires a return type that can represent a skipped call, found \
+               `{Self}`",
+    label = "can't represent a skipped call",
     note = "return `()`, `Option<T>`, `Result<(), E>` or `Result<Option<T>, E>`, or convert the error with `or_else`"
 )]
 pub trait FromSkipped {
@@ -87,8 +90,9 @@ impl<T: Unrun, E: FromRefusal> FromSkipped for Result<T, E> {
 
 /// The value in the `Result` of an annotated function with `mode = "skip"`: `()` or an `Option`.
 #[diagnostic::on_unimplemented(
-    message = "with `mode = \"skip\"`, a function needs a return value for calls that don't run, and a `Result` of `{Self}` has none",
-    label = "there is no `{Self}` if the function didn't run",
+    message = "`mode = \"skip\"` requires a return type that can represent a skipped call, found \
+               a `Result` of `{Self}`",
+    label = "a skipped call has no `{Self}` to return",
     note = "return `Result<Option<{Self}>, E>`, or `Result<(), E>`, or convert the error with `or_else`"
 )]
 pub trait Unrun {

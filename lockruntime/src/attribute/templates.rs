@@ -107,18 +107,20 @@ fn warn_of_mismatches(usage: &Usage, prefix: &str) {
         let mut prefixes = std::iter::once(&other.prefix).chain(other.other_prefix.get());
         if kinds.contains(&LockKind::Plain) && kinds.contains(&LockKind::Within) {
             let advice = format!(
-                "the key {template:?} is used by a function with `within`, and by one with a plain lock. The two don't exclude each other, and \
-                 don't share results; give all functions of this key `within` or `transaction`"
+                "the key {template:?} is used by one function with `within` and by another with a \
+                 plain lock. They don't exclude each other or share results; use `within` or \
+                 `transaction` in every function with this key"
             );
             warn_once(Mismatch::Kinds, advice);
         } else if other.site != usage.site
             && let Some(other_prefix) = prefixes.find(|other| ***other != *prefix)
         {
             let advice = format!(
-                "the key {template:?} is used under different `app` and `env` names: by `{}` under \
-                 {prefix:?}, and by `{}` under {other_prefix:?}. These calls don't exclude each \
-                 other. If they change the same data, give both functions the same `manager`. A \
-                 function with `once` doesn't find its stored results under new names",
+                "the key {template:?} is used under different `app` and `env` names: by `{}` \
+                 under {prefix:?}, and by `{}` under {other_prefix:?}. These calls don't exclude \
+                 each other. If they change the same data, give both functions the same \
+                 `manager`. Note that a function with `once` won't find its stored results under \
+                 new names",
                 usage.site.path, other.site.path
             );
             warn_once(Mismatch::Names, advice);

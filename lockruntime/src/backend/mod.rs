@@ -235,7 +235,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// request has to wait. If some servers don't reply, say so in [`Inventory::gaps`]. Return an error if no server replies.
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         drop(listing);
-        Box::pin(std::future::ready(Err(unsupported("list of its locks"))))
+        Box::pin(std::future::ready(Err(unsupported("listing locks"))))
     }
 
     /// Checks each server, for operators. The default implementation returns an empty list.
@@ -275,6 +275,6 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 }
 
 fn unsupported(what: &str) -> BackendError {
-    let message = format!("this storage has no {what}");
+    let message = format!("this backend doesn't support {what}");
     BackendError::new(BackendErrorKind::Unsupported, message)
 }

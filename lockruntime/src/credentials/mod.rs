@@ -18,7 +18,7 @@ const FILE_INTERVAL: Duration = Duration::from_secs(5);
 const SHORTEST_SECRET: usize = 9;
 
 /// For the message about a wrong password: a URL with `%41` in its password is valid, and means `A`.
-pub(crate) const PERCENT: &str = "; in a URL, write a % of the password as %25";
+pub(crate) const PERCENT: &str = "; in a URL, encode a % in the password as %25";
 
 /// User and password for the storage, and how long they last. The function of
 /// [`LockManagerBuilder::credentials`](crate::LockManagerBuilder::credentials) returns them. `Debug` shows neither.
@@ -32,7 +32,7 @@ pub(crate) const PERCENT: &str = "; in a URL, write a % of the password as %25";
 /// let credentials = Credentials::new("payments", token).valid_for(Duration::from_secs(15 * 60));
 /// ```
 #[derive(Clone)]
-#[must_use = "return them from the function of LockManagerBuilder::credentials"]
+#[must_use = "return the credentials from the callback passed to LockManagerBuilder::credentials"]
 pub struct Credentials {
     pub(crate) user: Option<String>,
     pub(crate) password: String,
@@ -126,8 +126,8 @@ impl CredentialsSource {
         let (name, path) = (format!("the {parameter} {path:?}"), PathBuf::from(path));
         let read = move || {
             let bytes =
-                std::fs::read(&path).map_err(|error| format!("it can't be read: {error}"))?;
-            password_in(&text_of(bytes).ok_or("it isn't text in UTF-8; save it as that")?)
+                std::fs::read(&path).map_err(|error| format!("the file can't be read: {error}"))?;
+            password_in(&text_of(bytes).ok_or("the file isn't valid UTF-8; save it as UTF-8")?)
         };
         drop(read().map_err(|reason| format!("{name} failed: {reason}"))?);
         Ok(Self {
@@ -146,7 +146,7 @@ impl CredentialsSource {
     ) -> Result<Option<Self>, ConfigError> {
         let twice = |one: &str, other: &str| {
             Err(ConfigError::new(format!(
-                "the password is given twice, by {one} and by {other}; remove one of them"
+                "the password is set twice, by {one} and by {other}; remove one of them"
             )))
         };
         match (file, function) {
@@ -194,13 +194,13 @@ fn text_of(bytes: Vec<u8>) -> Option<String> {
 fn password_in(text: &str) -> Result<Credentials, String> {
     let (password, rest) = text.split_once('\n').unwrap_or((text, ""));
     if !rest.trim().is_empty() {
-        return Err("it has several lines; write only the password into it".to_owned());
+        return Err("the file has several lines; it must contain only the password".to_owned());
     }
     match password
         .trim_start_matches('\u{feff}')
         .trim_end_matches('\r')
     {
-        "" => Err("it is empty".to_owned()),
+        "" => Err("the file is empty".to_owned()),
         password => Ok(Credentials::password(password)),
     }
 }
@@ -233,7 +233,7 @@ mod tests {
         for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \n  \n"] {
             assert_eq!(password_in(text).unwrap().password, "a b ", "{text:?}");
         }
-        assert_eq!(password_in("\n").unwrap_err(), "it is empty");
+        assert_eq!(password_in("\n").unwrap_err(), "the file is empty");
         assert!(password_in("user\nword").unwrap_err().contains("lines"));
     }
 }

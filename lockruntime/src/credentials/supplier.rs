@@ -171,7 +171,7 @@ impl Supplier {
 
     fn refusal(&self, reason: &str) -> String {
         let name = &self.source.name;
-        format!("the server refused what {name} supplied ({reason})")
+        format!("the server rejected the credentials from {name} ({reason})")
     }
 
     /// Completes when the latest credentials aren't these. Needs no timer.
@@ -201,7 +201,7 @@ impl Supplier {
         let name = &self.source.name;
         match &self.state.borrow().failure {
             Some(reason) => format!("{name} failed: {reason}"),
-            None => format!("{name} hasn't given a result yet"),
+            None => format!("{name} hasn't returned credentials yet"),
         }
     }
 
@@ -286,7 +286,7 @@ impl Supplier {
             let this = Arc::clone(self);
             let thread = std::thread::Builder::new().name("lockruntime-credentials".to_owned());
             if let Err(error) = thread.spawn(move || this.run(now)) {
-                self.ended(now, Err(format!("its thread can't be started: {error}")));
+                self.ended(now, Err(format!("its thread couldn't be started: {error}")));
             }
         }
         self.state.borrow().next_call.since(now).max(FIRST_PAUSE)
@@ -297,12 +297,17 @@ impl Supplier {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = match runtime.enable_all().build() {
             Ok(runtime) => runtime,
-            Err(error) => return self.ended(called, Err(format!("it has no runtime: {error}"))),
+            Err(error) => {
+                return self.ended(
+                    called,
+                    Err(format!("its runtime couldn't be started: {error}")),
+                );
+            }
         };
         let call = || runtime.block_on(clock::within(LONGEST_CALL, self.source.call()));
         let outcome = match catch_unwind(AssertUnwindSafe(call)) {
             Ok(Some(outcome)) => outcome,
-            Ok(None) => Err(format!("it gave no result within {LONGEST_CALL:?}")),
+            Ok(None) => Err(format!("it timed out after {LONGEST_CALL:?}")),
             Err(_) => Err("it panicked".to_owned()),
         };
         self.ended(called, outcome);

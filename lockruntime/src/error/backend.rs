@@ -76,8 +76,9 @@ impl BackendError {
     pub(crate) fn inherited() -> Self {
         Self::new(
             BackendErrorKind::Protocol,
-            "this process was forked after its lock manager was built, and a forked process has neither the watchdog's thread nor \
-             connections of its own; build a manager in each process, after the fork",
+            "this process was forked after its lock manager was built, so it has no watchdog \
+             thread and no connections of its own; build a manager in each process, after the \
+             fork",
         )
     }
 

@@ -28,12 +28,21 @@ impl fmt::Display for LossReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::LeaseOver => "its lease ended before a renewal was confirmed",
-            Self::Taken => "a renewal found it gone or with another holder (it was deleted or evicted, or the storage lost its data)",
+            Self::Taken => {
+                "a renewal found it gone or held by another owner (it was deleted or evicted, or \
+                 the backend lost its data)"
+            }
             Self::ShutDown => "the manager was shut down",
-            Self::WatchdogEnded => "the thread that renews leases ended, or belongs to the process from which this one was forked",
-            Self::CapReached => "it was held for as long as its limit allows",
+            Self::WatchdogEnded => {
+                "the thread that renews leases has stopped, or this process was forked after the \
+                 manager was built"
+            }
+            Self::CapReached => "it reached its maximum hold time",
             Self::Released => "it was already released",
-            Self::Fenced => "a holder with a greater fencing token has committed in the database",
+            Self::Fenced => {
+                "a newer holder, with a higher fencing token, has already committed to the \
+                 database"
+            }
         })
     }
 }

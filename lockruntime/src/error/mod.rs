@@ -52,7 +52,7 @@ pub enum LockError {
         inner: bool,
     },
     /// The call didn't get the lock within its `wait`. With `transaction`, also if `max_hold` ended before the function could begin.
-    #[error("lock {key:?} was not free within the wait of {} ms", .waited.as_millis())]
+    #[error("timed out after {} ms waiting for lock {key:?}", .waited.as_millis())]
     #[non_exhaustive]
     WaitTimedOut {
         /// The key of the call.
@@ -83,7 +83,7 @@ pub enum LockError {
     ///
     /// `blocking_run` can't stop its function, and returns this error after the function has ended. If you use `blocking_run` with
     /// `watchdog(false)`, the function keeps running even after its lease has ended, so another call may run at the same time.
-    #[error("lock {key:?} was held for {} ms, which is its limit", .cap.as_millis())]
+    #[error("lock {key:?} reached its maximum hold time of {} ms", .cap.as_millis())]
     #[non_exhaustive]
     HoldCapReached {
         /// The key that was held.
@@ -112,7 +112,8 @@ pub enum LockError {
     /// This call wants to share the key in a different way than the key's holders do. All calls with `permits` on one key must use the same
     /// number. You also can't mix `permits` and `access = "read"` on one key.
     #[error(
-        "lock {key:?} is held with {present}, and this call uses {requested}; all callers of a key must use the same"
+        "lock {key:?} is held with {present}, but this call uses {requested}; all callers of a \
+         key must use the same setting"
     )]
     #[non_exhaustive]
     PermitsDiffer {
@@ -136,7 +137,7 @@ pub enum LockError {
     },
     /// The key can't be used, for example because a value in it is empty. The function didn't run. With `misused`, the call itself is
     /// wrong: a call with `within` has no open transaction, or is inside an unfinished call with `once` and the same key.
-    #[error("lock key {template:?} can't be used: {reason}")]
+    #[error("invalid lock key {template:?}: {reason}")]
     #[non_exhaustive]
     InvalidKey {
         /// The template or text of the key, as written.
@@ -162,7 +163,8 @@ pub enum LockError {
     },
     /// A call with `once`: the function has succeeded before for this key, but with another `fingerprint`. The function didn't run again.
     #[error(
-        "lock {key:?}: the function has already succeeded with another fingerprint, so this is another request with the same key"
+        "lock {key:?}: this key was already used with a different fingerprint; use a new key for \
+         a different request"
     )]
     #[non_exhaustive]
     OtherRequest {
@@ -190,7 +192,7 @@ pub enum LockError {
         claimed: bool,
     },
     /// The lease, `min_hold`, `once` or the length of an extension is too short or too long. No request was sent.
-    #[error("lock {key:?} requests {}", invalid_length(.what, *.lease, *.longest))]
+    #[error("lock {key:?}: {}", invalid_length(.what, *.lease, *.longest))]
     #[non_exhaustive]
     InvalidLease {
         /// The key of the call.
@@ -241,7 +243,7 @@ pub enum LockError {
         inner: bool,
     },
     /// The storage refused the user or the password, or the user lacks a right.
-    #[error("lock {key:?} was not permitted: {source}")]
+    #[error("permission denied for lock {key:?}: {source}")]
     #[non_exhaustive]
     Permission {
         /// The key of the call.
@@ -252,7 +254,7 @@ pub enum LockError {
         source: BackendError,
     },
     /// Too few masters of a quorum replied. If some of them granted the lock, the manager releases the lock in the background.
-    #[error("lock {key:?} has no quorum: {source}")]
+    #[error("lock {key:?} failed to reach a quorum: {source}")]
     #[non_exhaustive]
     NoQuorum {
         /// The key of the call.
@@ -278,7 +280,7 @@ pub enum LockError {
         inner: bool,
     },
     /// This manager's storage doesn't support an option of the call.
-    #[error("lock {key:?}: this backend has no {what}")]
+    #[error("lock {key:?}: this backend doesn't support {what}")]
     #[non_exhaustive]
     Unsupported {
         /// The key of the call.
@@ -292,8 +294,9 @@ pub enum LockError {
     /// that attempt did. To let the function run, delete the mark with `lockctl forget KEY` or
     /// [`forget_result`](crate::LockManager::forget_result).
     #[error(
-        "lock {key:?}: an earlier attempt was interrupted and may have done its work, so the function didn't run. Check what was done. To \
-         let the function run, delete the mark: lockctl forget KEY, with this service's --app and --env"
+        "lock {key:?}: the function didn't run, because an earlier attempt was interrupted and \
+         may have done its work. Check what that attempt did. To let the function run again, \
+         clear its mark: lockctl forget KEY, with this service's --app and --env"
     )]
     #[non_exhaustive]
     Interrupted {
@@ -305,9 +308,11 @@ pub enum LockError {
     /// The call is on a worker thread of rayon, where a function holds the key already. While that function waits for other jobs, its thread
     /// runs unrelated ones, so the call may be nested in the function, or not. No request was sent.
     #[error(
-        "lock {key:?} is held by a function on this worker thread of rayon. While a function waits, rayon runs other jobs on its thread, and \
-         such a job can't be told from a nested call. Don't wait for rayon while you hold the lock, or take the lock outside of the pool. If \
-         this call is nested and no other job uses the key, say so with `reentrant(true)` or `reentrant = true`"
+        "lock {key:?} is already held by a function on this rayon worker thread. While a function \
+         waits, rayon runs other jobs on its thread, and those are indistinguishable from nested \
+         calls. Don't wait for rayon while holding the lock, or take the lock outside the pool. \
+         If this call is nested and no other job uses the key, set `reentrant(true)` or \
+         `reentrant = true`"
     )]
     #[non_exhaustive]
     SharedThread {
@@ -340,7 +345,7 @@ fn how_to_configure(within: bool) -> &'static str {
          LockManager::without_storage(\"billing\", \"prod\").unwrap());` with the names of your service and its environment. \
          Use this manager in every function with this key"
     } else {
-        "call LockManager::from_env()?.install() at start-up, or run the call in LockManager::scope"
+        "call LockManager::from_env()?.install() at startup, or run the call in LockManager::scope"
     }
 }
 
@@ -501,7 +506,8 @@ impl LockError {
 
 /// The end of the message of [`LockError::Busy`].
 fn busy_details(waiting: Option<u64>, remaining: Option<Duration>) -> String {
-    let queue = waiting.map(|count| format!(": {count} callers wait already, which is the limit"));
+    let queue =
+        waiting.map(|count| format!(": its queue is full, with {count} waiting (max_waiters)"));
     let lease = remaining.map(|left| format!("; its lease has {} ms left", left.as_millis()));
     queue.into_iter().chain(lease).collect()
 }
@@ -510,13 +516,16 @@ fn busy_details(waiting: Option<u64>, remaining: Option<Duration>) -> String {
 fn no_result(reason: &str, claimed: bool) -> String {
     match claimed {
         true => format!(
-            "the key has a claim, so the function didn't run: {reason}. Check its rows. To let the function run, delete the claim: \
-             lockctl forget KEY --database URL, with this service's --app and --env"
+            "the function didn't run, because an earlier attempt claimed this key but left no \
+             result: {reason}. Check the rows that it writes. To let the function run again, \
+             delete the claim: lockctl forget KEY --database URL, with this service's --app and \
+             --env"
         ),
         false => format!(
-            "a result is stored, so the function didn't run; but the result can't be returned: {reason}. Only if its work may be \
-             repeated, delete the result: lockctl forget KEY, with this service's --app and --env, and \
-             with --database URL for `within` or `transaction`"
+            "the function didn't run because a result is already stored, but that result can't be \
+             returned: {reason}. Only if the work is safe to repeat, delete the result: lockctl \
+             forget KEY, with this service's --app and --env, and with --database URL for \
+             `within` or `transaction`"
         ),
     }
 }
@@ -524,14 +533,15 @@ fn no_result(reason: &str, claimed: bool) -> String {
 /// The end of the message of [`LockError::SelfDeadlock`].
 fn outer_call(held: Sharing, in_transaction: bool) -> &'static str {
     if in_transaction {
-        "can't have a transaction inside another one, because it could wait for that one's connection or rows; pass `tx` down, and give \
-         the inner function `within = tx` instead of `transaction` and `pool`"
+        "can't open a transaction inside another one, because it could deadlock on the outer \
+         transaction's connection or rows; pass `tx` down, and give the inner function `within = \
+         tx` instead of `transaction` and `pool`"
     } else if held == Sharing::Read {
-        "is held by an outer call as a reader, which can't become a writer; use access = \"write\" in the outer \
-         call, or release the lock first"
+        "is held for reading by an outer call, and can't be upgraded to a write lock; use access \
+         = \"write\" in the outer call, or release the lock first"
     } else {
-        "is held by a call that waits for this one, so neither could go on; use an annotated function or LockRequest::run, \
-         which run under the same lock, or release it first"
+        "is held by a call that is waiting for this one, which would deadlock; use an annotated \
+         function or LockRequest::run, which can re-enter the lock, or release it first"
     }
 }
 
@@ -541,9 +551,13 @@ fn invalid_length(what: &str, length: Duration, longest: Duration) -> String {
     let longest = humantime::format_duration(longest);
     match what {
         // it has no minimum
-        "min_hold" => format!("a min_hold of {length:?}; it must be at most {longest}"),
-        "once" => format!("a result that is kept for {length:?}; it must be 1 ms to {longest}"),
-        "extend" => format!("an extension to {length:?}; it must be {shortest} ms to {longest}"),
-        _ => format!("a lease of {length:?}; it must be {shortest} ms to {longest}"),
+        "min_hold" => format!("min_hold must be at most {longest}, got {length:?}"),
+        "once" => {
+            format!("the TTL of a `once` result must be between 1 ms and {longest}, got {length:?}")
+        }
+        "extend" => {
+            format!("an extended lease must be between {shortest} ms and {longest}, got {length:?}")
+        }
+        _ => format!("the lease must be between {shortest} ms and {longest}, got {length:?}"),
     }
 }

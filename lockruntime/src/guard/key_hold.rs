@@ -125,7 +125,8 @@ impl KeyHold {
                 let source = acquisition.release_error().unwrap_or_else(|| {
                     BackendError::new(
                         BackendErrorKind::Timeout,
-                        "the release was not confirmed in time; it is tried again until the lease is over",
+                        "the release was not confirmed in time; it will be retried until the \
+                         lease expires",
                     )
                 });
                 Err(acquisition.spec.failed(source))

@@ -36,7 +36,7 @@ use crate::watchdog::Watchdog;
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
-#[must_use = "dropping the guard releases the lock at once"]
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct LockGuard {
     lock: HeldLock,
     watchdog: Watchdog,

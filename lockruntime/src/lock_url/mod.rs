@@ -32,7 +32,7 @@ impl LockUrl {
     pub(crate) fn parse(text: &str, examples: &str) -> Result<Self, ConfigError> {
         let Some((scheme, rest)) = text.split_once("://") else {
             return Err(ConfigError::new(format!(
-                "the lock URL has no scheme; write {examples}"
+                "the lock URL has no scheme; use {examples}"
             )));
         };
         let of_jdbc = scheme.strip_prefix("jdbc:");
@@ -106,7 +106,7 @@ impl LockUrl {
     pub(crate) fn check_with_at_in(&self, names: &[&str]) -> Result<(), ConfigError> {
         self.check_fragment()?;
         if self.late_ats.iter().any(|name| !names.contains(&&**name)) {
-            return Err(ambiguous("an @ behind a / or a ?"));
+            return Err(ambiguous("an @ after a / or a ?"));
         }
         if self.authority.matches('@').count() > 1 {
             return Err(ambiguous(
@@ -134,7 +134,8 @@ impl fmt::Debug for LockUrl {
 
 fn ambiguous(what: &str) -> ConfigError {
     ConfigError::new(format!(
-        "the lock URL has {what}; in a user, a password or a parameter write # as %23, / as %2F, ? as %3F, @ as %40"
+        "the lock URL has {what}; in a user name, password or parameter, encode # as %23, / as \
+         %2F, ? as %3F and @ as %40"
     ))
 }
 
@@ -143,9 +144,9 @@ fn ambiguous(what: &str) -> ConfigError {
 pub(crate) fn unknown_parameter(name: &str, known: &[&str], may_be_secret: bool) -> ConfigError {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
     let shown = if may_be_secret {
-        "an unknown parameter behind a password (an & in a password is written %26)".to_owned()
+        "an unknown parameter after a password (encode an & in a password as %26)".to_owned()
     } else if name.bytes().all(is_plain) && name.len() <= 40 {
-        format!("the unknown parameter {name:?}")
+        format!("an unknown parameter {name:?}")
     } else {
         "a parameter that isn't name=value".to_owned()
     };
@@ -153,20 +154,20 @@ pub(crate) fn unknown_parameter(name: &str, known: &[&str], may_be_secret: bool)
     let last = known.pop().unwrap_or_default();
     let known = known.join(", ");
     ConfigError::new(format!(
-        "the lock URL has {shown}; known are {known} and {last}"
+        "the lock URL has {shown}; the supported parameters are {known} and {last}"
     ))
 }
 
 /// The value of the parameter `name` as a number.
 pub(crate) fn number<T: std::str::FromStr>(value: &str, name: &str) -> Result<T, ConfigError> {
     let number = value.parse().ok();
-    number.ok_or_else(|| ConfigError::new(format!("the lock URL's {name} is a number")))
+    number.ok_or_else(|| ConfigError::new(format!("the lock URL's {name} must be a number")))
 }
 
 /// The error for a scheme whose feature is switched off.
 pub(crate) fn without(scheme: &str, feature: &str) -> ConfigError {
     #![allow(dead_code, reason = "with all features, no scheme is switched off")]
     ConfigError::new(format!(
-        "{scheme}:// needs lockruntime's feature `{feature}`, which is switched off"
+        "{scheme}:// requires lockruntime's feature `{feature}`; enable it in Cargo.toml"
     ))
 }

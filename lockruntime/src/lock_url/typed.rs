@@ -51,9 +51,9 @@ pub(crate) fn url_alone<'a>(text: &'a str, commands: &[&str]) -> &'a str {
 /// The scheme in lower case. `examples`: URLs that work.
 pub(super) fn scheme(text: &str, examples: &str) -> Result<String, ConfigError> {
     let what = if text.contains(is_quote) {
-        "a quote before it, and none at its end; remove the quote".to_owned()
+        "an opening quote but no closing one; remove the quote".to_owned()
     } else if !(text.chars()).all(|it| it.is_ascii_alphanumeric() || "+-.".contains(it)) {
-        format!("other text before its scheme; write {examples}")
+        format!("unexpected text before its scheme; use {examples}")
     } else {
         return Ok(text.to_ascii_lowercase());
     };
@@ -63,9 +63,10 @@ pub(super) fn scheme(text: &str, examples: &str) -> Result<String, ConfigError> 
 /// Refuses hosts that would only fail later, as names that can't be found.
 pub(super) fn check_hosts(hosts: &str) -> Result<(), ConfigError> {
     let what = if hosts.contains(['$', '<', '{']) {
-        "a placeholder for its host or port; nothing has replaced it".to_owned()
+        "an unexpanded placeholder for its host or port; replace it with the actual value"
+            .to_owned()
     } else if hosts.contains(is_quote) {
-        "a quote behind its host; remove the quote".to_owned()
+        "a quote after its host; remove the quote".to_owned()
     } else if let Some(odd) = hosts
         .chars()
         .find(|it| it.is_whitespace() || is_invisible(*it))

@@ -36,7 +36,8 @@ fn default() -> (
 /// The process already has a default lock manager.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "a lock manager is already installed in this process; run the call in LockManager::scope to use another"
+    "a lock manager is already installed in this process; to use a different one, run the call in \
+     LockManager::scope"
 )]
 pub struct InstallError(());
 

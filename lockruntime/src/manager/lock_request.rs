@@ -38,7 +38,7 @@ use crate::telemetry::NO_TEMPLATE;
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "call acquire, try_acquire or run"]
+#[must_use = "a request does nothing until you call `acquire`, `try_acquire` or `run`"]
 pub struct LockRequest<'a> {
     pub(super) manager: &'a LockManager,
     keys: Keys<'a>,
@@ -396,12 +396,14 @@ impl<'a> LockRequest<'a> {
         let name_of = || self.name_of.to_owned().into();
         match &self.keys {
             Keys::One(text) => self.manager.spec_of_one(key(text)?, options, name_of()),
-            Keys::Several(texts) if texts.is_empty() => {
-                Err(invalid("", &"there is no key; give one at least"))
-            }
+            Keys::Several(texts) if texts.is_empty() => Err(invalid(
+                "",
+                &"the list of keys is empty; pass at least one key",
+            )),
             Keys::Several(texts) if texts.len() > several::MOST_KEYS => {
                 let reason = format_args!(
-                    "a call can lock {} keys at most; work in parts, or lock one key that stands for all of them in every function that changes them",
+                    "a call can lock at most {} keys; split the work into batches, or lock one \
+                     broader key in every function that changes this data",
                     several::MOST_KEYS
                 );
                 Err(invalid(texts.first().unwrap_or(&""), &reason))

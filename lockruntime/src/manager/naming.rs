@@ -119,7 +119,8 @@ fn checked(given: Option<(&str, String)>, default: &str) -> Result<String, Confi
         Ok(name)
     } else {
         Err(ConfigError::new(format!(
-            "the {what} {name:?} may only have letters, digits, '.', '_' and '-', at least one"
+            "the {what} {name:?} must be non-empty and contain only letters, digits, '.', '_' and \
+             '-'"
         )))
     }
 }

@@ -29,7 +29,7 @@ use crate::stored::{OnceCall, OnceOptions};
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "call run or try_run"]
+#[must_use = "a request does nothing until you call `run` or `try_run`"]
 pub struct OnceRequest<'a> {
     pub(super) request: LockRequest<'a>,
     pub(super) options: OnceOptions,

@@ -29,11 +29,11 @@ const COMMANDS: [&str; 3] = ["redis-cli -u ", "valkey-cli -u ", "psql "];
 const OTHER_FORMS: [(&str, &str); 2] = [
     (
         ",password=",
-        "is a connection string of .NET; write rediss://:password@host:port",
+        "is a .NET connection string; use rediss://:password@host:port",
     ),
     (
         "--tls",
-        "is a command with --tls; write only the URL, and begin it with rediss://",
+        "is a command line with --tls; pass only the URL, starting with rediss://",
     ),
 ];
 
@@ -69,12 +69,12 @@ impl Storage {
     /// The backend, and the URL that it was made from.
     pub(super) fn open(mut self) -> Result<(Arc<dyn Backend>, Option<LockUrl>), ConfigError> {
         match (self.given()?, self.url.take().transpose()?) {
-            (Some(_), Some(_)) => Err(ConfigError::new("give a backend or a URL, not both")),
+            (Some(_), Some(_)) => Err(ConfigError::new("set either a backend or a URL, not both")),
             (None, None) => Err(ConfigError::new(
                 "a manager needs a backend or a URL, such as redis://host:6379, postgres://user@host/database or memory://",
             )),
             (Some(_), None) if self.sentinel_credentials.is_some() => Err(ConfigError::new(
-                "sentinel_credentials needs a redis+sentinel:// URL",
+                "sentinel_credentials requires a redis+sentinel:// URL",
             )),
             (Some(backend), None) => {
                 self.refuse_settings_of_servers()?;
@@ -105,7 +105,7 @@ impl Storage {
             | "redis+cluster" | "rediss+cluster" | "redlock" | "rediss+redlock" => self.redis(url),
             _ if url.is_of_postgres() => self.postgres(url),
             scheme => Err(ConfigError::new(format!(
-                "{scheme}:// is not a lock URL; write {EXAMPLES}"
+                "{scheme}:// is not a supported lock URL scheme; use {EXAMPLES}"
             ))),
         }
     }
@@ -140,7 +140,8 @@ impl Storage {
     fn postgres(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
         if self.sentinel_credentials.is_some() || self.confirm_replicas.is_some() {
             return Err(ConfigError::new(
-                "sentinel_credentials and confirm_replicas are for Redis; PostgreSQL confirms locks with synchronous_standby_names",
+                "sentinel_credentials and confirm_replicas only apply to Redis; on PostgreSQL, \
+                 use synchronous_standby_names to replicate locks",
             ));
         }
         let backend = PostgresBackend::from_url(url, self.credentials.as_ref(), self.tls.as_ref())?;
@@ -160,7 +161,9 @@ impl Storage {
             return Ok(Some(Arc::new(backend)));
         }
         if self.backend.is_some() && self.credentials.is_some() {
-            return Err(ConfigError::new("credentials need a URL or a client"));
+            return Err(ConfigError::new(
+                "credentials can only be used with a server's URL or a client",
+            ));
         }
         Ok(self.backend.take())
     }
@@ -170,12 +173,13 @@ impl Storage {
         #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
         if self.tls.is_some() {
             return Err(ConfigError::new(
-                "certificates for TLS need a rediss:// URL, or a postgres:// URL",
+                "TLS certificates require a rediss:// or postgres:// URL",
             ));
         }
         match self.confirm_replicas {
             Some(_) => Err(ConfigError::new(
-                "confirm_replicas needs a URL of one Redis with replicas, of Sentinel or of a Cluster",
+                "confirm_replicas requires the URL of a single Redis with replicas, Sentinel or \
+                 Cluster",
             )),
             None => Ok(()),
         }
@@ -299,7 +303,7 @@ mod tests {
     #[test]
     fn the_scheme_is_checked_before_the_parameters() {
         assert!(wrong("localhost:6379").contains("redis://host:6379"));
-        assert!(wrong("mysql://localhost?sslmode=require").contains("not a lock URL"));
+        assert!(wrong("mysql://localhost?sslmode=require").contains("not a supported lock URL"));
         assert!(wrong("memory://?protocol=2").contains("\"protocol\""));
     }
 

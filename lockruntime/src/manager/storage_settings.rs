@@ -105,7 +105,8 @@ impl LockManagerBuilder {
     pub fn from_env(mut self) -> Self {
         let not_set = || {
             ConfigError::new(
-                "LOCK_URL is not set, or empty; set it to redis://host:6379 or postgres://user@host/database, or to memory:// for a single process",
+                "LOCK_URL is not set or is empty; set it to redis://host:6379 or \
+                 postgres://user@host/database, or to memory:// for a single process",
             )
         };
         self.storage.url_of = Some("LOCK_URL");

@@ -16,7 +16,7 @@ pub(super) fn variable(name: &str) -> Result<Option<String>, ConfigError> {
         Ok(text) => Ok(set(lock_url::unquoted(&text))),
         Err(std::env::VarError::NotPresent) => Ok(None),
         Err(std::env::VarError::NotUnicode(_)) => {
-            Err(ConfigError::new(format!("{name} is no text in UTF-8")))
+            Err(ConfigError::new(format!("{name} is not valid UTF-8")))
         }
     }
 }

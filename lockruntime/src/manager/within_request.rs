@@ -64,7 +64,10 @@ impl<T: Storable> Claim<T> {
     /// # Panics
     ///
     /// If it receives the error of a query that you have dropped, and that query has aborted the transaction.
-    #[deprecated(since = "0.1.3", note = "call `try_remove`, which returns its error")]
+    #[deprecated(
+        since = "0.1.3",
+        note = "use `try_remove`, which returns an error if it fails"
+    )]
     pub async fn remove<M>(mut self, tx: impl TransactionClient<M>) {
         self.0.error_route = ErrorRoute::Logged;
         // the call has emitted the error as an event, which is logged
@@ -114,7 +117,8 @@ impl LockRequest<'_> {
         let option = needs_storage(&self.options).or(interrupted.then_some("on_interrupted"));
         if let (Some(option), (Some(spec), _)) = (option, specs.first()) {
             return Err(spec.misused(&format!(
-                "a lock within a transaction belongs to that transaction alone, and ends with it; remove `{option}`"
+                "a `within` lock is exclusive to its transaction, and is released when that \
+                 transaction ends; remove `{option}`"
             )));
         }
         if let Some(once) = once {

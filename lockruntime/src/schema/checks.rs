@@ -20,7 +20,8 @@ AND proname IN ('gate', 'claim', 'key_text', 'duration', 'row_end', 'take_gates'
 
 /// What `doctor` says of a database with only that file.
 #[cfg(feature = "sqlx-0_9")]
-pub(crate) const ONLY_WITHIN: &str = "within.sql is applied, which serves `within`; `transaction` and postgres:// would need the migrations";
+pub(crate) const ONLY_WITHIN: &str = "within.sql is applied, which is enough for `within`; \
+    `transaction` and postgres:// require the numbered migrations";
 
 /// A small service may sweep once a day, and that may fail once or twice before `doctor` warns.
 const MOST_DAYS: u32 = 3;
@@ -29,12 +30,12 @@ const MOST_DAYS: u32 = 3;
 pub(crate) fn sweep(days: u32) -> Result<String, Finding> {
     if days < MOST_DAYS {
         return Ok(format!(
-            "no row of `within` expired more than {MOST_DAYS} days ago"
+            "no `within` row expired more than {MOST_DAYS} days ago"
         ));
     }
     Err(Finding::other(format!(
-        "nobody deletes the expired rows of `within`, so lockruntime.commits grows: the oldest expired {days} days ago; run \
-         `lockctl sweep --database URL` every minute"
+        "expired `within` rows aren't being deleted, so lockruntime.commits keeps growing: the \
+         oldest expired {days} days ago; run `lockctl sweep --database URL` every minute"
     )))
 }
 
@@ -50,9 +51,9 @@ pub(crate) fn migrations(missing: &[u16]) -> Result<String, Finding> {
     let migrations = match &*missing {
         [] => return Ok("all migrations are applied".to_owned()),
         [one] => format!("migration {one}"),
-        several => format!("the migrations {}", several.join(", ")),
+        several => format!("migrations {}", several.join(", ")),
     };
     Err(Finding::other(format!(
-        "the database lacks {migrations}; as its owner, run `{APPLY}`"
+        "the database is missing {migrations}; as its owner, run `{APPLY}`"
     )))
 }

@@ -66,15 +66,16 @@ impl ServerError<'_> {
         let (kind, advice): (Kind, &str) = match (self.code, self.class()) {
             ("42501", _) if self.message.contains("row-level security") => (
                 Kind::Permission,
-                "the role must see and change all rows of the schema `lockruntime`: disable row-level security on its tables, or add a \
-                 policy with USING (true)",
+                "the role must be able to read and write all rows in the schema `lockruntime`: \
+                 disable row-level security on its tables, or add a policy with USING (true)",
             ),
             ("42501", _) => (
                 Kind::Permission,
                 &match task {
                     Task::LogIn => "grant the role CONNECT on the database".to_owned(),
                     Task::Migrate => format!(
-                        "as the database's owner, run `{APPLY}`, and give this role SELECT on lockruntime.migrations"
+                        "as the database's owner, run `{APPLY}`, and grant this role USAGE on the \
+                         schema and SELECT on lockruntime.migrations"
                     ),
                     _ if self.message.contains("pg_locks") => {
                         format!("as a superuser, run: GRANT SELECT ON pg_locks TO {role};")
@@ -99,23 +100,24 @@ impl ServerError<'_> {
             ),
             ("3D000", _) => (
                 Kind::Unsupported,
-                "name an existing database in the URL: postgres://user@host/database",
+                "specify an existing database in the URL: postgres://user@host/database",
             ),
             (READ_ONLY, _) => (
                 Kind::ReadOnly,
-                "give the address of the primary, and don't set default_transaction_read_only for this role",
+                "use the address of the primary, and don't set default_transaction_read_only for \
+                 this role",
             ),
             ("53300", _) => (
                 Kind::NotReady,
-                "raise max_connections or the role's CONNECTION LIMIT, put a pooler in front, or use fewer: lower your pool's size, or \
-                 `connections` in the lock's URL",
+                "raise max_connections or the role's CONNECTION LIMIT, use a connection pooler, \
+                 or lower your pool's size or `connections` in the lock URL",
             ),
             (OUT_OF_MEMORY, _) => (
                 Kind::OutOfMemory,
                 "check the server's memory; each key takes one advisory lock, so use fewer keys in one call, or raise \
                  max_locks_per_transaction, which must be at least 64",
             ),
-            ("53100", _) => (Kind::OutOfMemory, "free some of the server's disk"),
+            ("53100", _) => (Kind::OutOfMemory, "free up disk space on the server"),
             ("57014" | "55P03", _) => (Kind::Timeout, ""),
             ("57P03", _) | (_, "40" | "53" | "58") => (Kind::NotReady, ""),
             _ if self.is_refused_login() => (
@@ -125,23 +127,26 @@ impl ServerError<'_> {
             // PgBouncer has one code for all of its errors
             _ if of_pooler("no more connections") => (
                 Kind::NotReady,
-                "raise the pooler's max_client_conn, or use fewer: lower your pool's size, or `connections` in the lock's URL",
+                "raise the pooler's max_client_conn, or lower your pool's size or `connections` \
+                 in the lock URL",
             ),
             _ if of_pooler("unsupported startup")
                 && self.message.contains("extra_float_digits") =>
             {
                 (
                     Kind::Unsupported,
-                    "sqlx sends it: add `ignore_startup_parameters = extra_float_digits` to pgbouncer.ini, or set \
-                 `PgConnectOptions::extra_float_digits(None)`",
+                    "sqlx sends this parameter: add `ignore_startup_parameters = \
+                     extra_float_digits` to pgbouncer.ini, or set \
+                     `PgConnectOptions::extra_float_digits(None)`",
                 )
             }
             _ if of_pooler("unsupported startup") => {
                 (Kind::Unsupported, "remove `options` from the URL")
             }
-            _ if of_pooler("no such database") => {
-                (Kind::Unsupported, "name a database that the pooler has")
-            }
+            _ if of_pooler("no such database") => (
+                Kind::Unsupported,
+                "specify a database that is configured in the pooler",
+            ),
             // the server has ended the connection
             ("25P03" | "25P04", _) | (_, "08" | "57") => (Kind::Unreachable, ""),
             _ => return None,

@@ -124,7 +124,7 @@ impl Function {
         }
         let mut all = std::iter::successors(CALLED.get(), |called| called.next.get());
         (differ(self.path, stored.path) && all.any(|called| called.function.path == stored.path))
-            .then(|| format!("another function with the name `{}`", self.name))
+            .then(|| format!("another function named `{}`", self.name))
     }
 }
 

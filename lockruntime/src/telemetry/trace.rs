@@ -15,7 +15,7 @@ macro_rules! log {
 
 /// Logs an error that the caller can't return, because its return type has no room for it. The lock isn't just busy.
 pub(crate) fn not_run(error: &LockError) {
-    tracing::warn!(mode = %error.mode(), %error, "call didn't run, and can't return this error");
+    tracing::warn!(mode = %error.mode(), %error, "call skipped because of an error that its return type can't report");
 }
 
 /// Logs a mistake in the set-up or the program, which no error can report.
@@ -46,11 +46,12 @@ pub(super) fn event(event: &Event<'_>) {
         } => log!(
             warn,
             lock,
-            "function with `once` was dropped half-way, so a retry may repeat its work. `try_join`, \
-             `select!` and timeouts drop it even inside `web::RunToEnd`: use `join!` or `join_all`, and \
-             put timeouts outside of that layer. If its caller disconnected, it needs `web::RunToEnd` \
-             or `LockManager::run_to_end`. Before you stop actix-web or the runtime, await \
-             `LockManager::shutdown`"
+            "function with `once` was cancelled before it finished, so a retry may repeat its \
+             work. If an outer lock was lost or reached its `max_hold`, as with stacked \
+             attributes, see that lock's error. `try_join`, `select!` and timeouts cancel it even \
+             inside `web::RunToEnd`: use `join!` or `join_all`, and put timeouts outside that \
+             layer. If the client disconnected, use `web::RunToEnd` or `LockManager::run_to_end`. \
+             Before you stop actix-web or the runtime, await `LockManager::shutdown`"
         ),
         Event::Interrupted { lock, .. } => log!(info, lock, "function with `once` was interrupted"),
         Event::MarkFound {
@@ -59,23 +60,24 @@ pub(super) fn event(event: &Event<'_>) {
         } => log!(
             warn,
             lock,
-            "call refused after an interrupted attempt; check what that did, then use `lockctl forget`"
+            "call refused because an earlier attempt was interrupted; check what that attempt \
+             did, and run `lockctl forget` if the function is safe to run again"
         ),
         Event::MarkFound { lock, .. } => log!(
             info,
             lock,
-            "function runs again after an interrupted attempt"
+            "running the function again after an interrupted attempt"
         ),
         Event::Busy { lock, remaining } => log!(debug, lock, ?remaining, "lock busy"),
         Event::Waiting { lock, rank, .. } => log!(debug, lock, rank, "waiting for lock"),
         Event::WaitTimedOut { lock, waited, rank } => {
-            log!(debug, lock, ?waited, rank, "lock not free within the wait");
+            log!(debug, lock, ?waited, rank, "timed out waiting for lock");
         }
         Event::Failed { lock, error } => log!(debug, lock, %error, "lock not acquired"),
         Event::Withdrawn { lock } => log!(debug, lock, "left the queue without the lock"),
         Event::Renewed { lock } => log!(trace, lock, "lock renewed"),
         Event::RenewalFailed { lock, error, left } => {
-            log!(debug, lock, %error, ?left, "renewal failed, trying again");
+            log!(debug, lock, %error, ?left, "lock renewal failed, retrying");
         }
         Event::Released {
             lock,
@@ -85,7 +87,7 @@ pub(super) fn event(event: &Event<'_>) {
             log!(trace, lock, ?held, dropped, "lock released");
         }
         Event::ReleaseFailed { lock, error } => {
-            log!(info, lock, %error, "release not confirmed, trying again");
+            log!(info, lock, %error, "lock release not confirmed, retrying");
         }
         Event::NotOurs { lock } => {
             log!(
@@ -103,29 +105,24 @@ pub(super) fn event(event: &Event<'_>) {
         } => {
             let token = token.map(FencingToken::get);
             if runs_on {
-                log!(warn, lock, token, %reason, "lock lost, its function runs on without it");
+                log!(warn, lock, token, %reason, "lock lost, its function keeps running without it");
             } else {
                 log!(warn, lock, token, %reason, "lock lost");
             }
         }
         Event::CapReached { lock, held } => {
-            log!(
-                info,
-                lock,
-                ?held,
-                "lock held for as long as max_hold allows"
-            );
+            log!(info, lock, ?held, "lock reached its max_hold limit");
         }
         Event::StuckHold { lock, held } => {
             let owner = lock.owner;
-            log!(warn, lock, ?held, %owner, "lock held for long, its function may be stuck");
+            log!(warn, lock, ?held, %owner, "lock held for a long time, its function may be stuck");
         }
         Event::StuckWait { lock, waited } => {
             log!(
                 warn,
                 lock,
                 ?waited,
-                "waiting for long, the lock's holder may be stuck"
+                "still waiting for lock after a long time, its holder may be stuck"
             );
         }
         Event::TransactionEvicted { lock, process } => {
@@ -133,7 +130,7 @@ pub(super) fn event(event: &Event<'_>) {
                 warn,
                 lock,
                 process,
-                "ended the connection of an open transaction that blocked this lock"
+                "terminated the connection of an open transaction that was blocking this lock"
             );
         }
         Event::TransactionFailed { lock, error } if error.is_busy() => {
@@ -141,7 +138,7 @@ pub(super) fn event(event: &Event<'_>) {
         }
         Event::TransactionFailed { lock, error } => log!(warn, lock, %error, "transaction failed"),
         Event::LongQueue { lock, rank } => {
-            log!(warn, lock, rank, "long queue");
+            log!(warn, lock, rank, "long queue for lock");
         }
         Event::Backend {
             address,
@@ -151,7 +148,7 @@ pub(super) fn event(event: &Event<'_>) {
         } => {
             let kind = error.kind();
             if kind.is_transient() && kind != BackendErrorKind::ReadOnly {
-                tracing::warn!(address, %error, "lock storage lost, calls wait or fail");
+                tracing::warn!(address, %error, "lock storage lost, calls will wait or fail until it is back");
             } else {
                 tracing::warn!(address, %error, "lock storage can't be used until this is fixed");
             }
@@ -170,26 +167,26 @@ pub(super) fn event(event: &Event<'_>) {
             tracing::debug!(
                 address,
                 reached = failure.is_none(),
-                "connection to the lock storage"
+                "lock backend connection changed state"
             );
         }
         Event::Found { address, finding } if finding.is_warning() => {
-            tracing::warn!(address, %finding, "problem with the lock storage");
+            tracing::warn!(address, %finding, "health check found a problem with the lock backend");
         }
         Event::Found { address, finding } => {
-            tracing::debug!(address, %finding, "lock storage couldn't be checked completely");
+            tracing::debug!(address, %finding, "health check of the lock backend was incomplete");
         }
         Event::Node {
             address,
             failure: Some(error),
         } => {
-            tracing::info!(address, %error, "master of the quorum fails, the others go on");
+            tracing::info!(address, %error, "quorum master is failing, continuing with the others");
         }
         Event::Node {
             address,
             failure: None,
         } => {
-            tracing::info!(address, "master of the quorum works");
+            tracing::info!(address, "quorum master is healthy");
         }
     }
 }

@@ -60,8 +60,8 @@ struct ReplyFault {
 impl From<ReplyFault> for BackendError {
     fn from(no: ReplyFault) -> Self {
         let message = match no.executed {
-            false => "the test has cut the connection to the storage",
-            true => "the test has lost the storage's reply",
+            false => "simulated fault: the backend is disconnected",
+            true => "simulated fault: the backend's reply was lost",
         };
         Self::new(BackendErrorKind::Timeout, message)
     }

@@ -81,7 +81,8 @@ impl TestLocks {
         let here = Handle::try_current().map(|handle| handle.runtime_flavor());
         assert!(
             matches!(here, Ok(RuntimeFlavor::CurrentThread)),
-            "TestLocks needs a tokio runtime of one thread, such as that of #[tokio::test(start_paused = true)]"
+            "TestLocks requires a current-thread tokio runtime, such as the one from \
+             #[tokio::test(start_paused = true)]"
         );
         virtual_time::begin();
         let faults = FaultyBackend::new(storage.clone());

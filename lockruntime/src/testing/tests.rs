@@ -195,7 +195,10 @@ async fn after_its_wait_a_call_tries_the_other_keys_together_and_names_that_wait
     ours.slow_down(request);
     let start = Instant::now();
     let error = all().await.unwrap_err();
-    assert!(error.to_string().ends_with("wait of 500 ms"), "{error}");
+    assert!(
+        error.to_string().starts_with("timed out after 500 ms"),
+        "{error}"
+    );
     // one after the other, they take 5 s
     assert!(start.elapsed() < wait * 2, "{:?}", start.elapsed());
     assert_eq!(theirs.manager().list("*").await.unwrap().locks.len(), 1);

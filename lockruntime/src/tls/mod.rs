@@ -33,7 +33,7 @@ pub(crate) use {certificate::Certificate, verifier::Scrutiny};
 /// # }
 /// ```
 #[derive(Clone, Default)]
-#[must_use = "give it to LockManagerBuilder::tls"]
+#[must_use = "pass these settings to LockManagerBuilder::tls"]
 pub struct TlsSettings {
     pub(crate) ca: Option<Vec<u8>>,
     pub(crate) client: Option<(Vec<u8>, Vec<u8>)>,
@@ -85,12 +85,11 @@ impl TlsFiles {
                 // a text that was meant as the file's content may be a key
                 if path.contains("-----BEGIN") {
                     return ConfigError::new(format!(
-                        "{name} takes the path of a file; give PEM text to LockManagerBuilder::tls"
+                        "{name} must be a file path; to use PEM text, pass it to \
+                         LockManagerBuilder::tls"
                     ));
                 }
-                ConfigError::new(format!(
-                    "the file of {name}, {path:?}, can't be read: {error}"
-                ))
+                ConfigError::new(format!("failed to read the {name} file {path:?}: {error}"))
             })
         };
         let (mut settings, [of_ca, of_certificate, of_key]) = (TlsSettings::new(), self.names);

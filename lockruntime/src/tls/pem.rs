@@ -8,7 +8,8 @@ use crate::error::ConfigError;
 pub(super) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, ConfigError> {
     PrivateKeyDer::from_pem_slice(&tidy(pem)).map_err(|_may_show_the_key| {
         ConfigError::new(
-            "the TLS client key can't be read; give it as PEM, unencrypted, from -----BEGIN to the end of the -----END line",
+            "failed to parse the TLS client key; it must be unencrypted PEM, including the full \
+             -----BEGIN and -----END lines",
         )
     })
 }
@@ -21,12 +22,14 @@ pub(super) fn certificates(
         .collect::<Result<_, _>>()
         .map_err(|_shows_bytes| {
             ConfigError::new(format!(
-                "the TLS {what} isn't PEM, or is cut off; give it from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----"
+                "the TLS {what} isn't PEM, or is truncated; include everything from -----BEGIN \
+                 CERTIFICATE----- to -----END CERTIFICATE-----"
             ))
         })?;
     if certificates.is_empty() {
         return Err(ConfigError::new(format!(
-            "the TLS {what} has no certificate; give PEM that begins with -----BEGIN CERTIFICATE-----"
+            "the TLS {what} contains no certificate; it must be PEM that starts with -----BEGIN \
+             CERTIFICATE-----"
         )));
     }
     Ok(certificates)

@@ -26,9 +26,10 @@ pub(super) use installed as provider;
 pub(super) fn installed() -> Result<Arc<CryptoProvider>, ConfigError> {
     CryptoProvider::get_default().cloned().ok_or_else(|| {
         ConfigError::new(
-            "TLS needs a provider of cryptography, and the process has none yet; first call \
-             `rustls::crypto::aws_lc_rs::default_provider().install_default()`, or the same of your provider; or enable lockruntime's \
-             feature `postgres` or `tls`, which bring ring; PostgreSQL with sslmode=disable needs none",
+            "TLS requires a rustls crypto provider, but none is installed; first call \
+             `rustls::crypto::aws_lc_rs::default_provider().install_default()` or your provider's \
+             equivalent, or enable lockruntime's feature `postgres` or `tls`, which include ring. \
+             PostgreSQL with sslmode=disable needs no provider",
         )
     })
 }

@@ -52,7 +52,7 @@ pub(crate) struct Tls {
 impl Loaded {
     fn new(scrutiny: Scrutiny, settings: TlsSettings) -> Result<Self, ConfigError> {
         let unusable = |error: &dyn std::fmt::Display| {
-            ConfigError::new(format!("TLS can't be set up: {error}"))
+            ConfigError::new(format!("failed to set up TLS: {error}"))
         };
         let provider = provider()?;
         let (mut authorities, mut given) = (None, Vec::new());
@@ -154,7 +154,7 @@ impl Trust {
 fn name_of(host: &str) -> Result<ServerName<'static>, ConfigError> {
     ServerName::try_from(host.to_owned()).map_err(|error| {
         ConfigError::new(format!(
-            "the host {host:?} can't be in a certificate: {error}"
+            "the host {host:?} isn't a valid TLS server name: {error}"
         ))
     })
 }
@@ -220,15 +220,17 @@ pub(crate) fn refusal(error: &io::Error) -> Option<String> {
 const CURES: [(&[&str], &str); 5] = [
     (
         &["UnsupportedCertVersion"],
-        "a certificate of X.509 version 1 can't be verified; issue it again with a subjectAltName, as in `openssl x509 -req -extfile`",
+        "an X.509 version 1 certificate can't be verified; reissue it with a subjectAltName, as \
+         in `openssl x509 -req -extfile`",
     ),
     (
         &["not valid for any names"],
-        "a Common Name isn't enough; issue the certificate again with the host as its subjectAltName",
+        "a Common Name isn't enough; reissue the certificate with the host as its subjectAltName",
     ),
     (
         &["CaUsedAsEndEntity"],
-        "the server's certificate is its own authority; trust that certificate itself",
+        "the server presents a CA certificate as its own; configure that same certificate as the \
+         trusted CA",
     ),
     (
         &[
@@ -236,11 +238,12 @@ const CURES: [(&[&str], &str); 5] = [
             "ProtocolVersion",
             "peer is incompatible",
         ],
-        "the server may have nothing in common with rustls; give it TLS 1.2 or later with ECDHE, and a key of RSA, P-256 or P-384, not P-521",
+        "the server may share no TLS version or cipher suite with rustls; configure TLS 1.2 or \
+         later with ECDHE, and an RSA, P-256 or P-384 key, not P-521",
     ),
     (
         &["BadSignature", "UnsupportedSignatureAlgorithm"],
-        "a signature is wrong or too weak; RSA needs 2048 bits or more, and SHA-1 isn't accepted",
+        "a signature is invalid or too weak; RSA needs 2048 bits or more, and SHA-1 isn't accepted",
     ),
 ];
 
@@ -257,15 +260,16 @@ impl Identity {
         let key = provider.key_provider.load_private_key(pem::key(key)?);
         let key = key.map_err(|_only_says_that_it_failed| {
             ConfigError::new(
-                "the TLS client key is damaged, or of a kind that rustls can't use here, such as P-521; use RSA with 2048 to 4096 bits, \
-                 P-256, P-384 or Ed25519",
+                "the TLS client key is corrupt, or has an unsupported type such as P-521; use RSA \
+                 with 2048 to 4096 bits, P-256, P-384 or Ed25519",
             )
         })?;
         let chain = pem::certificates("client certificate", certificates)?;
         let own = chain.first().and_then(|der| Certificate::read(der));
         if own.is_none_or(|own| key.public_key().is_some_and(|it| *it != *own.key_info)) {
             return Err(ConfigError::new(
-                "the TLS client certificate can't be used with its key; give the key's own certificate first, and then the intermediate ones",
+                "the TLS client certificate can't be used with its key; put the certificate that \
+                 matches the key first, followed by any intermediates",
             ));
         }
         Ok(Self(Arc::new(CertifiedKey::new(chain, key))))
@@ -293,9 +297,7 @@ fn roots(
             given = pem::certificates("CA", text)?;
             for certificate in &given {
                 roots.add(certificate.clone()).map_err(|error| {
-                    ConfigError::new(format!(
-                        "a certificate of the TLS CA can't be used: {error}"
-                    ))
+                    ConfigError::new(format!("invalid TLS CA certificate: {error}"))
                 })?;
             }
         }
@@ -304,8 +306,8 @@ fn roots(
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             if roots.is_empty() {
                 return Err(ConfigError::new(
-                    "this machine has no trusted certificates; give the server's own with tls_ca=/path/ca.pem (sslrootcert for \
-                     PostgreSQL), or install ca-certificates",
+                    "this machine has no trusted CA certificates; specify the server's CA with \
+                     tls_ca=/path/ca.pem (sslrootcert for PostgreSQL), or install ca-certificates",
                 ));
             }
         }

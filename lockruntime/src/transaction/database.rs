@@ -95,12 +95,16 @@ impl<D: Driver> fmt::Debug for Database<D> {
 
 /// The value of the argument `pool`: the pool of a [`Driver`] or a [`Database`], also behind a reference, an `Arc`, or actix-web's `Data`.
 #[diagnostic::on_unimplemented(
-    message = "`pool` must be the pool of a driver that is enabled, and this is a `{Self}`",
-    label = "not such a pool",
-    note = "a `PgPool` of sqlx needs lockruntime's feature `sqlx-0_9` or `sqlx-0_8`, and a `Pool` of deadpool-postgres needs `deadpool-postgres-0_15`",
-    note = "if the feature is enabled, check the version: sqlx must be 0.8 or 0.9, deadpool-postgres 0.15, and diesel-async 0.10; with another one, open the transaction yourself, and use `within`",
-    note = "a pool of diesel-async 0.10 needs the crate `lockruntime-diesel-async` with its feature `deadpool` or `bb8`, and the line `use lockruntime_diesel_async as _;`",
-    note = "a reference to a pool works too, and an `Arc` of one: `pool = self.db`"
+    message = "`pool` must be a connection pool of an enabled driver, found `{Self}`",
+    label = "not a supported pool",
+    note = "sqlx's `PgPool` requires lockruntime's feature `sqlx-0_9` or `sqlx-0_8`, and \
+            deadpool-postgres's `Pool` requires `deadpool-postgres-0_15`",
+    note = "if the feature is enabled, check the version: sqlx must be 0.8 or 0.9, \
+            deadpool-postgres 0.15, and diesel-async 0.10; with any other version, open the \
+            transaction yourself and use `within`",
+    note = "a diesel-async 0.10 pool requires the crate `lockruntime-diesel-async` with its \
+            feature `deadpool` or `bb8`, and the line `use lockruntime_diesel_async as _;`",
+    note = "you can also pass a reference to a pool, or an `Arc` of one: `pool = self.db`"
 )]
 pub trait AsDatabase<
     #[cfg(feature = "sqlx-0_9")] D: Driver = super::drivers::Sqlx0_9,

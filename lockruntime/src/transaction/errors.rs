@@ -60,15 +60,15 @@ pub(super) enum Step {
 impl Step {
     fn text(self) -> &'static str {
         match self {
-            Self::Connect => "the pool has no connection",
-            Self::Enter => "the transaction couldn't begin",
-            Self::Evict => "an earlier holder's open transaction couldn't be ended",
-            Self::Finish => "nothing was recorded",
+            Self::Connect => "failed to get a connection from the pool",
+            Self::Enter => "failed to begin the transaction",
+            Self::Evict => "failed to terminate an earlier holder's open transaction",
+            Self::Finish => "failed to record the call's outcome",
             Self::Commit => "COMMIT wasn't confirmed",
-            Self::RefusedCommit => "COMMIT was refused",
-            Self::Migrate => "the schema wasn't migrated",
-            Self::Result => "the result wasn't reached",
-            Self::Read | Self::Upkeep => "a request has failed",
+            Self::RefusedCommit => "COMMIT was rejected",
+            Self::Migrate => "failed to migrate the schema",
+            Self::Result => "failed to access the stored result",
+            Self::Read | Self::Upkeep => "a query failed",
         }
     }
 
@@ -154,14 +154,15 @@ fn judge(step: Step, error: &ServerError<'_>, role: Option<&str>) -> (Kind, Stri
         (Step::Finish, sql::ABORTED) => {
             "the function returned `Ok` after one of its statements had failed: return that error, or run the statement in a savepoint".to_owned()
         }
-        (Step::RefusedCommit, sql::OPEN_SAVEPOINT) => "the function has left a savepoint open; commit it or roll it back".to_owned(),
+        (Step::RefusedCommit, sql::OPEN_SAVEPOINT) => "the function left a savepoint open; commit it or roll it back".to_owned(),
         (Step::Evict, "42501") if !error.message.contains("lockruntime") => format!(
-            "use one role in all replicas, or run: GRANT pg_signal_backend TO {} (not enough if the other role is a superuser); to wait \
-             instead, use `Database::evict(false)`",
+            "use the same role in all instances of your service, or run: GRANT pg_signal_backend \
+             TO {} (not enough if the other role is a superuser); to wait instead, use \
+             `Database::evict(false)`",
             grantee(role)
         ),
         (_, "42501") if error.message.contains("row-level security") => {
-            "run: ALTER TABLE lockruntime.commits DISABLE ROW LEVEL SECURITY".to_owned()
+            "as the table's owner, run: ALTER TABLE lockruntime.commits DISABLE ROW LEVEL SECURITY".to_owned()
         }
         _ => advice,
     };

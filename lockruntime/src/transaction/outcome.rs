@@ -128,12 +128,13 @@ impl DroppedWork for Progress {
 }
 
 pub(crate) fn ended_by_function() -> BackendError {
-    let message = "the function has ended its transaction, so some of its writes may have committed without the others; check them. A \
-                   function must not run COMMIT or ROLLBACK, and with sqlx it must not go on after a `begin()` that it has dropped";
+    let message = "the function ended its own transaction, so its writes may be partially \
+                   committed; check them. A function must not run COMMIT or ROLLBACK, and with \
+                   sqlx it must not continue after cancelling a `begin()`";
     BackendError::new(Kind::Protocol, message)
 }
 
 fn stopped_during_commit() -> BackendError {
-    let message = "its function was stopped before the outcome of a COMMIT was known";
+    let message = "the function was stopped before the outcome of a COMMIT was known";
     BackendError::new(Kind::Timeout, message)
 }

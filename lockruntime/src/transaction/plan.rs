@@ -16,9 +16,10 @@ use crate::telemetry::Event;
 
 /// The return type of a function with `transaction` and without `once`: `Result<T, E>`, or `()` with `mode = "skip"`.
 #[diagnostic::on_unimplemented(
-    message = "with `transaction`, a function returns a `Result`, and `{Self}` is none",
-    label = "this doesn't say whether to commit",
-    note = "return `Result<T, E>`: `Ok` commits, and `Err` rolls back; with `mode = \"skip\"` also `()`"
+    message = "`transaction` requires the function to return a `Result`, found `{Self}`",
+    label = "expected a `Result`, which decides whether to commit",
+    note = "return `Result<T, E>`: `Ok` commits, and `Err` rolls back. With `mode = \"skip\"`, \
+            you can also return `()`"
 )]
 pub trait TransactionOutput {
     #[doc(hidden)]

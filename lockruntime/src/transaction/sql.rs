@@ -387,7 +387,10 @@ pub(super) async fn check_before_commit(
     let reply = connection.fetch(&before, &query).await?;
     match reply.as_deref() {
         Some("open") => Ok(()),
-        Some("ended") => Err(DriverError::of_server(OTHER_TRANSACTION, "it has ended")),
+        Some("ended") => Err(DriverError::of_server(
+            OTHER_TRANSACTION,
+            "the transaction has already ended",
+        )),
         _ => Err(unexpected()),
     }
 }
@@ -408,7 +411,10 @@ pub(super) async fn check_no_transaction(
         },
     };
     match is_open {
-        true => Err(DriverError::of_server(OPEN_SAVEPOINT, "it is still open")),
+        true => Err(DriverError::of_server(
+            OPEN_SAVEPOINT,
+            "the transaction is still open",
+        )),
         false => Ok(()),
     }
 }
@@ -608,6 +614,6 @@ fn bytes(bytes: &[u8]) -> String {
 }
 
 pub(super) fn unexpected() -> DriverError {
-    let message = "a function of the schema `lockruntime` has an unexpected reply";
+    let message = "a function in the schema `lockruntime` returned an unexpected value";
     DriverError::of_client(BackendErrorKind::Protocol, message)
 }

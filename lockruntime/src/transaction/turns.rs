@@ -46,17 +46,20 @@ impl Turns {
             let turn = Arc::clone(lock(&TURNS).entry(owner).or_default());
             let mut waits = pin!(turn.lock_owned());
             let spec = &held.first().acquisition.spec;
-            turns.taken.push(match clock::within(spec.lease, &mut waits).await {
-                Some(turn) => turn,
-                None => {
-                    telemetry::advise(&format!(
-                        "a transaction of the lock {:?} has waited a whole lease for another one of the same holder. If that one awaits \
-                         this one, in a task that it has spawned, neither ever ends: pass `tx` down instead",
-                        spec.key.logged().to_string()
-                    ));
-                    waits.await
-                }
-            });
+            turns
+                .taken
+                .push(match clock::within(spec.lease, &mut waits).await {
+                    Some(turn) => turn,
+                    None => {
+                        telemetry::advise(&format!(
+                            "a transaction under lock {:?} has waited a full lease for another \
+                             transaction of the same holder. If the other one spawned this call \
+                             and is awaiting it, they are deadlocked: pass `tx` down instead",
+                            spec.key.logged().to_string()
+                        ));
+                        waits.await
+                    }
+                });
         }
         turns
     }

@@ -158,7 +158,7 @@ impl Window {
             }
             let last = Moment::from_nanos(self.last_in_time.load(Ordering::Relaxed));
             if clock::now().since(last) >= lease {
-                let message = "earlier requests get no reply";
+                let message = "the backend hasn't replied to earlier requests";
                 return Err(BackendError::new(BackendErrorKind::Timeout, message));
             }
         }

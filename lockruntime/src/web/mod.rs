@@ -109,7 +109,8 @@ impl Refusal {
         Self {
             name: "lock-half-way",
             title: "Stopped half-way",
-            detail: "This request has begun, and then didn't get a lock that it needs. Check what was done before you try again.",
+            detail: "This request started, but then failed to acquire a lock that it needs. Check \
+                     what was done before you try again.",
             ..own
         }
     }
@@ -129,25 +130,29 @@ impl Refusal {
                 status: 409,
                 name: "lock-busy",
                 title: "Busy",
-                detail: "Another request is doing this at the moment, so this step didn't start. Try again later.",
+                detail: "Another request is using this resource, so this step didn't start. Try \
+                         again later.",
             },
             LockError::WaitTimedOut { .. } => Self {
                 status: 503,
                 name: "lock-wait-timed-out",
                 title: "Wait timed out",
-                detail: "Other requests took too long, so this step didn't start. Try again later.",
+                detail: "This request timed out waiting for other requests, so this step didn't \
+                         start. Try again later.",
             },
             LockError::Lost { .. } => Self {
                 status: 503,
                 name: "lock-lost",
                 title: "Lock lost",
-                detail: "This request was stopped half-way. Check what was done before you try again.",
+                detail: "This request lost its lock and was stopped before it finished. Check \
+                         what was done before you try again.",
             },
             LockError::HoldCapReached { .. } => Self {
                 status: 504,
                 name: "lock-hold-cap-reached",
                 title: "Took too long",
-                detail: "This request took too long and was stopped half-way. Check what was done before you try again.",
+                detail: "This request took too long and was stopped before it finished. Check \
+                         what was done before you try again.",
             },
             LockError::ShuttingDown { .. } => Self {
                 status: 503,
@@ -160,14 +165,16 @@ impl Refusal {
                     status: if error.is_retryable() { 503 } else { 500 },
                     name: "lock-rolled-back",
                     title: "Rolled back",
-                    detail: "This step has run, but its writes to the database were undone. Check what else was done before you try again.",
+                    detail: "This step ran, but its database writes were rolled back. Check what \
+                        else was done before you try again.",
                 }
             }
             LockError::CommitUnknown { .. } => Self {
                 status: if error.is_retryable() { 503 } else { 500 },
                 name: "lock-commit-unknown",
                 title: "Outcome unknown",
-                detail: "This step has run, and may have been saved. Check what was done before you try again.",
+                detail: "This step ran, but it is unknown whether its changes were saved. Check \
+                         what was done before you try again.",
             },
             LockError::Backend { .. }
             | LockError::NoQuorum { .. }
@@ -175,37 +182,42 @@ impl Refusal {
                 status: 503,
                 name: "lock-unavailable",
                 title: "Lock unavailable",
-                detail: "The lock for this request is not available, so this step didn't start. Try again later.",
+                detail: "The lock service is unavailable, so this step didn't start. Try again \
+                         later.",
             },
             LockError::Interrupted { .. } => Self {
                 status: 409,
                 name: "lock-interrupted",
                 title: "Interrupted earlier",
-                detail: "An earlier attempt was stopped half-way, so this step didn't start again. Somebody has to check what was done.",
+                detail: "An earlier attempt was interrupted, so this step didn't start again. An \
+                         operator must check what that attempt did.",
             },
             LockError::InvalidKey { misused: false, .. } => Self {
                 status: 422,
                 name: "lock-invalid-key",
                 title: "Invalid key",
-                detail: "A value in this request is empty or can't be used, so this step didn't start.",
+                detail: "A value in this request is empty or invalid, so this step didn't start.",
             },
             LockError::OtherRequest { .. } => Self {
                 status: 422,
                 name: "lock-other-request",
                 title: "Another request",
-                detail: "An earlier request had the same key and other content, so this step didn't start.",
+                detail: "This key was already used for a request with different content, so this \
+                         step didn't start.",
             },
             LockError::NoResult { claimed: true, .. } => Self {
                 status: 500,
                 name: "lock-no-result",
                 title: "Begun earlier",
-                detail: "An earlier attempt began, and may have done all, a part or nothing, so this step didn't start again. Somebody has to check what was done.",
+                detail: "An earlier attempt's outcome is unknown, so this step didn't start \
+                         again. An operator must check what that attempt did.",
             },
             LockError::AlreadyDone { .. } | LockError::NoResult { .. } => Self {
                 status: 500,
                 name: "lock-no-result",
                 title: "Already done",
-                detail: "This step was done before, so it didn't start again, but its result is not available.",
+                detail: "This step has already been completed, so it didn't start again, but its \
+                         result is not available.",
             },
             LockError::InvalidLease { .. }
             | LockError::InvalidKey { misused: true, .. }
@@ -219,7 +231,7 @@ impl Refusal {
                 status: 500,
                 name: "lock-misconfigured",
                 title: "Internal server error",
-                detail: "The service is not set up for this, so this step didn't start.",
+                detail: "The service is misconfigured, so this step didn't start.",
             },
         }
     }

@@ -43,7 +43,7 @@ impl<F: Future + Unpin> Future for Movable<F> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         // taken out, so that a request that panics isn't polled again
-        let mut request = self.request.take().expect("polled after its end");
+        let mut request = self.request.take().expect("future polled after completion");
         let poll = || (request.poll_unpin(context), IS_ASKED.with(Cell::get));
         let (polled, is_asked) = IS_ASKED.sync_scope(Cell::new(false), poll);
         if is_asked {
@@ -71,8 +71,9 @@ pub(super) async fn explained(rest: impl Future) {
     if let Err(panic) = AssertUnwindSafe(rest.map(drop)).catch_unwind().await {
         #[cfg(feature = "tracing")]
         tracing::error!(
-            "handler panicked after its client had left, so a retry may repeat its work; it had moved to a new task, without the \
-             task-local values of outer layers: put `web::RunToEnd` outside of all layers but timeouts"
+            "handler panicked after its client disconnected, so a retry may repeat its work. It \
+             had been moved to a new task, which lacks the task-local values of outer layers: put \
+             `web::RunToEnd` outside all layers except timeouts"
         );
         resume_unwind(panic);
     }

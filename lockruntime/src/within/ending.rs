@@ -199,7 +199,7 @@ impl WithinCall {
             seems_open && written.as_ref().is_err_and(DriverError::ends_connection);
         if let Err(error) = written {
             source = source.with_source(explain_error(
-                "the claim wasn't written again",
+                "failed to restore the claim on the key",
                 Task::Use,
                 error,
             ));
@@ -244,10 +244,13 @@ impl WithinCall {
 /// and for a key that other calls take all the time.
 const MOST_REPEATS: usize = 16;
 
-const NOT_STORED: &str = "the result wasn't stored";
-const NOT_REMOVED: &str = "the function has failed, and its claim wasn't removed";
+const NOT_STORED: &str = "failed to store the result";
+const NOT_REMOVED: &str = "the function failed, and its claim on the key couldn't be removed";
 
 fn unexpected() -> EndError {
-    let error = DriverError::of_client(BackendErrorKind::Protocol, "the reply is unexpected");
+    let error = DriverError::of_client(
+        BackendErrorKind::Protocol,
+        "unexpected reply from the server",
+    );
     EndError::NotDone(error)
 }

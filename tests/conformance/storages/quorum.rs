@@ -90,11 +90,16 @@ async fn what_would_share_is_unsupported() {
         };
         assert_eq!(*named, what);
         assert!(
-            error.to_string().contains(&format!("has no {what}")),
+            error
+                .to_string()
+                .contains(&format!("doesn't support {what}")),
             "{error}"
         );
     }
     let once = request().once(timing::lease());
     let error = once.run(async { Ok::<u8, u8>(1) }).await.unwrap_err();
-    assert!(error.to_string().contains("has no `once`"), "{error}");
+    assert!(
+        error.to_string().contains("doesn't support `once`"),
+        "{error}"
+    );
 }

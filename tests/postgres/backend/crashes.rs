@@ -93,7 +93,7 @@ async fn locks_follow_a_promoted_synchronous_replica() {
     assert_says(
         &refused,
         BackendErrorKind::ReadOnly,
-        "give the address of the primary",
+        "use the address of the primary",
     );
 
     let both = url(

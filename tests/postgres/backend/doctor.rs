@@ -45,7 +45,7 @@ fn doctor_names_what_is_wrong() {
         (
             &format!("{direct}&dbname=postgres"),
             "locks",
-            "bad a lock for this check failed",
+            "bad a test lock failed",
         ),
         (
             &format!("{direct}&user=nobody"),
@@ -61,7 +61,7 @@ fn doctor_names_what_is_wrong() {
 fn behind_a_pooler_doctor_asks_for_a_pool_of_the_managers_own() {
     assert_check(&url(&SERVER.address(), DATABASE), "pooler", "good none");
     let pooled = format!("{}&listen=no", url(&POOLER.address(), DATABASE));
-    assert!(check(&pooled, "pooler").contains("a pool of its own"));
+    assert!(check(&pooled, "pooler").contains("its own pool"));
 
     let splits = "CREATE FUNCTION pg_is_in_recovery() RETURNS boolean RETURN true";
     let splits = assert_check(&imitate("split", splits), "pooler", "bad ");
@@ -122,7 +122,11 @@ async fn without_the_later_migrations_a_manager_works_and_warns_once() {
     let health = format!("{:?}", holder.health().await.unwrap());
     assert!(!health.contains("migration"), "{health}");
     sql.run(MIGRATIONS[2].sql);
-    assert_check(&direct, "schema", "warning the database lacks migration 4");
+    assert_check(
+        &direct,
+        "schema",
+        "warning the database is missing migration 4",
+    );
     sql.run(MIGRATIONS[3].sql);
     assert_check(&direct, "schema", "good ");
     assert_eq!(warnings(), 1);
@@ -177,7 +181,7 @@ fn doctor_names_what_the_database_of_within_lacks() {
             "{text}"
         );
     };
-    assert_finds("the migrations 1, 2, 3, 4");
+    assert_finds("missing migrations 1, 2, 3, 4");
     for migration in &MIGRATIONS[..3] {
         sql.run(migration.sql);
     }
@@ -206,7 +210,7 @@ fn doctor_knows_that_neon_needs_no_fsync_and_what_a_full_queue_does() {
                 CREATE FUNCTION pg_notification_queue_usage() RETURNS float8 RETURN 1";
     let url = imitate("neon", neon);
     assert_check(&url, "durability", "good Neon");
-    assert_check(&url, "handoff messages", "warning the queue of NOTIFY");
+    assert_check(&url, "handoff messages", "warning the NOTIFY queue");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -128,12 +128,12 @@ async fn a_server_that_takes_no_locks_says_why() {
         (
             format!("{here}&dbname=nowhere"),
             Unsupported,
-            "name an existing database",
+            "specify an existing database",
         ),
         (
             url(&format!("127.0.0.1:{}", port.number()), DATABASE),
             Unreachable,
-            "there is no connection",
+            "failed to connect",
         ),
     ];
     let refusals = join_all(cases.iter().map(|(url, ..)| refusal(builder(url)))).await;

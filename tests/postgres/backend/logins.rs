@@ -165,11 +165,11 @@ async fn a_server_that_is_not_trusted_is_refused() {
         (at("anyhow", "localhost", &other), "UnknownIssuer"),
         (
             format!("{}&sslmode=require", url(&SERVER.address(), DATABASE)),
-            "the server has no TLS",
+            "the server doesn't support TLS",
         ),
         (
             format!("postgres://app@{}/{DATABASE}?ssl=true", SERVER.address()),
-            "the server has no TLS",
+            "the server doesn't support TLS",
         ),
     ] {
         assert_says(&refusal(builder(&url)).await, Tls, words);
@@ -184,7 +184,7 @@ async fn a_server_that_is_not_trusted_is_refused() {
             "sslmode=require&sslrootcert=system",
             "use sslmode=verify-full",
         ),
-        ("sslrootcert=/no/such.pem", "the file of sslrootcert"),
+        ("sslrootcert=/no/such.pem", "the sslrootcert file"),
         ("ssl=true&sslmode=disable", "remove one of them"),
         ("sslcert=/a.pem", "both sslcert and sslkey"),
     ] {
@@ -205,12 +205,16 @@ async fn findings(url: &str) -> String {
 async fn less_protection_than_the_url_asks_for_is_a_finding() {
     for (role, parameters, expected) in [
         ("plain", "", Some("isn't encrypted")),
-        ("anyhow", "gssencmode=require", Some("no GSSAPI")),
+        (
+            "anyhow",
+            "gssencmode=require",
+            Some("GSSAPI isn't supported"),
+        ),
         ("plain", "sslmode=disable&gssencmode=prefer", None),
         ("anyhow", "", None),
     ] {
         let found = findings(&at(role, "127.0.0.1", parameters)).await;
-        for words in ["isn't encrypted", "no GSSAPI"] {
+        for words in ["isn't encrypted", "GSSAPI isn't supported"] {
             assert_eq!(
                 found.contains(words),
                 expected == Some(words),
@@ -270,7 +274,11 @@ async fn a_certificate_that_psql_takes_encrypts_or_is_refused_with_its_cure() {
         assert_says(&refusal(builder(&verified)).await, Tls, "version 1");
     }
     let newest = word("sslmode=require&ssl_min_protocol_version=TLSv1.3");
-    assert_says(&refusal(builder(&newest)).await, Tls, "only has TLS 1.2");
+    assert_says(
+        &refusal(builder(&newest)).await,
+        Tls,
+        "only supports TLS 1.2",
+    );
 
     serve("only_common_name.crt", "p256.key", "TLSv1.3");
     assert_says(
@@ -299,7 +307,10 @@ async fn a_certificate_that_psql_takes_encrypts_or_is_refused_with_its_cure() {
 
     for (url, words) in [
         (client("p521.crt", "p521.key"), "such as P-521"),
-        (client("p521.crt", "p256.key"), "the key's own certificate"),
+        (
+            client("p521.crt", "p256.key"),
+            "the certificate that matches the key",
+        ),
     ] {
         let error = LockManager::from_url(&url).unwrap_err();
         assert!(error.to_string().contains(words), "{error}");

@@ -311,7 +311,7 @@ async fn a_skipped_call_panics_if_sqlx_would_commit_nothing_on_a_dead_connection
         };
         let panic = AssertUnwindSafe(call).catch_unwind().await.unwrap_err();
         let message = panic.downcast::<String>().unwrap();
-        assert!(message.contains("its connection has died"), "{message}");
+        assert!(message.contains("its connection was lost"), "{message}");
         tx.commit().await.expect("sqlx sends nothing");
     }
 }

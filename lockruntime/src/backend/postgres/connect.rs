@@ -206,7 +206,7 @@ impl Connector {
         let opened = clock::within(self.timeout, self.open(server, &login, purpose)).await;
         opened.unwrap_or_else(|| {
             let message = format!(
-                "there is no connection after {:?} (connect_timeout)",
+                "timed out after {:?} while connecting (connect_timeout)",
                 self.timeout
             );
             Err(server.error(Kind::Unreachable, &message).into())
@@ -289,7 +289,8 @@ impl Connector {
         let row = connection.row(GREETING, &[], self.timeout).await?;
         if let Some((_, name)) = LOOKALIKES.iter().find(|(part, _)| product.contains(part)) {
             let message = format!(
-                "the server is {name}, where locks aren't safe; keep them in PostgreSQL itself, or in another storage"
+                "the server is {name}, where locks aren't safe; use PostgreSQL itself, or another \
+                 backend"
             );
             return refuse(Kind::Unsupported, &message);
         } else if row.number("version")? < 140_000 {

@@ -64,7 +64,7 @@ impl Driver {
                 None => self.ended = true,
             }
         }
-        let error = peer.error(BackendErrorKind::Unreachable, "the connection has ended");
+        let error = peer.error(BackendErrorKind::Unreachable, "the connection was closed");
         Poll::Ready(Failure {
             error,
             in_doubt: true,
@@ -124,7 +124,11 @@ impl Connection {
         let request = self.client.query_typed(sql, arguments);
         match drive(&mut self.driver, &self.peer, request).await? {
             Ok(_) if self.driver.is_unconfirmed => Err(Failure {
-                error: self.peer.error(BackendErrorKind::NotReady, "somebody has cancelled a commit that waited for the synchronous replica; check that replica"),
+                error: self.peer.error(
+                    BackendErrorKind::NotReady,
+                    "a commit was cancelled while it was waiting for the synchronous replica; \
+                     check that replica",
+                ),
                 in_doubt: true,
             }),
             Ok(rows) => Ok(rows.into_iter().map(Row).collect()),
@@ -158,7 +162,7 @@ impl Connection {
     }
 
     pub(super) fn silence(&self, time: Duration) -> BackendError {
-        let message = format!("there was no reply within {} ms", time.as_millis());
+        let message = format!("no reply within {} ms", time.as_millis());
         self.peer.error(BackendErrorKind::Timeout, &message)
     }
 }

@@ -43,10 +43,10 @@ pub(super) fn at(address: &str, kind: Kind, message: &str) -> BackendError {
     BackendError::new(kind, format!("PostgreSQL at {address}: {message}"))
 }
 
-pub(super) const USE_PRIMARY: &str = "give the address of the primary, or of all servers (postgres://host1,host2/database), and don't \
-    set default_transaction_read_only for this role";
-pub(super) const ONLY_PRIMARY: &str = "behind a pooler that sends SELECT to replicas, such as pgcat, give the manager a pool that has only \
-    the primary";
+pub(super) const USE_PRIMARY: &str = "use the address of the primary, or list all servers \
+    (postgres://host1,host2/database), and don't set default_transaction_read_only for this role";
+pub(super) const ONLY_PRIMARY: &str = "if your pooler sends SELECT to replicas, as pgcat can, \
+    give the manager a pool that contains only the primary";
 
 impl Peer {
     pub(super) fn error(&self, kind: Kind, message: &str) -> BackendError {
@@ -55,8 +55,8 @@ impl Peer {
 
     pub(super) fn isolation_advice(&self) -> String {
         format!(
-            "locks need READ COMMITTED: give the manager a role of its own, and run: ALTER ROLE {} SET default_transaction_isolation = \
-             'read committed'; then let the pooler reconnect",
+            "locks require READ COMMITTED: give the manager its own role, and run: ALTER ROLE {} \
+             SET default_transaction_isolation = 'read committed'; then make the pooler reconnect",
             identifier(&self.role)
         )
     }
@@ -84,7 +84,10 @@ impl Peer {
             Some(cause) if !cause.is::<std::io::Error>() => {
                 self.error(Kind::Protocol, &format!("{error}: {cause}"))
             }
-            Some(cause) => self.error(Kind::Unreachable, &format!("the connection broke: {cause}")),
+            Some(cause) => self.error(
+                Kind::Unreachable,
+                &format!("the connection was lost: {cause}"),
+            ),
             None => self.error(Kind::Unreachable, &error.to_string()),
         }
     }

@@ -28,7 +28,8 @@ const TEST: Duration = Duration::from_millis(300);
 /// The pause after a test message was lost.
 const NEXT_TEST: Duration = Duration::from_secs(10 * 60);
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-const LOST: &str = "a test message didn't arrive, as behind a pooler in transaction mode";
+const LOST: &str =
+    "a test notification didn't arrive, which is typical of a pooler in transaction mode";
 /// After this many failures in a row, the listener counts as not working.
 const MOST_FAILURES: u32 = 5;
 
@@ -95,7 +96,7 @@ impl Listener {
         match &*self.verdict.borrow() {
             None if self.is_wanted() => Some(Finding::not_checked(
                 "LISTEN",
-                "its connection isn't open yet",
+                "the listening connection isn't open yet",
             )),
             Some(Err(reason)) => Some(finding(reason)),
             None | Some(Ok(())) => None,
@@ -164,8 +165,9 @@ impl Listener {
 
 fn finding(reason: &str) -> Finding {
     Finding::other(format!(
-        "LISTEN doesn't work ({reason}), so waiters get their lock up to a heartbeat (500 ms by default) late; add the server's own \
-         address to the URL with listen=host:5432, or accept the delay with listen=no"
+        "LISTEN doesn't work ({reason}), so waiters are delayed by up to one heartbeat (500 ms by \
+         default); add the server's direct address to the URL with listen=host:5432, or accept \
+         the delay with listen=no"
     ))
 }
 

@@ -96,7 +96,8 @@ impl Server {
         let (with_tls, may_differ) = tls::attempts(self.wishes.mode);
         let (stream, is_secure) = self.dial(with_tls).await?;
         if with_tls && !is_secure && !may_differ {
-            let message = "the server has no TLS; set ssl = on there, or use sslmode=disable on a network that you trust";
+            let message = "the server doesn't support TLS; set ssl = on in its configuration, or \
+                use sslmode=disable on a trusted network";
             return Err(self.error(Kind::Tls, message).into());
         }
         let first = match self.start(stream, is_secure, login).await {
@@ -122,8 +123,8 @@ impl Server {
             })?;
         let fallback = with_tls.then(|| {
             format!(
-                "the connection isn't encrypted, because TLS failed ({}); sslmode=require refuses such a connection, and sslmode=disable \
-                 accepts it",
+                "the connection isn't encrypted, because TLS failed ({}); set sslmode=require to \
+                 refuse unencrypted connections, or sslmode=disable to accept them",
                 first.error
             )
         });
@@ -133,13 +134,11 @@ impl Server {
 
     fn described(&self, was_offered: bool, is_secure: bool) -> &'static str {
         match self.tls.as_ref().filter(|_| is_secure).map(Tls::scrutiny) {
-            Some(Scrutiny::Name) => "TLS; the server's authority and name are verified",
-            Some(Scrutiny::Authority) => {
-                "TLS; the server's authority is verified, but not its name"
-            }
-            Some(Scrutiny::Nothing) => "TLS; the server isn't verified",
-            None if was_offered => "none, because the server has no TLS",
-            None => "none, as the URL says",
+            Some(Scrutiny::Name) => "TLS; the server's CA and host name are verified",
+            Some(Scrutiny::Authority) => "TLS; the server's CA is verified, but not its host name",
+            Some(Scrutiny::Nothing) => "TLS; the server's certificate isn't verified",
+            None if was_offered => "none, because the server doesn't support TLS",
+            None => "none, as configured in the URL",
         }
     }
 
@@ -147,7 +146,8 @@ impl Server {
     fn note(&self, protection: &'static str, problem: Option<String>) {
         let gssapi = self.wishes.gssapi.then(|| {
             format!(
-                "the URL has gssencmode=require, but the manager has no GSSAPI (encryption: {protection}); write sslmode=verify-full instead"
+                "the URL sets gssencmode=require, but GSSAPI isn't supported (encryption: \
+                 {protection}); use sslmode=verify-full instead"
             )
         });
         let finding = problem
@@ -193,7 +193,7 @@ impl Server {
 
     #[cfg(not(unix))]
     async fn over_socket(&self, _: &Config) -> Result<Connection, Refusal> {
-        let message = "this system has no Unix sockets; give a host name";
+        let message = "this platform doesn't support Unix sockets; use a host name";
         Err(self.error(Kind::Unsupported, message).into())
     }
 
@@ -216,7 +216,8 @@ impl Server {
         let must_bind = login.get_channel_binding() == ChannelBinding::Require;
         let stream = Secured { stream, must_bind };
         if self.wishes.tls_1_3 && !stream.is_tls_1_3() {
-            let message = "the server only has TLS 1.2; raise its ssl_max_protocol_version, or lower the URL's ssl_min_protocol_version";
+            let message = "the server only supports TLS 1.2; raise its ssl_max_protocol_version, \
+                or lower the URL's ssl_min_protocol_version";
             return Err(self.error(Kind::Tls, message).into());
         }
         // so the driver doesn't ask for TLS again
@@ -248,7 +249,7 @@ impl Server {
                     let advice = login_advice(&cause.to_string());
                     peer.error(
                         Kind::Permission,
-                        &format!("the login failed: {cause}; {advice}"),
+                        &format!("authentication failed: {cause}; {advice}"),
                     )
                 }
             },
@@ -269,16 +270,13 @@ impl Server {
     fn unreachable(&self, error: &io::Error) -> BackendError {
         match refusal(error) {
             Some(reason) => {
-                let advice = "check sslmode, sslrootcert, sslcert and the host's name";
+                let advice = "check sslmode, sslrootcert, sslcert and the host name";
                 self.error(
                     Kind::Tls,
                     &format!("the TLS handshake failed: {reason}; {advice}"),
                 )
             }
-            None => self.error(
-                Kind::Unreachable,
-                &format!("there is no connection: {error}"),
-            ),
+            None => self.error(Kind::Unreachable, &format!("failed to connect: {error}")),
         }
     }
 }
@@ -288,8 +286,10 @@ fn login_advice(cause: &str) -> &'static str {
     if cause.contains("iteration count") {
         "set scram_iterations to 100000 or less, and then set the role's password again"
     } else if cause.contains("channel binding") {
-        "channel_binding=require needs TLS, a password with SCRAM, and a certificate that is signed with RSA or ECDSA"
+        "channel_binding=require needs TLS, SCRAM authentication, and a certificate signed with \
+         RSA or ECDSA"
     } else {
-        "check the password; the server must ask for SCRAM, MD5, a password or a certificate"
+        "check the password; the server must use SCRAM, MD5, password or certificate \
+         authentication"
     }
 }

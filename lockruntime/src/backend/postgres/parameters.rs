@@ -64,19 +64,21 @@ pub(super) fn is_ignored(name: &str, value: &str) -> bool {
 /// What to do about a parameter that can't be ignored, because it protects the connection or is needed for the login.
 pub(super) fn instead_of(name: &str) -> Option<&'static str> {
     Some(match name {
-        "passfile" => "write only the password into a file, and name it with password_file",
-        "require_auth" => "to insist on SCRAM over TLS, write channel_binding=require",
-        "service" => "write the service's host, user and database into the URL",
+        "passfile" => "put only the password in a file, and set password_file to its path",
+        "require_auth" => "to require SCRAM over TLS, use channel_binding=require",
+        "service" => "put the service's host, user and database in the URL",
         "sslaccept" | "sslfactory" => {
-            "to check the server's certificate, write sslmode=verify-full, and name its authority with sslrootcert"
+            "to verify the server's certificate, use sslmode=verify-full, and set sslrootcert to \
+             its CA file"
         }
         "sslcrl" | "sslcrldir" => {
-            "lists of revoked certificates aren't checked, so remove it if you accept that"
+            "certificate revocation lists aren't checked, so remove the parameter if that is \
+             acceptable"
         }
         "sslidentity" | "sslpassword" => {
-            "give the certificate and its unencrypted key as PEM files, with sslcert and sslkey"
+            "set sslcert and sslkey to PEM files with the certificate and its unencrypted key"
         }
-        "ssl_max_protocol_version" => "remove it, and the server chooses TLS 1.2 or 1.3",
+        "ssl_max_protocol_version" => "remove it to let the server choose TLS 1.2 or 1.3",
         "requirepeer" | "sslcertmode" | "targetServerType" => "remove it",
         _ => return None,
     })

@@ -82,7 +82,7 @@ async fn acquired(
             },
         },
         "late" => {
-            let message = "the request arrived too late, and changed nothing";
+            let message = "the request reached the server after its deadline, and had no effect";
             return Err(pool.error(BackendErrorKind::Timeout, message));
         }
         _ => return Err(odd("outcome")),
@@ -94,7 +94,7 @@ async fn large_result(pool: &Pool, id: Id, bytes: u64) -> Result<Arc<[u8]>, Back
     let Some(row) = pool.fetch(sql, vec![Value::bytes(id)], bytes).await?.pop() else {
         return Err(pool.error(
             BackendErrorKind::NotReady,
-            "the result was deleted just now",
+            "the stored result was deleted while it was being read; retry the call",
         ));
     };
     Ok(row.get::<&[u8]>("result")?.into())

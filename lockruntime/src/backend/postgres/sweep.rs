@@ -41,9 +41,10 @@ impl Sweeper {
             && let Some(schema) = self.other_schema(pool).await
         {
             let finding = Finding::other(format!(
-                "the schema {schema:?} separates no locks and no results of `once`: this manager shares them with each environment in \
-                 this database that also has the default `app` and `env`; name both in the lock's URL, but mind that a change forgets \
-                 all stored results, and that old and new processes don't share locks"
+                "the schema {schema:?} doesn't isolate locks or `once` results: this manager \
+                 shares them with every environment in this database that uses the default `app` \
+                 and `env`. Set both in the lock URL. Note that results stored under the old \
+                 names won't be found, and that old and new processes won't share locks"
             ));
             notifier.found(pool.connector().name(), &finding);
         }

@@ -42,7 +42,9 @@ pub(super) fn trust(
         .switch
         .is_some_and(|it| it >= SslMode::Require && it > mode)
     {
-        return wrong("the lock URL's ssl asks for more than its sslmode; remove one of them");
+        return wrong(
+            "the lock URL's ssl parameter is stricter than its sslmode; remove one of them",
+        );
     }
     let wishes = Wishes {
         mode,
@@ -51,12 +53,13 @@ pub(super) fn trust(
     };
     if given.is_some() && (has_files || mode == SslMode::Disable) {
         return wrong(
-            "with LockManagerBuilder::tls, the lock URL can't name certificates or have sslmode=disable",
+            "with LockManagerBuilder::tls, the lock URL must not specify certificates or \
+             sslmode=disable",
         );
     } else if mode == SslMode::Disable {
         return Ok((wishes, None));
     } else if url.certificate.is_some() != url.key.is_some() {
-        return wrong("the lock URL needs both sslcert and sslkey, or neither");
+        return wrong("the lock URL must set both sslcert and sslkey, or neither");
     }
     let files = TlsFiles {
         ca: url.root.clone().filter(|_| !of_system),
@@ -70,7 +73,9 @@ pub(super) fn trust(
         Scrutiny::Authority
     } else if of_system || mode == SslMode::VerifyCa {
         return wrong(
-            "anybody can get a certificate from this machine's authorities; use sslmode=verify-full, or name your own with sslrootcert=/path/ca.pem",
+            "checking only against the system's CAs is insecure, because anyone can get a \
+             certificate from them; use sslmode=verify-full, or specify your own CA with \
+             sslrootcert=/path/ca.pem",
         );
     } else {
         Scrutiny::Nothing
@@ -94,7 +99,8 @@ pub(super) async fn offer(stream: &mut TcpStream) -> io::Result<bool> {
         b'S' => Ok(true),
         b'N' => Ok(false),
         _ => Err(io::Error::other(
-            "the reply isn't PostgreSQL's; check the port, and whether the server can start processes",
+            "the server didn't reply in the PostgreSQL protocol; check the port, and that the \
+             server can start new processes",
         )),
     }
 }

@@ -110,7 +110,7 @@ impl Location {
         let url = LockUrl::parse(url_alone(text, &["psql "]), EXAMPLE)?;
         if !url.is_of_postgres() {
             return Err(wrong(&format!(
-                "scheme isn't PostgreSQL's; write {EXAMPLE}"
+                "scheme must be postgres:// or postgresql://, as in {EXAMPLE}"
             )));
         }
         Self::of(&url)
@@ -155,7 +155,9 @@ impl Location {
                         None => unknown_parameter(name, &KNOWN, place > first_secret),
                     });
                 }
-                name if value.contains('\0') => return Err(wrong(&format!("{name} contains %00"))),
+                name if value.contains('\0') => {
+                    return Err(wrong(&format!("{name} must not contain %00")));
+                }
                 _ if value.is_empty() => {}
                 "host" => names = value,
                 "hostaddr" => ips = Some(value),
@@ -200,14 +202,15 @@ impl Location {
             ("ssl", "true" | "1" | "on") => self.tls.switch = Some(SslMode::Require),
             ("ssl", "false" | "0" | "off") => self.tls.switch = Some(SslMode::Disable),
             ("ssl", mode) => {
-                let unknown =
-                    |_names_the_modes| wrong("ssl is true or false; for more, use sslmode");
+                let unknown = |_names_the_modes| {
+                    wrong("ssl must be true or false; for other modes, use sslmode")
+                };
                 self.tls.switch = Some(ssl_mode(mode).map_err(unknown)?);
             }
             ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2") => {}
             ("ssl_min_protocol_version", "TLSv1.3") => self.tls.tls_1_3 = true,
             ("ssl_min_protocol_version", _) => {
-                return Err(wrong("ssl_min_protocol_version is TLSv1.2 or TLSv1.3"));
+                return Err(wrong("ssl_min_protocol_version must be TLSv1.2 or TLSv1.3"));
             }
             ("channel_binding", "disable") => {
                 _ = self.login.channel_binding(ChannelBinding::Disable)
@@ -217,23 +220,24 @@ impl Location {
                 _ = self.login.channel_binding(ChannelBinding::Require)
             }
             ("channel_binding", _) => {
-                return Err(wrong("channel_binding is disable, prefer or require"));
+                return Err(wrong("channel_binding must be disable, prefer or require"));
             }
             ("target_session_attrs", "any" | "read-write" | "primary") => {}
             ("target_session_attrs", _) => {
                 return Err(wrong(
-                    "target_session_attrs is any, read-write or primary, because locks need the primary",
+                    "target_session_attrs must be any, read-write or primary, because locks need \
+                     the primary",
                 ));
             }
             ("connect_timeout", seconds) => match number(seconds, name)? {
                 // libpq then waits forever, and would never try the next host
                 0 => {}
                 seconds @ 1..=3_600 => self.connect_timeout = Duration::from_secs(seconds),
-                _ => return Err(wrong("connect_timeout is 1 to 3600 seconds")),
+                _ => return Err(wrong("connect_timeout must be between 1 and 3600 seconds")),
             },
             ("connections", count) => match number(count, name)? {
                 count @ 1..=24 => self.connections = count,
-                _ => return Err(wrong("connections is 1 to 24")),
+                _ => return Err(wrong("connections must be between 1 and 24")),
             },
             ("listen", place) => self.listen = listen(place)?,
             _ => return Err(unknown_parameter(name, &KNOWN, true)),
@@ -244,7 +248,9 @@ impl Location {
 
 fn decoded(text: &str) -> Result<String, ConfigError> {
     let text = percent_decode_str(text).decode_utf8().map(String::from);
-    text.map_err(|_shows_bytes| wrong("escapes aren't UTF-8; write a % in a password as %25"))
+    text.map_err(|_shows_bytes| {
+        wrong("percent-encoding isn't valid UTF-8; encode a % in a password as %25")
+    })
 }
 
 fn ssl_mode(mode: &str) -> Result<SslMode, ConfigError> {
@@ -258,7 +264,7 @@ fn ssl_mode(mode: &str) -> Result<SslMode, ConfigError> {
         "verify-full" => SslMode::VerifyFull,
         _ => {
             return Err(wrong(
-                "sslmode is disable, allow, prefer, require, verify-ca or verify-full",
+                "sslmode must be disable, allow, prefer, require, verify-ca or verify-full",
             ));
         }
     })
@@ -273,7 +279,7 @@ fn listen(place: &str) -> Result<Listen, ConfigError> {
     };
     listen.map_err(|error| {
         wrong(&format!(
-            "listen is no, host:5432, or an escaped URL; in it, {error}"
+            "listen must be `no`, host:5432, or a percent-encoded URL; failed to parse it: {error}"
         ))
     })
 }
@@ -292,7 +298,7 @@ fn split_port(host: &str) -> (&str, Option<&str>) {
 fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
     let ports: Vec<_> = ports.map_or_else(Vec::new, |ports| ports.split(',').collect());
     if ports.len() > 1 && ports.len() != names.split(',').count() {
-        return Err(wrong("port is one number, or one for each host"));
+        return Err(wrong("port must be a single number, or one for each host"));
     }
     let host = |(place, text): (usize, &str)| {
         let (name, port) = split_port(text);
@@ -301,7 +307,8 @@ fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
         let is_name = !name.is_empty() && name.chars().all(is_plain);
         if !is_name && !name.starts_with('/') && name.parse::<std::net::Ipv6Addr>().is_err() {
             return Err(wrong(&format!(
-                "host is missing or no host name; write {EXAMPLE}, or postgres:///database?host=/run/postgresql for a Unix socket"
+                "host is missing or invalid; use {EXAMPLE}, or \
+                 postgres:///database?host=/run/postgresql for a Unix socket"
             )));
         }
         let port = ports.get(place).or(ports.first()).copied().or(port);
@@ -311,7 +318,7 @@ fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
         let port = port.ok().filter(|port| *port > 0);
         let port = port.ok_or_else(|| {
             wrong(&format!(
-                "port is a number from 1 to 65535; write {EXAMPLE}"
+                "port must be a number from 1 to 65535, as in {EXAMPLE}"
             ))
         })?;
         let name = name.to_owned();
@@ -325,7 +332,7 @@ fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
 }
 
 fn set_ips(hosts: &mut [Host], ips: &str) -> Result<(), ConfigError> {
-    let wrong = || wrong("hostaddr is an IP address, one for each host");
+    let wrong = || wrong("hostaddr must list one IP address for each host");
     if ips.split(',').count() != hosts.len() {
         return Err(wrong());
     }
@@ -451,10 +458,10 @@ mod tests {
     #[test]
     fn a_wrong_url_is_refused_with_the_cause_and_without_its_password() {
         for (url, cause) in [
-            ("postgres://u:secret", "port is a number"),
+            ("postgres://u:secret", "port must be a number"),
             ("postgres://u:secret@/db", "host is missing"),
             ("postgres://u:secret@a,/db", "host is missing"),
-            ("postgres://u:secret@a:0", "port is a number"),
+            ("postgres://u:secret@a:0", "port must be a number"),
             ("postgres://u:secret@a?port=1,2", "one for each host"),
             ("postgres://u:1/secret@a", "%2F"),
             ("postgres://u:secret%ff@a", "%25"),
@@ -478,18 +485,27 @@ mod tests {
             ),
             (
                 "postgres://u:secret@a?hostaddr=b",
-                "hostaddr is an IP address",
+                "hostaddr must list one IP address",
             ),
-            ("postgres://u:secret@a,b?hostaddr=::1", "one for each host"),
+            (
+                "postgres://u:secret@a,b?hostaddr=::1",
+                "one IP address for each host",
+            ),
             ("postgres://u:secret@a?sslmode=on", "verify-full"),
-            ("postgres://u:secret@a?connections=0", "1 to 24"),
-            ("postgres://u:secret@a?connect_timeout=soon", "is a number"),
+            ("postgres://u:secret@a?connections=0", "between 1 and 24"),
+            (
+                "postgres://u:secret@a?connect_timeout=soon",
+                "must be a number",
+            ),
             (
                 "postgres://u:secret@a?target_session_attrs=standby",
                 "need the primary",
             ),
-            ("postgres://a?listen=u:secret%40b", "listen is no"),
-            ("postgres://a?listen=mysql://u:secret%40b", "listen is no"),
+            ("postgres://a?listen=u:secret%40b", "listen must be `no`"),
+            (
+                "postgres://a?listen=mysql://u:secret%40b",
+                "listen must be `no`",
+            ),
         ] {
             let message = Location::of_text(url).err().unwrap().to_string();
             assert!(

@@ -72,7 +72,7 @@ pub(super) fn read(text: &str) -> Health {
         }),
         (None, _) => Some(lacks(
             MEMORY,
-            "maxmemory_policy; set the eviction policy to noeviction at your provider",
+            "maxmemory_policy; set the eviction policy to noeviction in your provider's settings",
         )),
     };
     health.findings = [of_version, of_role, of_memory]

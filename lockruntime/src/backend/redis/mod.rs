@@ -366,7 +366,7 @@ impl RedisShared {
         let snapshot = reply::snapshot(&value).unwrap_or(Err(()));
         snapshot.map_err(|()| {
             let message = format!(
-                "Redis at {} has something that isn't a lock at {record}",
+                "Redis at {} has a value that isn't a lock at {record}",
                 connection.address()
             );
             BackendError::new(BackendErrorKind::Foreign, message)
@@ -381,7 +381,7 @@ fn no_reply(connection: &Connection, limit: Duration) -> BackendError {
         return BackendError::new(BackendErrorKind::Unreachable, message);
     }
     let message = format!(
-        "Redis at {address} gave no reply within {} ms",
+        "Redis at {address} didn't reply within {} ms",
         limit.as_millis()
     );
     BackendError::new(BackendErrorKind::Timeout, message)
@@ -391,7 +391,8 @@ fn clock_jumps(name: &str) -> BackendError {
     BackendError::new(
         BackendErrorKind::NotReady,
         format!(
-            "requests keep reaching Redis at {name} too late by its clock; either this machine or the network is overloaded, or that clock jumps"
+            "requests keep reaching Redis at {name} after their deadline; either this machine or \
+             the network is overloaded, or the server's clock is jumping"
         ),
     )
 }

@@ -59,7 +59,12 @@ impl RedisShared {
         let record = self
             .topology
             .unused_record(connection.address(), &trial::name());
-        let left = || BackendError::new(BackendErrorKind::Unreachable, "the server was replaced");
+        let left = || {
+            BackendError::new(
+                BackendErrorKind::Unreachable,
+                "the server was replaced during the check",
+            )
+        };
         let record = record.ok_or_else(left)?;
         let shared = Arc::clone(self);
         let tried = trial::run(&RedisBackend { shared }, &record).await;
@@ -81,7 +86,7 @@ impl RedisShared {
                         Ok(()) => info.add(
                             "lock",
                             CheckState::Good,
-                            "acquired, waited for, renewed and released",
+                            "a test lock was acquired, waited for, renewed and released",
                         ),
                         Err(error) => info.add("lock", CheckState::Bad, error.to_string()),
                     }

@@ -52,7 +52,8 @@ impl Replicas {
         Err(BackendError::new(
             BackendErrorKind::NotReplicated,
             format!(
-                "{have} replicas of Redis at {} had the lock in time, but confirm_replicas needs {}; see INFO replication",
+                "{have} replicas of Redis at {} confirmed the lock in time, but confirm_replicas \
+                 requires {}; check INFO replication",
                 connection.address(),
                 self.count
             ),

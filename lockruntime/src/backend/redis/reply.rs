@@ -247,12 +247,12 @@ pub(super) fn listed(key: &str, value: &Value) -> Option<Option<Listed>> {
         left: left.map(Duration::from_millis),
     };
     let state = match (bytes(record), left) {
-        (None, _) => broken("not a text, so no record"),
+        (None, _) => broken("the value isn't a string, so it isn't a lock record"),
         (Some(b""), _) => LockState::Free,
         (Some(json), left) => match held(json, left.unwrap_or(0), micros) {
-            Some(_) if left.is_none() => broken("a record without an expiry, which no lock has"),
+            Some(_) if left.is_none() => broken("the record has no TTL, but locks always have one"),
             Some(held) => LockState::Held(held),
-            None => broken("not a record that this version can read"),
+            None => broken("the value isn't a lock record that this version can read"),
         },
     };
     if state == LockState::Free && waiting == 0 {

@@ -70,8 +70,8 @@ impl fmt::Display for Missing {
         if !self.commands.is_empty() {
             write!(
                 f,
-                "the server has no command {}, which every lock needs: it is renamed or disabled (rename-command), or a proxy \
-                 doesn't support it",
+                "the server doesn't support {}, which every lock needs: the command is renamed or \
+                 disabled (rename-command), or a proxy doesn't support it",
                 self.commands.join(" ")
             )?;
         }
@@ -83,7 +83,7 @@ impl fmt::Display for Missing {
         }
         write!(
             f,
-            "the user has no right to {}; every lock needs {}",
+            "the user lacks the ACL permissions {}; every lock needs {}",
             self.rights.join(" "),
             acl_line(&self.prefix)
         )?;

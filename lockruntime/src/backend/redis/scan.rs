@@ -77,7 +77,8 @@ pub(super) async fn list(
     let mut gaps = Vec::new();
     if elsewhere > 0 {
         gaps.push(format!(
-            "{elsewhere} locks are migrating between Redis at {} and another server; list them again soon",
+            "{elsewhere} locks are migrating between Redis at {} and another server; list them \
+             again shortly",
             connection.address()
         ));
     }
@@ -104,7 +105,7 @@ async fn read(
     // foreign data can cause this, so the connection stays
     listed.map(Some).ok_or_else(|| {
         let message = format!(
-            "Redis at {} has something that isn't a lock at {record}",
+            "Redis at {} has a value that isn't a lock at {record}",
             connection.address()
         );
         BackendError::new(crate::backend::BackendErrorKind::Foreign, message)

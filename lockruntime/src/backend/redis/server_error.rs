@@ -30,10 +30,14 @@ type Row = (&'static str, BackendErrorKind, &'static str);
 
 /// Errors by their code.
 const CODES: &[Row] = &[
-    ("LOADING", NotReady, "the server loads its data"),
-    ("BUSY", NotReady, "a script or module runs for too long"),
-    ("MASTERDOWN", NotReady, "a replica without its master"),
-    ("NOMASTERLINK", NotReady, "a replica without its master"),
+    ("LOADING", NotReady, "the server is loading its data"),
+    (
+        "BUSY",
+        NotReady,
+        "a script or module has been running for too long",
+    ),
+    ("MASTERDOWN", NotReady, "a replica has lost its master"),
+    ("NOMASTERLINK", NotReady, "a replica has lost its master"),
     (
         "NOREPLICAS",
         NotReady,
@@ -62,7 +66,7 @@ const CODES: &[Row] = &[
     ),
     ("UNBLOCKED", NotReady, "the server changed its role"),
     ("IOERR", NotReady, "the server can't reach another one"),
-    ("INPROG", NotReady, "a failover is under way"),
+    ("INPROG", NotReady, "a failover is in progress"),
     ("NOGOODSLAVE", NotReady, "no replica can be promoted"),
     ("NOQUORUM", NotReady, "too few sentinels"),
     (
@@ -74,27 +78,27 @@ const CODES: &[Row] = &[
     (
         "REDIRECT",
         ReadOnly,
-        "a Valkey replica, which names its master",
+        "a Valkey replica redirects to its master",
     ),
     ("OOM", OutOfMemory, "`maxmemory` is reached"),
     ("NOAUTH", Permission, "no password was given"),
     ("WRONGPASS", Permission, "wrong user or password"),
-    ("NOPERM", Permission, "the user lacks a right"),
+    ("NOPERM", Permission, "the user lacks a permission"),
     (
         "DENIED",
         Permission,
-        "protected mode: the server takes no connections from other hosts",
+        "protected mode: the server rejects connections from other hosts",
     ),
     (
         "WRONGTYPE",
         Foreign,
-        "something that isn't a lock is at the lock's key",
+        "the lock's key holds a value that isn't a lock",
     ),
     ("FOREIGN", Foreign, "the same, reported by a lock's script"),
     (
         "NOPROTO",
         Unsupported,
-        "the server doesn't speak RESP3: add `protocol=2` to the URL",
+        "the server doesn't support RESP3: add `protocol=2` to the URL",
     ),
     (
         "CROSSSLOT",
@@ -114,7 +118,7 @@ const NO_CLUSTER: &str = "cluster support disabled";
 /// Errors by a phrase in their text, in lower case.
 const PHRASES: &[Row] = &[
     ("max number of clients", NotReady, "`maxclients` is reached"),
-    ("no upstream host", NotReady, "Envoy reaches no server"),
+    ("no upstream host", NotReady, "Envoy can't reach any server"),
     ("upstream failure", NotReady, "Envoy lost its server"),
     (
         "upstream protocol error",
@@ -139,7 +143,7 @@ const PHRASES: &[Row] = &[
     (
         "not allowed from script",
         Unsupported,
-        "the server lets no script call the command",
+        "the server doesn't allow the command in scripts",
     ),
     (
         "invalid password",
@@ -164,7 +168,7 @@ const PHRASES: &[Row] = &[
     (
         "acl failure",
         Permission,
-        "the user lacks a right, inside a script",
+        "the user lacks a permission, inside a script",
     ),
     (
         "the user executing the script can't",
@@ -179,14 +183,14 @@ const PHRASES: &[Row] = &[
     (
         "wrong number of arguments",
         Protocol,
-        "a proxy or server has another version of the command",
+        "a proxy or server has a different version of the command",
     ),
     ("invalid request", Protocol, "the same, reported by Envoy"),
-    ("protocol error", Protocol, "a proxy changes what is sent"),
+    ("protocol error", Protocol, "a proxy alters the requests"),
     (
         "db index is out of range",
         Protocol,
-        "the server has no database of the URL's number",
+        "the URL's database number doesn't exist",
     ),
     (
         "select is not allowed",
@@ -196,7 +200,7 @@ const PHRASES: &[Row] = &[
     (
         NO_CLUSTER,
         Unsupported,
-        "`redis+cluster://` names a plain server",
+        "`redis+cluster://` points to a standalone server",
     ),
 ];
 
@@ -243,53 +247,64 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
         }
         // the last two don't occur here: a single server has no quorum, and replicas are checked elsewhere
         Timeout | NoQuorum | NotReplicated => {
-            format!("Redis at {address} gave no reply in time; it may be overloaded or cut off")
+            format!("Redis at {address} didn't reply in time; it may be overloaded or unreachable")
         }
         NotReady if code("NOREPLICAS") => format!(
-            "Redis at {address} has fewer replicas in sync than its min-replicas-to-write; wait for them, or lower it"
+            "Redis at {address} has fewer replicas in sync than min-replicas-to-write requires; \
+             wait for them to catch up, or lower that setting"
         ),
         NotReady if code("MISCONF") => format!(
-            "Redis at {address} refuses writes because it can't save its data; see its log, the disk may be full"
+            "Redis at {address} is rejecting writes because it can't save its data; check its \
+             log, and whether the disk is full"
         ),
         NotReady if code("MOVED") || code("ASK") => format!(
-            "Redis at {address} is part of a cluster and doesn't have this key; use a URL that begins with redis+cluster://"
+            "Redis at {address} is part of a cluster and doesn't serve this key; use a \
+             redis+cluster:// URL"
         ),
         NotReady if text.contains("max number of clients") => format!(
-            "Redis at {address} has reached its maxclients; raise it, or close unused connections"
+            "Redis at {address} has reached its maxclients limit; raise it, or close unused \
+             connections"
         ),
-        NotReady => format!("Redis at {address} is not ready ({text}); this usually passes soon"),
+        NotReady => format!("Redis at {address} is not ready ({text}); this is usually temporary"),
         ReadOnly => return replica(address),
         OutOfMemory => format!(
-            "Redis at {address} is out of memory and refuses new locks; raise its maxmemory or free some"
+            "Redis at {address} is out of memory and is rejecting new locks; raise its maxmemory, \
+             or free some memory"
         ),
         Permission if is_about_database(text) => format!(
-            "Redis at {address} doesn't let the user use the URL's database, which is 0 unless the URL names one; name a database of the \
-             user's db= rule, as in redis://host:6379/1, or extend that rule"
+            "Redis at {address} denied the user access to the URL's database (0 by default); \
+             select a database that the user's db= rule allows, as in redis://host:6379/1, or \
+             extend that rule"
         ),
         Permission if code("WRONGPASS") || text.contains("invalid password") => format!(
-            "Redis at {address} refused user, password or a right ({text}); check the URL's credentials and the user's ACL{PERCENT}"
+            "Redis at {address}: authentication failed or permission denied ({text}); check the \
+             URL's credentials and the user's ACL{PERCENT}"
         ),
         Permission => format!(
-            "Redis at {address} refused user, password or a right ({text}); check the URL's credentials and the user's ACL"
+            "Redis at {address}: authentication failed or permission denied ({text}); check the \
+             URL's credentials and the user's ACL"
         ),
         Foreign => format!(
-            "Redis at {address} has something that isn't a lock at the lock's key ({text}); choose another app, env or key, or remove \
-             it by hand"
+            "Redis at {address} has a value that isn't a lock at this lock's key ({text}); choose \
+             a different app, env or key, or delete the value if nothing else uses it"
         ),
         Tls => format!(
-            "Redis at {address} ended the TLS connection ({text}); check the client certificate (tls_cert, tls_key)"
+            "Redis at {address} closed the TLS connection ({text}); check the client certificate \
+             (tls_cert, tls_key)"
         ),
         Unsupported if text.contains(NO_CLUSTER) => format!(
             "Redis at {address} isn't part of a cluster; remove +cluster from the URL's scheme"
         ),
         Unsupported => format!(
-            "Redis at {address} lacks something that locks need ({text}); it may be disabled, or a proxy doesn't support it"
+            "Redis at {address} lacks a feature that locks need ({text}); it may be disabled, or \
+             a proxy doesn't support it"
         ),
         Protocol => match BadReply::in_text(text) {
             Some(bad) => format!(
-                "Redis at {address} was disconnected, because {bad}; check that this is the address of a Redis, and the proxy in between"
+                "disconnected from Redis at {address} because {bad}; check that this is a Redis \
+                 server, and check any proxy in front of it"
             ),
-            None => format!("Redis at {address} refused the command: {text}"),
+            None => format!("Redis at {address} rejected the command: {text}"),
         },
     };
     BackendError::new(kind, message)
@@ -299,7 +314,7 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
 pub(super) fn replica(address: &str) -> BackendError {
     BackendError::new(
         ReadOnly,
-        format!("Redis at {address} is a read-only replica; give the address of its master"),
+        format!("Redis at {address} is a read-only replica; use the address of its master"),
     )
 }
 
@@ -309,8 +324,9 @@ pub(super) fn tls(address: &str, text: &str) -> BackendError {
     BackendError::new(
         Tls,
         format!(
-            "Redis at {address} could not be reached over TLS: {text}; check that it speaks TLS there, its certificate's names and \
-             authority (tls_ca), and the client certificate if the server requires one (tls_cert, tls_key)"
+            "Redis at {address} could not be reached over TLS: {text}; check that TLS is enabled \
+             on that port, the certificate's host names and CA (tls_ca), and the client \
+             certificate if the server requires one (tls_cert, tls_key)"
         ),
     )
 }

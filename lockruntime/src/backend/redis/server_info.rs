@@ -38,17 +38,18 @@ pub(super) async fn collect(connection: &Connection, listing: &Listing) -> Serve
     rights(&mut info, connection);
     clock(&mut info, connection).await;
     let (state, result) = match scan::endless(connection, listing).await.as_deref() {
-        Ok([]) => (Good, "every key of these locks expires".to_owned()),
+        Ok([]) => (Good, "every lock key has a TTL".to_owned()),
         Ok(all @ [first, ..]) => (
             Warning,
             format!(
-                "{} keys never end, such as {first}; locks don't write such keys, so find out who did, and remove them by hand",
+                "{} keys have no TTL, such as {first}; locks always set one, so find out what \
+                 wrote these keys, and then delete them manually",
                 all.len()
             ),
         ),
         Err(_) => (
             Unknown,
-            "the keys could not be listed; the user needs +scan".to_owned(),
+            "failed to list the keys; the user needs +scan".to_owned(),
         ),
     };
     info.add("expiry", state, result);
@@ -61,12 +62,12 @@ async fn read_info(connection: &Connection) -> Result<String, String> {
         .await
     {
         Some(Ok(value)) => String::from_redis_value(value)
-            .map_err(|_unreadable| "the reply to INFO can't be read".to_owned()),
+            .map_err(|_unreadable| "failed to parse the reply to INFO".to_owned()),
         Some(Err(error)) if server_error::kind_of(&error) == BackendErrorKind::Permission => {
             Err("version, memory and replicas can't be read; the user needs +info".to_owned())
         }
         Some(Err(error)) => Err(error.to_string()),
-        None => Err("no reply to INFO in time".to_owned()),
+        None => Err("timed out waiting for a reply to INFO".to_owned()),
     }
 }
 
@@ -102,7 +103,7 @@ fn add_info(info: &mut ServerInfo, text: &str) {
     let replica = finding(|found| matches!(found, Finding::Replica));
     add("role", ROLE, (replica, Bad), "master".to_owned());
     let limit = match field("maxmemory_human") {
-        "" => "the limit isn't shown".to_owned(),
+        "" => "limit unknown".to_owned(),
         "0B" => "no limit".to_owned(),
         limit => format!("of {limit}"),
     };
@@ -146,8 +147,11 @@ fn persistence(info: &mut ServerInfo, append_only: bool, saved: &str, appended: 
             "persistence",
             Warning,
             format!(
-                "no append-only file (last snapshot: {saved}); a server that restarts forgets its locks, and two calls may run at \
-                 the same time until the holders notice; if that matters, set appendonly yes"
+                "no append-only file (last snapshot: {saved}); the server loses its locks when it \
+                 restarts, so two calls may run at the same time until the holders notice; if \
+                 that matters, run CONFIG SET appendonly yes, and then add that setting to the \
+                 configuration file (changing only the file can lose all data at the next \
+                 restart)"
             ),
         );
     }
@@ -168,15 +172,16 @@ fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
     if all == 0 && count != "0" {
         info.add("replicas", Unknown, "INFO doesn't show the replicas");
     } else if all == 0 {
-        let result = "0: no server takes over if this one is lost";
+        let result = "0: no server can take over if this one fails";
         info.add("replicas", Good, result);
     } else if late.is_empty() {
-        let result = format!("{all}, none behind by more than {LAG} s");
+        let result = format!("{all}, none lagging by more than {LAG} s");
         info.add("replicas", Good, result);
     } else {
         let (count, late) = (late.len(), late.join(", "));
         let result = format!(
-            "{count} behind by more than {LAG} s: {late}; if this server fails, the latest locks are lost"
+            "{count} lagging by more than {LAG} s: {late}; if this server fails, the most recent \
+             locks will be lost"
         );
         info.add("replicas", Warning, result);
     }
@@ -187,7 +192,11 @@ fn rights(info: &mut ServerInfo, connection: &Connection) {
     let mut findings = connection.findings.iter();
     match findings.find(|found| matches!(found, Finding::NoHandoffMessages { .. })) {
         Some(found) => info.add("rights", Warning, found.to_string()),
-        None => info.add("rights", Good, "everything that locks need"),
+        None => info.add(
+            "rights",
+            Good,
+            "the user has every permission that locks need",
+        ),
     }
     for found in &connection.findings {
         if matches!(found, Finding::Other { .. }) {
@@ -220,7 +229,7 @@ async fn clock(info: &mut ServerInfo, connection: &Connection) {
         info.add(
             "clock",
             Unknown,
-            "the server's clock could not be read; the user needs +time",
+            "failed to read the server's clock; the user needs +time",
         );
         return;
     };
@@ -229,7 +238,8 @@ async fn clock(info: &mut ServerInfo, connection: &Connection) {
     let says = format!("{} ms {side} this machine's", off.as_millis());
     if off > SKEW {
         let says = format!(
-            "{says}: locks work, but times in records and logs can't be compared; set up NTP"
+            "{says}: locks still work, but timestamps in lock records and logs won't line up; set \
+             up NTP"
         );
         info.add("clock", Warning, says);
     } else {

@@ -172,6 +172,7 @@ fn no_host() -> ConfigError {
 /// Drops the library's message, which may contain the URL and so the password.
 fn unreadable(_: RedisError) -> ConfigError {
     ConfigError::new(
-        "the redis URL can't be read; write redis://user:password@host:6379/0, and a % of the password as %25",
+        "invalid Redis URL; use redis://user:password@host:6379/0, and encode a % in the password \
+         as %25",
     )
 }

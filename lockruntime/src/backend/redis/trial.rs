@@ -78,12 +78,12 @@ async fn hold_and_wait(
 ) -> Result<(), BackendError> {
     let (record, ticket) = (|| Arc::clone(&holder.record), holder.ticket);
     let Acquired::Held { token, .. } = backend.acquire(holder.clone()).await.outcome? else {
-        return Err(wrong(backend, "refused a lock that was free"));
+        return Err(wrong(backend, "refused an uncontended test lock"));
     };
     let Acquired::Queued { .. } = backend.acquire(waiter.clone()).await.outcome? else {
         return Err(wrong(
             backend,
-            "didn't queue a call for a lock that was held",
+            "didn't queue a call for a test lock that was held",
         ));
     };
     let heartbeat = HeartbeatRequest {
@@ -103,7 +103,7 @@ async fn hold_and_wait(
         timeout: TIMEOUT,
     };
     if reply(|replies| backend.renew(vec![renew], replies)).await? != Renewed::Renewed {
-        return Err(wrong(backend, "lost a lock before its first renewal"));
+        return Err(wrong(backend, "lost a test lock before its first renewal"));
     }
     let release = ReleaseRequest {
         record: record(),
@@ -115,7 +115,7 @@ async fn hold_and_wait(
         timeout: TIMEOUT,
     };
     if backend.release(release).await? == Released::NotHeld {
-        return Err(wrong(backend, "lost a lock before its release"));
+        return Err(wrong(backend, "lost a test lock before its release"));
     }
     Ok(())
 }
@@ -135,7 +135,12 @@ async fn reply<T: Send + 'static>(
         futures_util::future::Either::Left((reply, _)) => reply.ok(),
         futures_util::future::Either::Right(((), mut receiver)) => receiver.try_recv().ok(),
     };
-    reply.unwrap_or_else(|| Err(BackendError::new(BackendErrorKind::Timeout, "no reply")))
+    reply.unwrap_or_else(|| {
+        Err(BackendError::new(
+            BackendErrorKind::Timeout,
+            "timed out waiting for a reply",
+        ))
+    })
 }
 
 fn wrong(backend: &dyn Backend, what: &str) -> BackendError {

@@ -146,17 +146,19 @@ impl Location {
                 "protocol" if value == "3" => self.protocol = ProtocolVersion::RESP3,
                 "protocol" => {
                     return Err(ConfigError::new(
-                        "the lock URL's protocol is 2 or 3 (RESP2 or RESP3)",
+                        "the lock URL's protocol must be 2 or 3 (RESP2 or RESP3)",
                     ));
                 }
                 "subscribe" if value == "yes" => self.subscribe = true,
                 "subscribe" if value == "no" => self.subscribe = false,
                 "subscribe" => {
-                    return Err(ConfigError::new("the lock URL's subscribe is yes or no"));
+                    return Err(ConfigError::new(
+                        "the lock URL's subscribe parameter must be yes or no",
+                    ));
                 }
                 "tls_ca" | "tls_cert" | "tls_key" if url.scheme() != "rediss" => {
                     return Err(ConfigError::new(format!(
-                        "the lock URL's {name} is for TLS; write rediss://"
+                        "the lock URL's {name} parameter requires TLS; use rediss://"
                     )));
                 }
                 "sentinel_user" if of_sentinels => self.sentinel.user = Some(value),
@@ -195,7 +197,8 @@ impl Location {
     fn backend(mut self) -> Result<Arc<dyn Backend>, ConfigError> {
         if self.settings.confirm_replicas.is_some() && self.kind == Kind::Quorum {
             return Err(ConfigError::new(
-                "confirm_replicas is for one Redis with replicas, Sentinel and Cluster; a quorum has none",
+                "confirm_replicas only applies to a single Redis with replicas, Sentinel or \
+                 Cluster; remove it for a quorum",
             ));
         }
         self.confirm_replicas = self.settings.confirm_replicas.or(self.confirm_replicas);
@@ -213,7 +216,8 @@ impl Location {
         }
         #[cfg(not(feature = "tls-no-provider"))]
         Err(ConfigError::new(
-            "rediss:// needs lockruntime's feature `tls`, which is switched off; without TLS write redis://",
+            "rediss:// requires lockruntime's feature `tls`; enable it, or use redis:// to \
+             connect without TLS",
         ))
     }
 
@@ -232,7 +236,7 @@ impl Location {
         if self.settings.sentinel_credentials.is_some() && !matches!(self.kind, Kind::Sentinels(_))
         {
             return Err(ConfigError::new(
-                "sentinel_credentials needs a redis+sentinel:// URL",
+                "sentinel_credentials requires a redis+sentinel:// URL",
             ));
         }
         Servers::new(urls, self.protocol, credentials)
@@ -247,7 +251,7 @@ impl Location {
             Kind::One => {
                 let server = servers.apart()?.pop();
                 Ok(Arc::new(server.ok_or_else(|| {
-                    ConfigError::new(format!("the lock URL has no host; write {EXAMPLE}"))
+                    ConfigError::new(format!("the lock URL has no host; use {EXAMPLE}"))
                 })?))
             }
             #[cfg(feature = "quorum")]
@@ -287,12 +291,12 @@ impl Location {
     fn backend_with(&self, tls: TlsSettings) -> Result<Arc<dyn Backend>, ConfigError> {
         if self.url.scheme() != "rediss" {
             return Err(ConfigError::new(
-                "certificates for TLS were given, and the URL is without it; write rediss://",
+                "TLS certificates are configured, but the URL doesn't enable TLS; use rediss://",
             ));
         }
         if self.tls.any() {
             return Err(ConfigError::new(
-                "give certificates in the URL or in the builder, not in both",
+                "set certificates in the URL or in the builder, not in both",
             ));
         }
         self.tls_backend(tls, None)
@@ -317,7 +321,9 @@ fn counter_life(value: &str) -> Result<Duration, ConfigError> {
     let allowed = Duration::from_secs(10)..=Duration::from_secs(3_600);
     let life = humantime::parse_duration(value).ok();
     life.filter(|life| allowed.contains(life)).ok_or_else(|| {
-        ConfigError::new("the lock URL's counter_life is a time from 10s to 1h, such as 60s")
+        ConfigError::new(
+            "the lock URL's counter_life must be a duration from 10s to 1h, such as 60s",
+        )
     })
 }
 
@@ -337,14 +343,16 @@ fn placed<'a>(
                 url.set_path(&database.map_or_else(String::new, |number| number.to_string()));
                 if url.port().is_none() && url.set_port(Some(SENTINEL_PORT)).is_err() {
                     return Err(ConfigError::new(
-                        "the lock URL has no host between its commas",
+                        "the lock URL has an empty entry in its list of hosts; remove the extra \
+                         comma",
                     ));
                 }
             }
             // don't show it: with an `@` or a comma it may be the rest of a password that contains a slash
             if master.is_empty() || master.contains(['/', '%', '@', ',']) {
                 return Err(ConfigError::new(
-                    "the lock URL names no master; write redis+sentinel://host:26379,host:26379/mymaster",
+                    "the lock URL is missing the master name; use \
+                     redis+sentinel://host:26379,host:26379/mymaster",
                 ));
             }
             Ok(Kind::Sentinels(master))
@@ -356,9 +364,7 @@ fn placed<'a>(
 fn read(text: &str) -> Result<Url, ConfigError> {
     Url::parse(text).map_err(|error| {
         // don't show the text: it may contain a password
-        ConfigError::new(format!(
-            "the lock URL can't be read ({error}); write {EXAMPLE}"
-        ))
+        ConfigError::new(format!("the lock URL is invalid ({error}); use {EXAMPLE}"))
     })
 }
 
@@ -366,7 +372,8 @@ fn read(text: &str) -> Result<Url, ConfigError> {
 fn split(url: &LockUrl) -> Result<(Kind, Url, Vec<Url>), ConfigError> {
     if url.fragment.as_deref() == Some("insecure") {
         return Err(ConfigError::new(
-            "the lock URL ends with #insecure, and certificates are always checked; to trust the server's own certificate, give its file: \
+            "the lock URL ends with #insecure, but certificates are always verified; to trust a \
+             self-signed certificate, specify its file: \
              rediss://host:6380?tls_ca=/path/server.pem",
         ));
     }
@@ -374,7 +381,8 @@ fn split(url: &LockUrl) -> Result<(Kind, Url, Vec<Url>), ConfigError> {
         url.check_fragment()?;
         if !url.authority.is_empty() {
             return Err(ConfigError::new(
-                "the lock URL of a socket has something before its path; write redis+unix:///path/redis.sock?user=u&pass=p",
+                "a lock URL for a Unix socket must have nothing before its path; use \
+                 redis+unix:///path/redis.sock?user=u&pass=p",
             ));
         }
     } else {
@@ -388,7 +396,8 @@ fn split(url: &LockUrl) -> Result<(Kind, Url, Vec<Url>), ConfigError> {
         Some((_, one, kind)) => (*one, kind.clone()),
         None if hosts.contains(',') => {
             return Err(ConfigError::new(
-                "the lock URL has several hosts; begin it with redis+cluster://, redis+sentinel:// or redlock://",
+                "the lock URL has several hosts, so it must start with redis+cluster://, \
+                 redis+sentinel:// or redlock://",
             ));
         }
         None => (&*url.scheme, Kind::One),
@@ -511,7 +520,7 @@ mod tests {
         assert_eq!(location.others[0].as_str(), "redis://u:p@b:7/2");
         assert_eq!(location.sentinel.password.as_deref(), Some("s"));
         assert_eq!(location.confirm_replicas, Some(1));
-        assert!(wrong("redis+sentinel://a,b").contains("names no master"));
+        assert!(wrong("redis+sentinel://a,b").contains("missing the master name"));
         let cut = wrong("redis+sentinel://u:1/secret@a,b/mymaster");
         assert!(!cut.contains("secret"), "{cut}");
         assert!(wrong("redis+sentinel://a,b/m?db=x").contains("number"));
@@ -530,7 +539,7 @@ mod tests {
     #[test]
     #[cfg(feature = "quorum")]
     fn a_quorum_is_three_masters_or_more() {
-        assert!(wrong("redlock://a,b").contains("three masters or more"));
+        assert!(wrong("redlock://a,b").contains("at least three masters"));
         assert!(wrong("redlock://a,b,a").contains("a:6379 twice"));
     }
 

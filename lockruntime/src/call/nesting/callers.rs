@@ -61,7 +61,8 @@ pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
             template: key.shown().to_owned(),
             mode,
             reason: format!(
-                "locked calls can be nested {DEEPEST} deep at most; use a loop, or lock all keys in one call"
+                "locked calls can be nested at most {DEEPEST} deep; use a loop, or lock all keys \
+                 in one call"
             ),
             misused: true,
         }),

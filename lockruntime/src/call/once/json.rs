@@ -18,7 +18,9 @@ pub(super) fn write<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8
             json.splice(..0, std::iter::repeat_n(b' ', count));
         }
         if hidden(&read::<T>(&json)?)? != count {
-            return Err(Error::custom("JSON can't tell this value from another one"));
+            return Err(Error::custom(
+                "this value can't be represented unambiguously in JSON",
+            ));
         }
     }
     Ok(json)

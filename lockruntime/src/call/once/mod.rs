@@ -46,11 +46,13 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
         Some(Ok(output)) => return Ok(output),
         // without the parser's message, which may contain personal data
         Some(Err(_)) => format!(
-            "the stored value is not of the type {}",
+            "the stored value can't be deserialized as {}",
             std::any::type_name::<R>()
         ),
-        None => "the value was too large to be stored, or JSON can't represent it, or the function's writes have committed before \
-                 its end, so it may have done only a part of its work".to_owned(),
+        None => "the value was too large to store, or JSON can't represent it, or the function's \
+                 writes were committed before it finished, in which case its work may be \
+                 incomplete"
+            .to_owned(),
     };
     Err(LockError::NoResult {
         key,

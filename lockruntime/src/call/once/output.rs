@@ -18,10 +18,11 @@ use crate::stored::LARGEST_VALUE;
 /// The return type of a function with `once`: `Result<T, E>`, or `()` with `mode = "skip"`. The value `T` is stored as JSON. With the
 /// features `axum` and `actix`, also a response, see [`guide::once`](crate::guide::once#handlers).
 #[diagnostic::on_unimplemented(
-    message = "with `once`, a function returns a `Result`, and `{Self}` is none",
-    label = "no value that could be stored",
-    note = "return `Result<T, E>`: `T` is stored, and after an `E` the next call tries again; with `mode = \"skip\"` also `()`; a handler \
-            can also return a response or `impl IntoResponse` (feature `axum`), or `impl Responder` (feature `actix`)"
+    message = "`once` requires the function to return a `Result`, found `{Self}`",
+    label = "expected a `Result` with a value to store",
+    note = "return `Result<T, E>`: `T` is stored, while an `E` lets the next call run again. With \
+            `mode = \"skip\"`, you can also return `()`. A handler can also return a response, \
+            `impl IntoResponse` (feature `axum`) or `impl Responder` (feature `actix`)"
 )]
 pub trait OnceOutput<Kind = Value<Plain>>: Sized {
     #[doc(hidden)]
@@ -31,10 +32,12 @@ pub trait OnceOutput<Kind = Value<Plain>>: Sized {
 /// A value that `once` can store. Its type must implement `serde::Serialize` and `serde::Deserialize`, and must not borrow data. With the
 /// features `axum` and `actix`, also `Json` of such a value, a status, and a status with a value.
 #[diagnostic::on_unimplemented(
-    message = "`once` can't store a `{Self}`: it needs `serde::Serialize` and `serde::Deserialize`",
+    message = "`once` can't store `{Self}`: it must implement `serde::Serialize` and \
+               `serde::Deserialize`",
     label = "`{Self}` can't be stored",
-    note = "write `#[derive(serde::Serialize, serde::Deserialize)]` for your type, or return a part of it that has them, such as an id; a \
-            handler can return `Result<impl IntoResponse, E>` or `Result<impl Responder, E>` for any other response"
+    note = "add `#[derive(serde::Serialize, serde::Deserialize)]` to your type, or return a \
+            serializable part of it, such as an id; a handler can return `Result<impl \
+            IntoResponse, E>` or `Result<impl Responder, E>` for any other response"
 )]
 pub trait Storable<Kind = Plain>: Sized {
     #[doc(hidden)]
@@ -165,9 +168,10 @@ pub fn complete<K: Complete<F>, F: Future>(
 
 /// Turns a `T` into the response of a web framework, whose type can be stored.
 #[diagnostic::on_unimplemented(
-    message = "`once` can't make a response of a `{T}`",
-    label = "no response",
-    note = "`impl IntoResponse` needs the feature `axum` of `lockruntime`, and `impl Responder` its feature `actix`"
+    message = "`once` can't convert `{T}` into a response",
+    label = "not a response",
+    note = "`impl IntoResponse` requires lockruntime's feature `axum`, and `impl Responder` \
+            requires `actix`"
 )]
 pub trait Framework<T>: Clone {
     /// The framework's response.

@@ -103,7 +103,7 @@ macro_rules! driver {
                     // After a `COPY` that was dropped, sqlx can be one reply behind. A prepared statement wouldn't notice that, and
                     // `COMMIT` would then get that statement's reply.
                     if self.fetch(before, "SELECT 'in step' AS reply").await?.as_deref() != Some("in step") {
-                        return Err(DriverError::of_client(Kind::Protocol, "the connection is out of step with its replies"));
+                        return Err(DriverError::of_client(Kind::Protocol, "the connection's replies are out of sync with its requests"));
                     }
                     // A named statement saves a round trip, but some poolers lack them. If the function has just left one in the session,
                     // they work here. sqlx then uses ours for as long as this connection has it.

@@ -67,7 +67,7 @@ impl Thread {
                     }
                     Ok(_) => Err(BackendError::new(
                         BackendErrorKind::Timeout,
-                        "the call has ended",
+                        "the call ended before its request was sent",
                     )),
                     Err(error) => Err(error),
                 };
@@ -222,7 +222,7 @@ impl Thread {
             sent.await;
             for (index, (_, pending)) in all.iter().enumerate() {
                 if pending.load(Ordering::Relaxed) {
-                    let message = "there was no reply in time";
+                    let message = "timed out waiting for a reply from the backend";
                     report(
                         index,
                         Err(BackendError::new(BackendErrorKind::Timeout, message)),

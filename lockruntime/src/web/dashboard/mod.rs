@@ -47,7 +47,7 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 /// # drop(router(lockruntime::LockManager::memory()));
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "call into_router"]
+#[must_use = "a dashboard does nothing until you call `into_router`"]
 pub struct Dashboard {
     locks: LockManager,
     may_release: bool,
@@ -185,23 +185,22 @@ async fn release(
     Json(Release { key, owner }): Json<Release>,
 ) -> Response {
     if !shared.may_release {
-        let message = "this page can't release locks; start it with --allow-release";
+        let message = "this dashboard is read-only; start it with --allow-release to release locks";
         return (StatusCode::FORBIDDEN, message).into_response();
     }
     if is_from_elsewhere(&headers) {
         return (
             StatusCode::FORBIDDEN,
-            "only this page itself can release locks",
+            "cross-site request rejected; release locks from the dashboard itself",
         )
             .into_response();
     }
     let Some(owner) = OwnerToken::parse(&owner) else {
-        return (StatusCode::BAD_REQUEST, "not an owner token").into_response();
+        return (StatusCode::BAD_REQUEST, "invalid owner token").into_response();
     };
     match shared.locks.evict_owner(&key, owner).await {
         Ok((_, Released::NotHeld)) => {
-            let message =
-                "changed meanwhile: this owner no longer holds the lock; nothing was done";
+            let message = "this owner no longer holds the lock, so nothing was released";
             (StatusCode::CONFLICT, message).into_response()
         }
         Ok(_) => "released".into_response(),

@@ -52,9 +52,9 @@ impl<U> IdempotencyKeys<U> {
             match self.anonymous {
                 Anonymous::Pass => return Ok(None),
                 Anonymous::ShareKeys => self.warn_once(
-                    "the user of an idempotency key has an empty name, so all such callers can get \
-                     each other's responses; use `IdempotencyKeys::per_user`, and check the order \
-                     of layers: authentication must run first",
+                    "a request with an idempotency key has an empty user name, so all such \
+                     callers can get each other's responses; use `IdempotencyKeys::per_user`, and \
+                     check the order of layers: authentication must run first",
                 ),
                 Anonymous::Refuse => {
                     self.warn_once(

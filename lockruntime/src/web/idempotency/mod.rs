@@ -307,7 +307,8 @@ impl<U> IdempotencyKeys<U> {
             let method = method.as_ref();
             let Some(known) = WRITING.into_iter().find(|known| *known == method) else {
                 panic!(
-                    "`methods` can't include {method:?}; choose from those that write: {WRITING:?}"
+                    "`methods` can't include {method:?}; choose from the methods that modify \
+                     data: {WRITING:?}"
                 );
             };
             chosen.push(known);
@@ -352,8 +353,9 @@ impl<U> IdempotencyKeys<U> {
     pub fn store_if(mut self, rule: impl Fn(u16, bool) -> bool + Send + Sync + 'static) -> Self {
         assert!(
             (200..300).any(|status| rule(status, true)),
-            "`store_if` stores no 2xx status, so each retry of a success would run again; to add \
-             statuses, write `|status, by_default| by_default || status >= 500`"
+            "`store_if` rejects every 2xx status, so each retry of a successful request would run \
+             again; to store additional statuses, use `|status, by_default| by_default || status \
+             >= 500`"
         );
         self.settings.store_if = StoreIf(Arc::new(rule));
         self
@@ -410,7 +412,8 @@ impl<U> IdempotencyKeys<U> {
     pub fn largest_response(mut self, bytes: usize) -> Self {
         assert!(
             bytes <= LARGEST_RESPONSE_LIMIT,
-            "largest_response is {bytes} bytes, and can be at most {LARGEST_RESPONSE_LIMIT} (4 MiB); keep larger bodies elsewhere, and respond with their address"
+            "largest_response is {bytes} bytes, but must be at most {LARGEST_RESPONSE_LIMIT} (4 \
+             MiB); store larger bodies elsewhere, and respond with their URL"
         );
         self.settings.largest_response = bytes;
         self
@@ -474,11 +477,14 @@ mod tests {
         refuses(|keys| keys.header(""), "header name");
         refuses(|keys| keys.header("X-Key:"), "header name");
         refuses(|keys| keys.header("Cobrança"), "header name");
-        refuses(|keys| keys.store_if(|status, _| status >= 500), "no 2xx");
+        refuses(
+            |keys| keys.store_if(|status, _| status >= 500),
+            "rejects every 2xx",
+        );
     }
 
     #[test]
-    #[should_panic(expected = "can be at most 4194304")]
+    #[should_panic(expected = "must be at most 4194304")]
     fn a_limit_that_the_storage_cannot_serve_is_refused_at_the_start() {
         let keys = IdempotencyKeys::new(LockManager::memory(), Duration::from_secs(1), ());
         drop(keys.largest_response(usize::MAX));

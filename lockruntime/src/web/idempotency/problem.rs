@@ -54,7 +54,7 @@ impl IdempotencyKeyRejection {
             "type": format!("urn:problem-type:{name}"),
             "title": title,
             "status": status,
-            "detail": format!("{self} Nothing was done."),
+            "detail": format!("{self} The request was not processed."),
         });
         let headers = Headers::new([("content-type", PROBLEM_JSON)]);
         Replay::new(Head { status, headers }, content.to_string().into()).into()
@@ -65,15 +65,19 @@ impl fmt::Display for IdempotencyKeyRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let header = &self.header;
         f.write_str(&match &self.problem {
-            Problem::NoKey => format!("This request needs the header {header}: a unique text such as a UUID, the same when you repeat the request."),
-            Problem::EmptyKey => format!("The {header} is empty. Send a unique text such as a UUID."),
+            Problem::NoKey => format!("The {header} header is required. Send a unique value such \
+                as a UUID, and reuse it when you retry."),
+            Problem::EmptyKey => format!("The {header} header is empty. Send a unique value such as a UUID."),
             Problem::Character(character, position) => format!(
-                "The {header} has {character} at position {position}. Use only printable ASCII characters, for example a UUID."
+                "The {header} header contains {character} at position {position}. Use only \
+                 printable ASCII characters, for example a UUID."
             ),
-            Problem::Quotes => format!(r#"The {header} begins with a quote ("), so it must end with one. Between them, write a quote as \" and a backslash as \\."#),
-            Problem::NoUser => format!("The header {header} needs an authenticated user, and none is known for this request."),
-            Problem::TooLarge(limit) => format!("A request with the header {header} can have a body of up to {limit} bytes."),
-            Problem::EndedEarly => "The body of this request couldn't be read to its end. Send the request again.".to_owned(),
+            Problem::Quotes => format!(r#"The {header} header starts with a quote ("), so it must end with one. Inside the quotes, escape a quote as \" and a backslash as \\."#),
+            Problem::NoUser => format!("The {header} header requires an authenticated user, but \
+                this request has none."),
+            Problem::TooLarge(limit) => format!("The body of a request with the {header} header \
+                must not exceed {limit} bytes."),
+            Problem::EndedEarly => "The request body couldn't be read completely. Send the request again.".to_owned(),
         })
     }
 }

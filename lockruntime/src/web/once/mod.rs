@@ -65,9 +65,9 @@ fn write_response(recorded: Option<&Recorded>) -> Written {
     match recorded {
         Some(Recorded::NotFinal) => None,
         Some(Recorded::Whole(stored)) => Some(serde_json::to_vec(&**stored)),
-        Some(Recorded::Incomplete) | None => {
-            Some(Err(Error::custom("the body wasn't read to its end")))
-        }
+        Some(Recorded::Incomplete) | None => Some(Err(Error::custom(
+            "the response body wasn't read completely",
+        ))),
     }
 }
 
@@ -81,7 +81,7 @@ fn write_status(status: u16) -> Written {
 
 fn read_status<S: TryFrom<u16>>(json: &[u8]) -> Result<S> {
     let number: u16 = serde_json::from_slice(json)?;
-    S::try_from(number).map_err(|_invalid| Error::custom("no status"))
+    S::try_from(number).map_err(|_invalid| Error::custom("invalid HTTP status code"))
 }
 
 fn write_with_status<K>(status: u16, value: &impl Storable<K>) -> Written {
@@ -93,7 +93,7 @@ fn read_with_status<S: TryFrom<u16>, T: Storable<K>, K>(json: &[u8]) -> Result<(
     let parts =
         (json.strip_prefix(b"[")).and_then(|rest| rest.strip_suffix(b"]")?.split_at_checked(3));
     let Some((status, [b',', value @ ..])) = parts else {
-        return Err(Error::custom("no status with a value"));
+        return Err(Error::custom("expected an HTTP status code and a value"));
     };
     Ok((read_status(status)?, T::read(value)?))
 }

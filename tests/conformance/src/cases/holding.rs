@@ -240,7 +240,7 @@ pub async fn only_a_held_lock_is_extended_and_only_by_a_valid_length(scene: Scen
         let error = guard.extend(wrong).await.unwrap_err();
         assert!(
             matches!(error, LockError::InvalidLease { .. })
-                && error.to_string().contains("extension"),
+                && error.to_string().contains("extended lease"),
             "{error}"
         );
     }
@@ -348,7 +348,10 @@ pub async fn max_waiters_counts_living_waiters(scene: Scene) {
     );
     assert!(error.is_busy());
     scene.assert_by(start.elapsed(), Duration::ZERO);
-    assert!(error.to_string().contains("2 callers wait"), "{error}");
+    assert!(
+        error.to_string().contains("full, with 2 waiting"),
+        "{error}"
+    );
     scene.until_waiting(2).await;
     // this call has no limit
     let unlimited = manager.lock(&scene.key).wait(timing::TICK * 4);

@@ -30,25 +30,28 @@ pub(super) async fn check(pool: &Pool) -> Result<Verdict, BackendError> {
     let rights = pool.row(RIGHTS, Vec::new()).await?;
     if let Some(grants) = rights.get::<Option<&str>>("grants")? {
         return Ok(problem(format!(
-            "the role can't find or end connections, {EFFECT}; as a superuser, run: {grants}"
+            "the role can't find or terminate connections, {EFFECT}; as a superuser, run: {grants}"
         )));
     } else if rights.get("ends_all")? {
-        return Ok(Ok("the role can end other roles' connections".to_owned()));
+        return Ok(Ok(
+            "the role can terminate other roles' connections".to_owned()
+        ));
     }
     let others = pool.row(OTHER_LOGINS, Vec::new()).await?;
     let role: &str = rights.get("role")?;
     let whose = match others.get::<Option<&str>>("logins")? {
         Some(logins) => format!("the connections of {logins}"),
         None if rights.get("is_set")? && schema::missing(pool).await?.contains(&3) => {
-            "connections of its own login without migration 3".to_owned()
+            "connections of its own login role without migration 3".to_owned()
         }
         None => {
             return Ok(Ok(
-                "the role can end connections of its own login".to_owned()
+                "the role can terminate connections of its own login role".to_owned(),
             ));
         }
     };
     Ok(problem(format!(
-        "the role can't end {whose}, {EFFECT}; as a superuser, run: GRANT pg_signal_backend, pg_read_all_stats TO {role};"
+        "the role can't terminate {whose}, {EFFECT}; as a superuser, run: GRANT \
+         pg_signal_backend, pg_read_all_stats TO {role};"
     )))
 }

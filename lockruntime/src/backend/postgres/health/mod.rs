@@ -146,7 +146,7 @@ async fn trial(pool: &Pool) -> Result<(), BackendError> {
     let Acquired::Held { .. } = requests::acquire(pool, &request).await.outcome? else {
         return Err(pool.error(
             BackendErrorKind::Protocol,
-            "a lock that was free was refused",
+            "failed to acquire an uncontended test lock",
         ));
     };
     let withdrawal = WithdrawRequest::of(&request);

@@ -28,14 +28,16 @@ fn judge(setting: &str, receivers: &[&str], replicas: &[&str]) -> Verdict {
         Ok("none".to_owned())
     } else if listed.is_empty() {
         problem(
-            "commits wait for no replica, so after a failover two calls can hold one lock; set synchronous_standby_names",
+            "replication is asynchronous, so after a failover two calls can hold the same lock; \
+             set synchronous_standby_names",
         )
     } else if replicas.iter().all(is_listed) && candidates <= awaited {
-        Ok("commits wait for each replica".to_owned())
+        Ok("commits wait for every replica".to_owned())
     } else {
         problem(format!(
-            "commits don't wait for all replicas ({}), because synchronous_standby_names is {setting}; if one that lags is promoted, two \
-             calls can hold one lock; let your failover choose only a replica that has confirmed the last commit",
+            "commits don't wait for all replicas ({}), because synchronous_standby_names is \
+             {setting}; if a lagging replica is promoted, two calls can hold the same lock; \
+             configure failover to promote only a replica that has confirmed the last commit",
             replicas.join(", ")
         ))
     }

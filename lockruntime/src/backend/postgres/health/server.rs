@@ -47,10 +47,11 @@ pub(super) fn durability(settings: &Row) -> Result<Verdict, BackendError> {
     Ok(if settings.get("fsync")? {
         Ok("fsync is on".to_owned())
     } else if settings.get("neon")? {
-        Ok("Neon stores each commit on other machines, and needs no fsync".to_owned())
+        Ok("Neon replicates each commit to other machines, so it doesn't need fsync".to_owned())
     } else {
         problem(
-            "fsync is off, so after a power failure two calls can hold one lock; set fsync = on",
+            "fsync is off, so after a power failure two calls can hold the same lock; set fsync = \
+             on",
         )
     })
 }
@@ -59,9 +60,7 @@ pub(super) fn vacuum(settings: &Row) -> Result<Verdict, BackendError> {
     Ok(if settings.get("autovacuum")? {
         Ok("autovacuum is on".to_owned())
     } else {
-        problem(
-            "autovacuum is off, so the tables of the locks grow without end; set autovacuum = on",
-        )
+        problem("autovacuum is off, so the lock tables grow indefinitely; set autovacuum = on")
     })
 }
 
@@ -73,8 +72,9 @@ pub(super) async fn messages(pool: &Pool, listener: &Listener) -> Result<Verdict
     let is_full = "SELECT pg_notification_queue_usage() >= 0.9 AS is_full";
     if pool.row(is_full, Vec::new()).await?.get("is_full")? {
         return Ok(problem(
-            "the queue of NOTIFY is full, so waiters get their lock up to a heartbeat (500 ms by default) late; end the session that \
-             listens and has a transaction open, which the server's log names",
+            "the NOTIFY queue is full, so waiters are delayed by up to one heartbeat (500 ms by \
+             default); terminate the listening session that has a transaction open (the server \
+             log names it)",
         ));
     }
     Ok((listener.finding().await).map_or_else(|| Ok("LISTEN works".to_owned()), Err))
@@ -87,7 +87,8 @@ pub(super) async fn oldest_snapshot(pool: &Pool) -> Result<Verdict, BackendError
         Ok(format!("{age} transactions old"))
     } else {
         problem(format!(
-            "{who} has a snapshot that is {age} transactions old, so dead rows stay and busy keys slow down; end its transaction, and set \
+            "{who} has a snapshot that is {age} transactions old, so dead rows can't be vacuumed \
+             and contended keys slow down; end its transaction, and set \
              idle_in_transaction_session_timeout"
         ))
     })
@@ -100,7 +101,8 @@ pub(super) async fn connections(pool: &Pool) -> Result<Verdict, BackendError> {
         Ok(format!("{used} of {most}"))
     } else {
         problem(format!(
-            "{used} of {most}; raise max_connections, or put a pooler in front"
+            "{used} of {most} connections are in use; raise max_connections, or use a connection \
+             pooler"
         ))
     })
 }
@@ -111,12 +113,15 @@ pub(super) async fn pooler(pool: &Pool) -> Result<Verdict, BackendError> {
     for _ in 0..PROBES {
         let route = pool.row(ROUTE, Vec::new()).await?;
         if route.get("replica")? {
-            let reason = format!("a statement went to a replica; {ONLY_PRIMARY}");
+            let reason = format!("a statement was routed to a replica; {ONLY_PRIMARY}");
             return Ok(Err(Finding::lock_fails(reason)));
         }
         is_pooled |= route.get::<bool>("pooled")?;
     }
-    let advice = "there is one, so the manager needs a pool of its own, or your transactions can take all connections and locks are \
-                  lost; in PgBouncer, give it its own role, or its own entry in [databases]";
-    Ok(Ok(if is_pooled { advice } else { "none seen" }.to_owned()))
+    let advice = "pooler detected: the manager needs its own pool, because locks are lost if your \
+                  transactions use up all connections; in PgBouncer, give it its own role, or its \
+                  own entry in [databases]";
+    Ok(Ok(
+        if is_pooled { advice } else { "none detected" }.to_owned()
+    ))
 }

@@ -125,7 +125,7 @@ impl Pool {
         if let Some(Ok(reply)) = clock::within(timeout, replied).await {
             return reply;
         }
-        let message = format!("there was no reply within {} ms", timeout.as_millis());
+        let message = format!("no reply within {} ms", timeout.as_millis());
         Err(Failure {
             error: self.error(BackendErrorKind::Timeout, &message),
             in_doubt: sent.load(Ordering::Relaxed),
@@ -158,7 +158,7 @@ impl Pool {
     }
 
     pub(super) fn key_is_busy(&self) -> BackendError {
-        let message = "another request for this key didn't commit in time";
+        let message = "timed out waiting for another request for this key to commit";
         self.error(BackendErrorKind::Timeout, message)
     }
 

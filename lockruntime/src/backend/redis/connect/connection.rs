@@ -133,7 +133,8 @@ impl Connection {
         self.liveness.out_of_step.store(true, Ordering::Relaxed);
         self.liveness.retire();
         let message = format!(
-            "Redis at {} gave a reply that doesn't fit the request, so the connection is replaced; check the proxy in between",
+            "Redis at {} sent a reply that doesn't match the request, so the connection is being \
+             replaced; check any proxy in front of it",
             self.address
         );
         BackendError::new(BackendErrorKind::Timeout, message)
@@ -287,16 +288,16 @@ impl Connection {
         let void = |why| Err((ErrorKind::Io, why).into());
         match &reply {
             _ if self.liveness.out_of_step.load(Ordering::Relaxed) => {
-                return void("its replies were out of step with the requests");
+                return void("the server's replies were out of sync with the requests");
             }
-            Ok(_) => return void("it replied after another server had become the master"),
+            Ok(_) => return void("the server replied after another one had become the master"),
             Err(error) if error.is_connection_dropped() || error.is_io_error() => {
                 self.liveness.close();
             }
             // some services keep the connection open when its token expires
             Err(error) if self.has_supplier && server_error::is_logged_out(error) => {
                 self.liveness.retire();
-                return void("the login had expired");
+                return void("the credentials had expired");
             }
             Err(error) => {
                 self.liveness.replied();

@@ -234,7 +234,8 @@ impl Endpoint {
             return Some(error.into());
         }
         let reply = redis::parse_redis_value(&line).and_then(redis::Value::extract_error);
-        let passed = "it refused a login and took the next; `maxclients` may have been reached";
+        let passed = "the server rejected one login but accepted the next; `maxclients` may have \
+                      been reached";
         Some(reply.map_or_else(Failure::Redis, |_| std::io::Error::other(passed).into()))
     }
 
@@ -338,7 +339,8 @@ async fn catch_panic<T>(
         Ok(result) => result,
         Err(_) => Err(Failure::Redis(RedisError::from((
             ErrorKind::InvalidClientConfig,
-            "the client library panicked while it connected; does TLS have a crypto provider?",
+            "the Redis client panicked while connecting; check that a TLS crypto provider is \
+             installed",
         )))),
     }
 }

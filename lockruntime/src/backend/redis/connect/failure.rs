@@ -44,14 +44,15 @@ impl Failure {
         match self {
             Self::NoReply { tls } => {
                 let (how, what) = if tls {
-                    (" over TLS", ", that it speaks TLS there,")
+                    (" over TLS", ", that TLS is enabled on that port,")
                 } else {
                     ("", "")
                 };
                 BackendError::new(
                     BackendErrorKind::Unreachable,
                     format!(
-                        "Redis at {address} doesn't reply to a new connection{how}; check the address{what} and the network between"
+                        "Redis at {address} isn't responding to a new connection{how}; check the \
+                         address{what} and the network"
                     ),
                 )
             }
@@ -59,26 +60,31 @@ impl Failure {
             Self::NoHello { closed: true } => BackendError::new(
                 BackendErrorKind::Unreachable,
                 format!(
-                    "Redis at {address} can't be reached: it closed the connection at the first command, HELLO; check that it is running \
-                     and whether it needs rediss://; for a proxy without RESP3, such as twemproxy, add ?protocol=2 to the URL"
+                    "Redis at {address} can't be reached: it closed the connection after the \
+                     first command, HELLO; check that it is running and whether it requires \
+                     rediss://; for a proxy without RESP3, such as twemproxy, add ?protocol=2 to \
+                     the URL"
                 ),
             ),
             Self::NoHello { closed: false } => BackendError::new(
                 BackendErrorKind::Unsupported,
                 format!(
-                    "Redis at {address}, or a proxy before it, doesn't support HELLO and RESP3; add ?protocol=2 to the URL"
+                    "Redis at {address}, or a proxy in front of it, doesn't support HELLO and \
+                     RESP3; add ?protocol=2 to the URL"
                 ),
             ),
-            Self::Credentials(NoCredentials(kind, reason)) => {
-                BackendError::new(kind, format!("no login to Redis at {address}: {reason}"))
-            }
+            Self::Credentials(NoCredentials(kind, reason)) => BackendError::new(
+                kind,
+                format!("failed to authenticate to Redis at {address}: {reason}"),
+            ),
             #[cfg(feature = "tls-no-provider")]
             Self::Tls(error) => server_error::tls(address, &error),
             Self::Replica(_) => server_error::replica(address),
             Self::NoMaster => BackendError::new(
                 BackendErrorKind::NotReady,
                 format!(
-                    "{address} has no master at this moment; a failover is under way, or its replicas can't be promoted"
+                    "{address} currently has no master; either a failover is in progress, or no \
+                     replica can be promoted"
                 ),
             ),
             #[cfg(feature = "sentinel")]
@@ -88,8 +94,8 @@ impl Failure {
                 BackendError::new(
                     BackendErrorKind::Permission,
                     format!(
-                        "the sentinels of {address} refused user, password or a right ({error}); check sentinel_user and sentinel_password in \
-                     the URL"
+                        "authentication failed or permission denied on the sentinels of {address} \
+                         ({error}); check sentinel_user and sentinel_password in the URL"
                     ),
                 )
             }
@@ -100,7 +106,8 @@ impl Failure {
                 BackendError::new(
                     BackendErrorKind::Unreachable,
                     format!(
-                        "no sentinel of {address} replies, and one address is of a server that isn't a sentinel; their port is usually 26379"
+                        "no sentinel of {address} is responding, and one address points to a \
+                         server that isn't a sentinel; sentinels usually listen on port 26379"
                     ),
                 )
             }
@@ -108,14 +115,16 @@ impl Failure {
             Self::NoSentinel(_) => BackendError::new(
                 BackendErrorKind::Unreachable,
                 format!(
-                    "no sentinel of {address} replies; check the addresses and that they are running"
+                    "no sentinel of {address} is responding; check the addresses, and that the \
+                     sentinels are running"
                 ),
             ),
             #[cfg(feature = "sentinel")]
             Self::UnknownMaster => BackendError::new(
                 BackendErrorKind::Unreachable,
                 format!(
-                    "the sentinels of {address} know no master of this name; check the URL's path"
+                    "the sentinels of {address} don't monitor a master with this name; check the \
+                     name in the URL's path"
                 ),
             ),
             Self::Rights(missing) => {

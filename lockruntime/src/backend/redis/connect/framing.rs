@@ -22,7 +22,7 @@ pub(in crate::backend::redis) enum BadReply {
     TooMany,
     #[error("the reply is nested more than 32 levels deep")]
     TooDeep,
-    #[error("the reply isn't in the protocol of Redis")]
+    #[error("the reply isn't valid Redis protocol")]
     Malformed,
 }
 

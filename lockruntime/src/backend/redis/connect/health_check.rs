@@ -25,7 +25,7 @@ pub(super) async fn query(connection: &Connection) -> Option<Health> {
             Err(error) if server_error::is_withheld(&error) => {
                 health
                     .findings
-                    .push(info::missing("the server has no INFO"));
+                    .push(info::missing("the server doesn't support INFO"));
             }
             Err(_) => return None,
         }

@@ -183,5 +183,11 @@ fn discreet(error: RedisError, settings: &RedisConnectionInfo) -> RedisError {
     }
     let reply = redis::parse_redis_value(format!("-{shown}\r\n").as_bytes());
     let shown = reply.and_then(Value::extract_error).err();
-    shown.unwrap_or_else(|| (redis::ErrorKind::AuthenticationFailed, "the login failed").into())
+    shown.unwrap_or_else(|| {
+        (
+            redis::ErrorKind::AuthenticationFailed,
+            "authentication failed",
+        )
+            .into()
+    })
 }

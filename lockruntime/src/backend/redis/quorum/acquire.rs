@@ -220,7 +220,8 @@ impl Quorum {
                 AttemptOutcome::NewQuorum => {
                     self.establish(request, until).await;
                     if clock::now() + request.valid / 4 >= until {
-                        let message = "the quorum is new, and its masters are slow to confirm that; this passes soon";
+                        let message = "the quorum is still initializing, because its masters are \
+                            slow to respond; retry shortly";
                         return Err(BackendError::new(BackendErrorKind::NotReady, message));
                     }
                 }
@@ -461,7 +462,8 @@ fn not_counted(left: Duration) -> BackendError {
     BackendError::new(
         BackendErrorKind::NotReady,
         format!(
-            "it started without its data and may have forgotten a lock; it counts again in {} s",
+            "this master started without its data and may have lost a lock; it rejoins the quorum \
+             in {} s",
             left.as_secs() + 1
         ),
     )

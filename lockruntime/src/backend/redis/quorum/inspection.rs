@@ -47,7 +47,10 @@ impl Quorum {
             // there is exactly one server
             Some(Ok(servers)) => servers,
             Some(Err(error)) => vec![ServerInfo::silent(node.name(), error.to_string())],
-            None => vec![ServerInfo::silent(node.name(), "no reply in time")],
+            None => vec![ServerInfo::silent(
+                node.name(),
+                "timed out waiting for a reply",
+            )],
         };
         let mut servers: Vec<_> = self.nodes.iter().enumerate().flat_map(info).collect();
         let failure = match self.try_lock().await {

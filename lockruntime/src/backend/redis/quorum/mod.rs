@@ -95,14 +95,14 @@ impl QuorumBackend {
             let others = nodes.iter().skip(index + 1);
             if others.into_iter().any(|other| other.name() == node.name()) {
                 return Err(ConfigError::new(format!(
-                    "the quorum has {} twice; name each master once",
+                    "the quorum lists {} twice; list each master once",
                     node.name()
                 )));
             }
         }
         if nodes.len() < 3 {
             return Err(ConfigError::new(format!(
-                "a quorum needs three masters or more, five are usual; here are {}",
+                "a quorum requires at least three masters (five is typical), found {}",
                 nodes.len()
             )));
         }

@@ -117,7 +117,7 @@ impl Tally {
             .map(|(node, error)| format!("{}: {error}", name(*node)))
             .collect();
         if self.outstanding() > 0 {
-            why.push(format!("{} had not replied by then", self.outstanding()));
+            why.push(format!("{} had not replied yet", self.outstanding()));
         }
         // if all these nodes report the same lasting error, it is the error of the call; so is a wrong address
         let lasts =
@@ -136,7 +136,7 @@ impl Tally {
         BackendError::new(
             kind,
             format!(
-                "{} of {} nodes replied, {} are needed ({})",
+                "{} of {} nodes replied, but {} are required ({})",
                 self.votes(),
                 self.nodes,
                 majority(self.nodes),
@@ -228,7 +228,7 @@ mod tests {
         assert!(!tally.is_quorate());
         assert_eq!(
             error.to_string(),
-            "1 of 3 nodes replied, 2 are needed (b:2: no reply; 1 had not replied by then)"
+            "1 of 3 nodes replied, but 2 are required (b:2: no reply; 1 had not replied yet)"
         );
     }
 }

@@ -190,7 +190,8 @@ impl Cluster {
         BackendError::new(
             BackendErrorKind::NotReady,
             format!(
-                "the cluster at {} has no master for slot {slot} at this moment; a failover is under way, or some of its slots have none",
+                "the cluster at {} currently has no master for slot {slot}; either a failover is \
+                 in progress, or the slot is unassigned",
                 self.name
             ),
         )

@@ -75,7 +75,7 @@ impl TopologyProbe {
         let slots = Slots::read(&reply, address).ok_or_else(|| {
             Failure::Redis(RedisError::from((
                 redis::ErrorKind::UnexpectedReturnType,
-                "the server has no map of slots; is it part of a cluster?",
+                "the server returned no slot map; check that it is part of a cluster",
             )))
         })?;
         Ok((Arc::clone(address), slots))

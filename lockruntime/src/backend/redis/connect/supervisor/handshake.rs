@@ -216,8 +216,9 @@ fn no_handoff_messages(unpublished: Option<String>, refused: Option<Refused>) ->
     match refused {
         Some(Refused::Right(right)) => rights.push(right),
         Some(Refused::Command) => findings.push(Finding::other(
-            "SUBSCRIBE doesn't work, so waiters get their lock up to a heartbeat (500 ms by default) late; behind a proxy without it, \
-             such as twemproxy, add subscribe=no to the URL",
+            "SUBSCRIBE doesn't work, so waiters are delayed by up to one heartbeat (500 ms by \
+             default); if your proxy doesn't support it, as with twemproxy, add subscribe=no to \
+             the URL",
         )),
         None => {}
     }

@@ -27,7 +27,7 @@ impl Supervisor {
         };
         let mut health = query(&connection).await.ok_or_else(|| {
             let message = format!(
-                "Redis at {} gave no reply to INFO in time; it may be overloaded or cut off",
+                "Redis at {} didn't reply to INFO in time; it may be overloaded or unreachable",
                 connection.address()
             );
             BackendError::new(BackendErrorKind::Timeout, message)
