@@ -173,7 +173,10 @@ async fn without_migration_3_transactions_work_and_warn_once() {
     let [owner, service] = ["postgres", ROLE].map(|role| postgres.url(role, "postgres"));
     execute(&owner, MIGRATIONS[0].sql).await;
     let db = Kind::Sqlx09.pool(&owner, 1);
-    let words = format!("127.0.0.1:{} lacks migration 3", postgres.server.port());
+    let words = format!(
+        "127.0.0.1:{} is missing migration 3",
+        postgres.server.port()
+    );
     let warnings = || logs::warnings_about(&[&words]).len();
     assert_works(&bank, &db).await;
     assert_eq!(warnings(), 1);

@@ -121,12 +121,17 @@ Example:
         #[command(flatten)]
         database: DatabaseArguments,
     },
-    /// Print the SQL that `within`, `transaction` and postgres:// need. You can apply it more than once
+    /// Print the SQL that `within`, `transaction` and postgres:// need
     #[command(after_help = "\
+Without a number, the SQL skips the migrations that are already applied, so it is safe to repeat.
+If you reapply a numbered migration, also reapply all later ones in the same transaction. Otherwise
+it reverts the functions that they replace.
+
 Examples:
   lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"
   lockctl schema 1 > migrations/0007_lockruntime_1.sql
-  lockctl schema --within > migrations/0007_lockruntime.sql")]
+  lockctl schema --within > migrations/0007_lockruntime.sql
+  for n in 2 3 4; do lockctl schema $n; done | psql -1 -v ON_ERROR_STOP=1 \"$DATABASE_URL\"")]
     Schema {
         /// Only the migration with this number
         number: Option<u16>,

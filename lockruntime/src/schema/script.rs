@@ -11,6 +11,20 @@ pub(crate) const ISOLATION: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITT
 /// How many migrations the [`script`] has applied in this transaction.
 pub(crate) const COUNT: &str = "SELECT current_setting('lockruntime.applied') AS reply";
 
+/// The shell command that applies migration `first` again. It repeats the later migrations in the
+/// same transaction, because they replace functions that `first` would otherwise revert.
+pub(crate) fn reapply_command(first: u16) -> String {
+    let numbers: Vec<String> = MIGRATIONS
+        .iter()
+        .filter(|migration| migration.number >= first)
+        .map(|migration| migration.number.to_string())
+        .collect();
+    format!(
+        "for n in {}; do lockctl schema $n; done | psql -1 -v ON_ERROR_STOP=1 \"$DATABASE_URL\"",
+        numbers.join(" ")
+    )
+}
+
 /// One statement that applies the migrations that the database lacks. For the others, it takes no lock on a table.
 ///
 /// If the database has the migration `enough`, a connection that may not apply a later one applies none, and gets no error.

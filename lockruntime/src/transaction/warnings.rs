@@ -7,6 +7,7 @@ use super::sql::SessionInfo;
 use crate::acquisition::CallSpec;
 use crate::mutex::lock;
 use crate::schema::row::UNNAMED;
+use crate::schema::script::reapply_command;
 use crate::schema::sqlstate::APPLY;
 use crate::telemetry;
 
@@ -18,9 +19,12 @@ pub(super) fn check(spec: &CallSpec, session: Option<&SessionInfo>, server: &str
     let Some(session) = session else {
         if lock(&WARNED).insert(server.to_owned()) {
             let at = if server.is_empty() { "" } else { " at " };
+            let repair = reapply_command(3);
             telemetry::advise(&format!(
-                "the database of `transaction`{at}{server} lacks migration 3, which makes commits durable whatever `synchronous_commit` says; run \
-                 `{APPLY}`, or call `transaction::migrate`. If an older migration was applied after it, apply `lockctl schema 3` again"
+                "the database used by `transaction`{at}{server} is missing migration 3, which \
+                 makes commits durable regardless of `synchronous_commit`; run `{APPLY}`, or call \
+                 `transaction::migrate`. If an older migration was reapplied after it, restore \
+                 the newer functions with the latest lockctl: `{repair}`"
             ));
         }
         return;
@@ -30,8 +34,10 @@ pub(super) fn check(spec: &CallSpec, session: Option<&SessionInfo>, server: &str
         && lock(&WARNED).insert(schema.clone())
     {
         telemetry::advise(&format!(
-            "transactions use the schema {schema:?} with the default `app` and `env`. Schemas don't separate results: another \
-             environment in this database would get this one's. Name `app` and `env` in the lock's URL; a change forgets all stored results"
+            "transactions use the schema {schema:?} with the default `app` and `env`. Schemas \
+             don't isolate results, so another environment in this database would share them. Set \
+             `app` and `env` in the lock URL; note that results stored under the old names won't \
+             be found"
         ));
     }
 }

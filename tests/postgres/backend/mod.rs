@@ -8,6 +8,7 @@ mod idempotency;
 mod logins;
 mod operating;
 mod outages;
+mod repair;
 mod settings;
 mod state;
 mod tables;
