@@ -105,7 +105,7 @@ mod tests {
     use actix_web::body::MessageBody;
 
     use super::*;
-    use crate::web::tests::{assert_problem, busy, every_error};
+    use crate::web::refusal::tests::{assert_problem, busy, every_error};
 
     #[test]
     fn every_refusal_is_a_problem() {

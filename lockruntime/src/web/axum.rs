@@ -123,7 +123,7 @@ mod tests {
     use http_body::Body as _;
 
     use super::*;
-    use crate::web::tests::{assert_problem, busy, every_error};
+    use crate::web::refusal::tests::{assert_problem, busy, every_error};
 
     /// Reads the content of a response.
     fn content(response: Response) -> Vec<u8> {

@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use super::unstarted;
-use crate::web::PROBLEM_JSON;
+use crate::web::refusal::{self, PROBLEM_JSON};
 use crate::web::response::{Head, Headers, Replay};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +48,7 @@ impl IdempotencyKeyRejection {
             Problem::TooLarge(_) => (413, "idempotency-too-large", "Too large"),
             Problem::EndedEarly => (400, "idempotency-incomplete", "Incomplete request"),
         };
-        unstarted::note(status);
+        refusal::note(status);
         let content = serde_json::json!({
             "type": format!("urn:problem-type:{name}"),
             "title": title,

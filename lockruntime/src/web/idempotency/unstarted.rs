@@ -6,17 +6,8 @@
 
 use std::cell::Cell;
 
-use crate::web::Refusal;
+use crate::web::refusal::{REFUSED_WITH, Refusal, note};
 use crate::web::response::Recordable;
-
-tokio::task_local! {
-    static REFUSED_WITH: Cell<Option<u16>>;
-}
-
-/// Tells the layer around this handler, if there is one, that a refusal has this status.
-pub(in crate::web) fn note(status: u16) {
-    let _no_layer = REFUSED_WITH.try_with(|refused| refused.set(Some(status)));
-}
 
 /// Runs a handler. Returns its response, and whether that is such a refusal.
 pub(super) async fn watch<R: Recordable, E>(

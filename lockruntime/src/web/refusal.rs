@@ -1,0 +1,343 @@
+//! Maps each [`LockError`] to an HTTP status and a problem body, for both frameworks.
+
+use std::cell::Cell;
+
+use crate::error::LockError;
+use crate::key::LockKey;
+
+/// The content type of all responses.
+pub(super) const PROBLEM_JSON: &str = "application/problem+json";
+
+tokio::task_local! {
+    pub(super) static REFUSED_WITH: Cell<Option<u16>>;
+}
+
+/// Tells the idempotency layer around this handler, if any, that a refusal has this status.
+pub(super) fn note(status: u16) {
+    let _no_layer = REFUSED_WITH.try_with(|refused| refused.set(Some(status)));
+}
+
+/// What a client sees of an error.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refusal {
+    pub(super) status: u16,
+    /// The end of the problem's `type`. Clients depend on it, so it must not change.
+    name: &'static str,
+    title: &'static str,
+    pub(super) detail: &'static str,
+}
+
+impl Refusal {
+    /// Also tells [`IdempotencyKeys`](super::IdempotencyKeys) about a refusal that it must not store.
+    pub(super) fn of(error: &LockError) -> Self {
+        let own = Self::of_own_call(error);
+        if !error.is_inner() {
+            if own.invites_a_retry() {
+                note(own.status);
+            }
+            return own;
+        }
+        Self {
+            name: "lock-half-way",
+            title: "Stopped half-way",
+            detail: "This request started, but then failed to acquire a lock that it needs. Check \
+                     what was done before you try again.",
+            ..own
+        }
+    }
+
+    /// Whether nothing has started, and the client is told to try again.
+    pub(super) fn invites_a_retry(&self) -> bool {
+        matches!(
+            self.name,
+            "lock-busy" | "lock-wait-timed-out" | "lock-shutting-down" | "lock-unavailable"
+        )
+    }
+
+    /// The texts only speak of the step that needed the lock, because a handler may have done other work before it.
+    pub(super) fn of_own_call(error: &LockError) -> Self {
+        match error {
+            LockError::Busy { .. } => Self {
+                status: 409,
+                name: "lock-busy",
+                title: "Busy",
+                detail: "Another request is using this resource, so this step didn't start. Try \
+                         again later.",
+            },
+            LockError::WaitTimedOut { .. } => Self {
+                status: 503,
+                name: "lock-wait-timed-out",
+                title: "Wait timed out",
+                detail: "This request timed out waiting for other requests, so this step didn't \
+                         start. Try again later.",
+            },
+            LockError::Lost { .. } => Self {
+                status: 503,
+                name: "lock-lost",
+                title: "Lock lost",
+                detail: "This request lost its lock and was stopped before it finished. Check \
+                         what was done before you try again.",
+            },
+            LockError::HoldCapReached { .. } => Self {
+                status: 504,
+                name: "lock-hold-cap-reached",
+                title: "Took too long",
+                detail: "This request took too long and was stopped before it finished. Check \
+                         what was done before you try again.",
+            },
+            LockError::ShuttingDown { .. } => Self {
+                status: 503,
+                name: "lock-shutting-down",
+                title: "Shutting down",
+                detail: "The service is shutting down, so this step didn't start. Try again.",
+            },
+            LockError::Backend { .. } | LockError::Permission { .. } if error.is_rolled_back() => {
+                Self {
+                    status: if error.is_retryable() { 503 } else { 500 },
+                    name: "lock-rolled-back",
+                    title: "Rolled back",
+                    detail: "This step ran, but its database writes were rolled back. Check what \
+                        else was done before you try again.",
+                }
+            }
+            LockError::CommitUnknown { .. } => Self {
+                status: if error.is_retryable() { 503 } else { 500 },
+                name: "lock-commit-unknown",
+                title: "Outcome unknown",
+                detail: "This step ran, but it is unknown whether its changes were saved. Check \
+                         what was done before you try again.",
+            },
+            LockError::Backend { .. }
+            | LockError::NoQuorum { .. }
+            | LockError::NotReplicated { .. } => Self {
+                status: 503,
+                name: "lock-unavailable",
+                title: "Lock unavailable",
+                detail: "The lock service is unavailable, so this step didn't start. Try again \
+                         later.",
+            },
+            LockError::Interrupted { .. } => Self {
+                status: 409,
+                name: "lock-interrupted",
+                title: "Interrupted earlier",
+                detail: "An earlier attempt was interrupted, so this step didn't start again. An \
+                         operator must check what that attempt did.",
+            },
+            LockError::InvalidKey { misused: false, .. } => Self {
+                status: 422,
+                name: "lock-invalid-key",
+                title: "Invalid key",
+                detail: "A value in this request is empty or invalid, so this step didn't start.",
+            },
+            LockError::OtherRequest { .. } => Self {
+                status: 422,
+                name: "lock-other-request",
+                title: "Another request",
+                detail: "This key was already used for a request with different content, so this \
+                         step didn't start.",
+            },
+            LockError::NoResult { claimed: true, .. } => Self {
+                status: 500,
+                name: "lock-no-result",
+                title: "Begun earlier",
+                detail: "An earlier attempt's outcome is unknown, so this step didn't start \
+                         again. An operator must check what that attempt did.",
+            },
+            LockError::AlreadyDone { .. } | LockError::NoResult { .. } => Self {
+                status: 500,
+                name: "lock-no-result",
+                title: "Already done",
+                detail: "This step has already been completed, so it didn't start again, but its \
+                         result is not available.",
+            },
+            LockError::InvalidLease { .. }
+            | LockError::InvalidKey { misused: true, .. }
+            | LockError::SharedThread { .. }
+            | LockError::NotConfigured { .. }
+            | LockError::Permission { .. }
+            | LockError::SelfDeadlock { .. }
+            | LockError::PermitsDiffer { .. }
+            | LockError::InvalidPermits { .. }
+            | LockError::Unsupported { .. } => Self {
+                status: 500,
+                name: "lock-misconfigured",
+                title: "Internal server error",
+                detail: "The service is misconfigured, so this step didn't start.",
+            },
+        }
+    }
+
+    /// The content of the response.
+    pub(super) fn problem(&self, error: Option<&LockError>) -> String {
+        let mut problem = serde_json::json!({
+            "type": format!("urn:problem-type:{}", self.name),
+            "title": self.title,
+            "status": self.status,
+            "detail": self.detail,
+        });
+        let key = error.and_then(LockError::filled_key);
+        if let Some(key) = key.and_then(LockKey::in_problems)
+            && let Some(fields) = problem.as_object_mut()
+        {
+            fields.insert("lock".to_owned(), key.into());
+        }
+        problem.to_string()
+    }
+}
+
+/// After how many seconds the client may try again, if that is known.
+pub(super) fn retry_after(error: &LockError) -> Option<u64> {
+    let LockError::Busy {
+        remaining,
+        inner: false,
+        ..
+    } = error
+    else {
+        return None;
+    };
+    // rounded up, and at least one: after 0 seconds, the client would be refused again
+    remaining.map(|left| (left.as_secs() + u64::from(left.subsec_nanos() > 0)).max(1))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::error::{BackendError, BackendErrorKind, LossReason};
+    use crate::options::{Mode, Sharing};
+    use crate::redact::Redact;
+    use crate::stored::{OnceCall, OnceOptions};
+
+    /// Lists errors with their statuses. It doesn't compile unless every variant is there.
+    macro_rules! of_every_variant {
+        ($($variant:ident $fields:tt => $status:literal,)*) => {{
+            let _is_exhaustive = |error: LockError| match error {
+                $(LockError::$variant { .. } => {})*
+            };
+            vec![$((LockError::$variant $fields, $status)),*]
+        }};
+    }
+
+    /// Errors of every variant, with content that responses must not contain.
+    #[expect(unreachable_patterns, reason = "some variants have several responses")]
+    pub(in crate::web) fn every_error() -> Vec<(LockError, u16)> {
+        use BackendErrorKind as Kind;
+
+        let key = || LockKey::from_text("boleto:confidential", 512).unwrap();
+        let text = || "boleto:<confidential>".to_owned();
+        let source = |kind| {
+            BackendError::new(kind, "confidential:6379 is out of reach").with_source("confidential")
+        };
+        let down = || source(Kind::Unreachable);
+        let mode = Mode::Queue;
+        let inner = false;
+        let second = Duration::from_secs(1);
+        let alone = Sharing::Alone;
+        let call = OnceCall::new(OnceOptions::new(second));
+        let value = call.value_of(call.text(Some(text().into()))).ok().unwrap();
+        of_every_variant! {
+            Busy { key: key(), mode, remaining: Some(second), waiting: None, inner } => 409,
+            WaitTimedOut { key: key(), mode, waited: second, rank: Some(7), inner } => 503,
+            Lost { key: key(), mode, reason: LossReason::Taken } => 503,
+            HoldCapReached { key: key(), mode, cap: second } => 504,
+            SelfDeadlock { key: key(), mode, held: alone, in_transaction: false } => 500,
+            PermitsDiffer { key: key(), mode, requested: alone, present: Sharing::Read } => 500,
+            InvalidPermits { key: key(), mode } => 500,
+            InvalidKey { template: text(), mode, reason: text(), misused: false } => 422,
+            InvalidKey { template: text(), mode, reason: text(), misused: true } => 500,
+            AlreadyDone { key: key(), mode, value } => 500,
+            OtherRequest { key: key(), mode } => 422,
+            NoResult { key: key(), mode, reason: text(), claimed: false } => 500,
+            NoResult { key: key(), mode, reason: text(), claimed: true } => 500,
+            InvalidLease { key: key(), mode, what: "lease", lease: second, longest: second } => 500,
+            NotConfigured { template: text(), mode, within: false } => 500,
+            ShuttingDown { key: key(), mode, inner } => 503,
+            ShuttingDown { key: key(), mode, inner: true } => 503,
+            Backend { key: key(), mode, source: down(), inner } => 503,
+            Permission { key: key(), mode, source: source(Kind::Permission) } => 500,
+            NoQuorum { key: key(), mode, source: source(Kind::NoQuorum), inner } => 503,
+            NotReplicated { key: key(), mode, source: source(Kind::NotReplicated), inner } => 503,
+            Unsupported { key: key(), mode, what: "confidential" } => 500,
+            Interrupted { key: key(), mode } => 409,
+            SharedThread { key: key(), mode } => 500,
+            CommitUnknown { key: key(), mode, source: down(), once: true } => 503,
+            CommitUnknown { key: key(), mode, source: down(), once: false } => 500,
+        }
+    }
+
+    pub(in crate::web) fn busy(remaining: Option<Duration>) -> LockError {
+        LockError::Busy {
+            key: LockKey::from_text("boleto:42", 512).unwrap(),
+            mode: Mode::Reject,
+            remaining,
+            waiting: None,
+            inner: false,
+        }
+    }
+
+    /// Checks a response's content against its status.
+    pub(in crate::web) fn assert_problem(content: &[u8], status: u16) {
+        let problem: serde_json::Value = serde_json::from_slice(content).unwrap();
+        assert_eq!(problem["status"], status, "{problem}");
+        let name = problem["type"]
+            .as_str()
+            .unwrap()
+            .strip_prefix("urn:problem-type:lock-")
+            .unwrap();
+        assert!(
+            name.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'),
+            "{problem}"
+        );
+        assert!(!problem["title"].as_str().unwrap().is_empty(), "{problem}");
+        assert!(!problem["detail"].as_str().unwrap().is_empty(), "{problem}");
+        assert_eq!(problem.as_object().unwrap().len(), 4, "{problem}");
+        assert!(!problem.to_string().contains("confidential"), "{problem}");
+    }
+
+    #[test]
+    fn every_refusal_has_its_status_and_a_problem_without_internals() {
+        for (error, status) in every_error() {
+            let refusal = Refusal::of(&error);
+            assert_eq!(refusal.status, status, "{error}");
+            assert_problem(refusal.problem(Some(&error)).as_bytes(), status);
+        }
+    }
+
+    #[test]
+    fn a_refusal_invites_a_retry_exactly_if_it_tells_the_client_so() {
+        for (error, _) in every_error() {
+            let refusal = Refusal::of(&error);
+            let says_so = refusal.detail.contains("didn't start. Try again");
+            assert_eq!(refusal.invites_a_retry(), says_so, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_problem_names_the_key_on_request_and_redacts_it() {
+        let lock = |redact: Redact| {
+            let key = LockKey::from_text("boleto:\"42\\", 512).unwrap();
+            let error = LockError::ShuttingDown {
+                key: key.redact(redact, "boleto:<id>"),
+                mode: Mode::Queue,
+                inner: false,
+            };
+            let problem = Refusal::of(&error).problem(Some(&error));
+            serde_json::from_str::<serde_json::Value>(&problem).unwrap()["lock"].take()
+        };
+        assert!(lock(Redact::NOTHING).is_null());
+        assert!(lock(Redact::HASH).is_null());
+        assert_eq!(lock(Redact::NOTHING.in_problems()), "boleto:\"42\\");
+        assert_eq!(lock(Redact::VALUES.in_problems()), "boleto:<id>");
+    }
+
+    #[test]
+    fn retry_after_is_whole_seconds_rounded_up() {
+        let after = |remaining| retry_after(&busy(remaining));
+        assert_eq!(after(None), None);
+        assert_eq!(after(Some(Duration::ZERO)), Some(1));
+        assert_eq!(after(Some(Duration::from_millis(1))), Some(1));
+        assert_eq!(after(Some(Duration::from_secs(30))), Some(30));
+        assert_eq!(after(Some(Duration::from_millis(29_001))), Some(30));
+    }
+}
