@@ -74,7 +74,7 @@ async fn ls_and_show_say_who_holds_who_waits_and_why() {
     assert!(
         lockctl(&server.url(), &["ls", "pix:*"])
             .out
-            .starts_with("no lock is held")
+            .starts_with("no locks are held")
     );
     guard.release().await.unwrap();
     timing::soon("the next enters", next)
@@ -86,7 +86,7 @@ async fn ls_and_show_say_who_holds_who_waits_and_why() {
     let output = lockctl(&server.url(), &["show", "boleto:42"]);
     assert_eq!(
         (output.code, output.out.as_str()),
-        (NOT_HELD, "boleto:42  free, and nobody waits\n")
+        (NOT_HELD, "boleto:42  free, with no waiters\n")
     );
 }
 
@@ -212,7 +212,7 @@ async fn what_is_broken_or_newer_is_shown_as_such() {
     );
     let output = lockctl(&server.url(), &["ls"]);
     assert!(
-        output.out.contains("record of a newer version, 9"),
+        output.out.contains("newer record version 9"),
         "{}",
         output.out
     );
@@ -239,7 +239,7 @@ fn a_queue_without_a_holder_is_shown_as_such() {
     );
     let output = lockctl(&server.url(), &["show", "left"]);
     assert_eq!(output.code, SUCCESS, "{output:?}");
-    for words in ["free, but others wait", "dead", "The first waiter is dead"] {
+    for words in ["free, but has waiters", "dead", "The first waiter is dead"] {
         assert!(output.out.contains(words), "{words} in {}", output.out);
     }
 }
@@ -277,7 +277,7 @@ fn watch_refreshes_and_ends_when_nobody_reads() {
     assert_eq!(ends(io::ErrorKind::BrokenPipe), (SUCCESS, String::new()));
     let (code, complaints) = ends(io::ErrorKind::StorageFull);
     assert_eq!(code, NO_REPLY, "{complaints}");
-    assert!(complaints.contains("can't write"), "{complaints}");
+    assert!(complaints.contains("to write the output"), "{complaints}");
 }
 
 /// `watch` fails if the storage is unreachable at every refresh. Its JSON output stays valid.

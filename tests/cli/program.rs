@@ -27,7 +27,7 @@ fn watch_ends_cleanly_on_a_signal() {
     for _ in 0..3 {
         assert_eq!(
             lines.next().unwrap().unwrap(),
-            "no lock is held or waited for"
+            "no locks are held, and no calls are waiting"
         );
     }
     child.terminate();

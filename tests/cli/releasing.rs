@@ -21,7 +21,7 @@ async fn a_wrong_owner_changes_nothing() {
     );
     assert_eq!(output.code, NOT_HELD);
     assert!(
-        output.complaints.contains("changed meanwhile"),
+        output.complaints.contains("this owner no longer holds"),
         "{output:?}"
     );
     assert!(guard.is_held());
@@ -70,7 +70,7 @@ async fn one_of_several_holders_is_taken_out() {
     // the list has one entry for all holders, without an owner token or a renewal state
     let listed = lockctl(&url, &["ls"]);
     assert!(
-        listed.out.contains("several, by access = \"read\""),
+        listed.out.contains("several holders (access = \"read\""),
         "{listed:?}"
     );
     assert!(!listed.out.contains(&"0".repeat(32)), "{listed:?}");
@@ -148,7 +148,7 @@ async fn a_stored_result_is_forgotten() {
     assert!(shown["resultKeptMs"].as_u64().unwrap() > 0, "{shown}");
     assert!(pay().await.unwrap().unwrap().replayed);
     for (code, words) in [
-        (SUCCESS, "runs the function"),
+        (SUCCESS, "will run the function"),
         (NOT_HELD, "no stored result"),
     ] {
         let forgotten = lockctl(&url, &["forget", "boleto:42"]);

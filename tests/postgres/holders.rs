@@ -74,7 +74,7 @@ fn says(output: &Output, code: u8, parts: &[&str]) {
 }
 
 async fn show_names_an_idle_holder_and_its_waiters_in_their_order(bank: Bank) {
-    says(&run(&bank, &["show", "a"]), 3, &["free, and nobody waits"]);
+    says(&run(&bank, &["show", "a"]), 3, &["free, with no waiters"]);
     let (mut tx, holder) = begin(&bank, "payments").await;
     pay(&bank.without_storage(), &mut tx, "a").await.unwrap();
     let (tasks, [one, two, three]) = {
@@ -96,7 +96,7 @@ async fn show_names_an_idle_holder_and_its_waiters_in_their_order(bank: Bank) {
     let who = ["application", "user", "clientAddress", "state"].map(|name| first[name].clone());
     assert_eq!(who, ["payments", ROLE, "127.0.0.1", "idle in transaction"]);
     assert!(first["openMs"].as_u64().unwrap() >= first["stateMs"].as_u64().unwrap());
-    says(&run(&bank, &["show", "b"]), 3, &["free, and nobody waits"]);
+    says(&run(&bank, &["show", "b"]), 3, &["free, with no waiters"]);
 
     let shown = run(&bank, &["show", "a"]);
     let idle = format!("Process {holder} has been idle in its transaction for ");
@@ -199,7 +199,11 @@ async fn a_holder_with_transaction_is_shown_beside_its_lock() {
 async fn ls_lists_only_our_transactions_and_filters_the_names_that_it_can_read() {
     let bank = bank("listed", false).await;
     let locks = bank.without_storage();
-    says(&run(&bank, &["ls"]), 0, &["no lock is held or waited for"]);
+    says(
+        &run(&bank, &["ls"]),
+        0,
+        &["no locks are held, and no calls are waiting"],
+    );
     let (mut tx, _) = begin(&bank, "payments").await;
     pay(&locks, &mut tx, "old").await.unwrap();
     tx.commit().await.unwrap();
@@ -230,7 +234,7 @@ async fn ls_lists_only_our_transactions_and_filters_the_names_that_it_can_read()
     }
     let parts = [
         "(new key)",
-        "can't be read",
+        "isn't visible",
         "in transactions: 2 held, 1 waiting",
     ];
     says(&run(&bank, &["ls"]), 0, &parts);
@@ -259,7 +263,7 @@ async fn a_role_that_may_not_read_the_locks_is_told_which_right_it_lacks() {
     let bank = bank("no_locks", false).await;
     bank.sql("REVOKE SELECT ON pg_locks FROM PUBLIC").await;
     let shown = run(&bank, &["show", "a"]);
-    says(&shown, 1, &["a transaction may hold it"]);
+    says(&shown, 1, &["possibly held by a transaction"]);
     let advice = "GRANT SELECT ON pg_locks TO";
     assert!(shown.complaints.contains(advice), "{shown:?}");
 }
@@ -333,7 +337,8 @@ async fn a_statement_that_waits_for_the_table_is_named_with_the_payment_that_it_
         let (payment, _) = wait(&bank, "b").await;
 
         let behind = format!("behind process {blocker} (deploy, user postgres");
-        let cause = format!("waits for process {holder} (payments, user app, idle in transaction");
+        let cause =
+            format!("is waiting for process {holder} (payments, user app, idle in transaction");
         let parts = ["(1 waiting)", &behind, &cause];
         for words in [&["show", "a"][..], &["show", "b"], &["ls"], &["ls", "x*"]] {
             says(&run(&bank, words), code, &parts);
@@ -393,7 +398,7 @@ async fn each_command_names_who_has_locked_the_table_or_its_index() {
     let (mut owner, blocker) = maintenance(&bank).await;
     let harmless = "BEGIN; ANALYZE lockruntime.commits; LOCK accounts";
     sqlx::raw_sql(harmless).execute(&mut owner).await.unwrap();
-    says(&run(&bank, &["show", "a"]), 3, &["free, and nobody waits"]);
+    says(&run(&bank, &["show", "a"]), 3, &["free, with no waiters"]);
 
     let reindex = sqlx::raw_sql("REINDEX INDEX lockruntime.commits_expires");
     reindex.execute(&mut owner).await.unwrap();
@@ -421,7 +426,7 @@ async fn each_command_says_that_no_connection_is_left_and_one_is_enough() {
     bank.sql(&format!("ALTER ROLE {role} CONNECTION LIMIT 1"))
         .await;
     let shown = lockctl(NONE, &["show", "a", "--database", &bank.url(&role)]);
-    says(&shown, 3, &["free, and nobody waits"]);
+    says(&shown, 3, &["free, with no waiters"]);
 }
 
 #[tokio::test]
@@ -486,7 +491,7 @@ async fn a_committed_claim_of_either_kind_is_not_called_a_success() {
         bank.until(&is_there).await;
         let shown = run(&bank, &["show", &key]);
         assert!(
-            shown.out.contains("a part or nothing") && !shown.out.contains("succeeded"),
+            shown.out.contains("its outcome is unknown") && !shown.out.contains("succeeded"),
             "{shown:?}"
         );
         assert_eq!(
@@ -501,7 +506,10 @@ async fn a_committed_claim_of_either_kind_is_not_called_a_success() {
             matches!(error, LockError::NoResult { claimed: true, .. }),
             "{error}"
         );
-        assert!(error.to_string().contains("a part or nothing"), "{error}");
+        assert!(
+            error.to_string().contains("its outcome is unknown"),
+            "{error}"
+        );
         let body = axum::body::to_bytes(error.into_response().into_body(), usize::MAX).await;
         let problem: Value = serde_json::from_slice(&body.unwrap()).unwrap();
         assert_eq!(

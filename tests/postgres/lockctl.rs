@@ -114,7 +114,7 @@ async fn show_and_forget_reach_a_result_of_within_without_a_storage() {
         shown.contains("has succeeded") && shown.contains("--app shop --env test forget"),
         "{shown}"
     );
-    assert!(shown.contains("free, and nobody waits"), "{shown}");
+    assert!(shown.contains("free, with no waiters"), "{shown}");
     let shown = lockctl(NONE, &["show", &key, "--database", &database, "--json"]).json();
     assert!(shown["resultKeptMs"].as_u64().unwrap() > 23 * 3_600_000);
     assert_eq!(shown["state"], "unknown");

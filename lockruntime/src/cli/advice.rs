@@ -112,19 +112,19 @@ pub(super) fn about_pasted(
         Some(&[app, environment, key]) => (
             screen.advice.in_system(app, environment),
             key,
-            "is the name of a Redis key",
+            "looks like a raw Redis key",
         ),
         _ if bare != key && !bare.is_empty() => (
             screen.advice.clone(),
             bare,
-            "has quotes, spaces or a line end around it",
+            "is surrounded by quotes, spaces or a line break",
         ),
         _ => return Ok(()),
     };
     let command = advice.command(verb, clean, options);
     writeln!(
         screen.complaints,
-        "lockctl: this key {what}; you may mean: {command}"
+        "lockctl: this key {what}; did you mean: {command}"
     )
 }
 

@@ -7,32 +7,32 @@ use clap::{Args, Parser, Subcommand};
 const EXAMPLES: &str = "\
 Examples:
   lockctl --url redis://host:6379 ls               all locks and their holders
-  lockctl ls 'boleto:*'                            only these (LOCK_URL says where)
-  lockctl show boleto:42                           who holds it, since when, who waits, and why
-  lockctl ls --database postgres://host/shop       also the transactions that have a key
-  lockctl --app payments --env prod ls             the locks of this system
+  lockctl ls 'boleto:*'                            only matching keys (using LOCK_URL)
+  lockctl show boleto:42                           one lock's holder and queue
+  lockctl ls --database postgres://host/shop       include locks held by transactions
+  lockctl --app payments --env prod ls             the locks of this app and environment
   lockctl release boleto:42 --owner 5f0c…          take it from a dead or stuck holder
-  lockctl doctor                                   check whether this server is fit for locks
+  lockctl doctor                                   check the backend's configuration
   lockctl sweep --database postgres://host/shop    delete the expired rows of `within`
   lockctl ls --json | jq '.locks[] | select(.waiting > 0)'
 
 Exit codes:
   0  success
-  1  the storage couldn't be reached, or the output couldn't be written
-     (ls: some servers didn't reply; watch: the storage never replied)
-  2  the command line is wrong
-  3  show: nobody holds the lock or waits for it
+  1  the backend couldn't be reached, or the output couldn't be written
+     (ls: some servers didn't reply; watch: the backend never replied)
+  2  invalid command line
+  3  show: the lock has no holder and no waiters
      forget: there is no stored result and no mark
      release: this owner no longer holds the lock, so nothing was done
   4  doctor: there is a problem, or something couldn't be checked
 
-Times are measured by the storage's clock, and dates are in UTC. NO_COLOR=1 turns colours off.";
+Times are measured by the backend's clock, and dates are in UTC. NO_COLOR=1 turns colours off.";
 
 #[derive(Debug, Parser)]
 #[command(
     name = "lockctl",
     version,
-    about = "Shows who holds distributed locks, who waits for them, and why",
+    about = "Shows who holds distributed locks, who is waiting for them, and why",
     after_help = EXAMPLES,
     max_term_width = 100
 )]
@@ -49,57 +49,57 @@ pub(super) struct Arguments {
 /// The storage and the system.
 #[derive(Args, Debug)]
 pub(super) struct StorageArguments {
-    /// The storage: redis://user:password@host:6379/0, rediss://…,
+    /// The backend: redis://user:password@host:6379/0, rediss://…,
     /// redis+sentinel://host,host/master, redis+cluster://host,host, redlock://host,host,host,
     /// postgres://user:password@host:5432/database, or none:// for a service that only uses `within`
     #[arg(long, env = "LOCK_URL", hide_env_values = true, global = true)]
     pub(super) url: Option<String>,
-    /// The system that the locks belong to [default: the URL's ?app=, or LOCK_APP, or `app`]
+    /// The application that the locks belong to [default: the URL's ?app=, or LOCK_APP, or `app`]
     #[arg(long, global = true)]
     pub(super) app: Option<String>,
-    /// Its environment [default: the URL's ?env=, or LOCK_ENV, or `prod`]
+    /// The application's environment [default: the URL's ?env=, or LOCK_ENV, or `prod`]
     #[arg(long, global = true)]
     pub(super) env: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List all locks that somebody holds or waits for
+    /// List all locks that have a holder or waiters
     Ls {
-        /// Which keys: `*` is any text, `?` one character
+        /// Key pattern: `*` matches any text, and `?` matches one character
         #[arg(default_value = "*")]
         pattern: String,
         #[command(flatten)]
         transactions: ListArguments,
     },
-    /// Show one lock: who holds it, since when, who waits, and why the first waiter isn't running
-    #[command(after_help = "Exit code 3: nobody holds the lock or waits for it.")]
+    /// Show one lock: its holder, its queue, why the first waiter isn't running, and any stored result or mark
+    #[command(after_help = "Exit code 3: the lock has no holder and no waiters.")]
     Show {
         /// The key, without app and environment: boleto:42
         key: String,
         #[command(flatten)]
         database: DatabaseArguments,
     },
-    /// Like ls, but live, until Ctrl-C
+    /// Like ls, but refresh until you press Ctrl-C
     Watch {
-        /// Which keys: `*` is any text, `?` one character
+        /// Key pattern: `*` matches any text, and `?` matches one character
         #[arg(default_value = "*")]
         pattern: String,
-        /// How often to update: 500ms, 2s
+        /// Refresh interval, such as 500ms or 2s
         #[arg(long, default_value = "1s", value_parser = duration)]
         every: Duration,
-        /// End after this many updates
+        /// Exit after this many updates
         #[arg(long)]
         times: Option<u64>,
         #[command(flatten)]
         transactions: ListArguments,
     },
-    /// Take a lock from this owner. The first waiter gets it
+    /// Force-release a lock from the given owner, and hand it to the first waiter
     #[command(after_help = "\
-If somebody else holds the lock by now, nothing is done (exit code 3). If the old holder is still alive,
-it is stopped at its next renewal, up to a third of its lease later. If its lease isn't renewed, it runs
-until the lease ends. Until then two calls can run, and only a database that compares fencing tokens
-rejects the older one. The lock of a dead holder is free when its lease ends.
+If the lock has a different owner by now, nothing is released (exit code 3). If the old holder is
+still alive, it stops at its next renewal, up to a third of its lease later. If it doesn't renew,
+it runs until its lease expires. Until then two calls can run concurrently, and only a database
+that compares fencing tokens rejects the older one. A dead holder's lock expires with its lease.
 
 Example:
   lockctl show boleto:42
@@ -107,16 +107,16 @@ Example:
     Release {
         /// The key, without app and environment: boleto:42
         key: String,
-        /// The owner token, as `show` and `ls` print it
+        /// The owner token, as printed by `show` and `ls`
         #[arg(long)]
         owner: String,
     },
-    /// Delete the stored result of a function with `once`, so that the next call runs it again
+    /// Delete a stored `once` result or the mark of an interrupted attempt, so that the next call runs again
     #[command(
         after_help = "Exit code 3: there is no stored result, and no mark of an interrupted attempt."
     )]
     Forget {
-        /// The key as logs show it, with its escapes: boleto:42, or boleto:a%3Ab for the value a:b
+        /// The key as it appears in logs, including escapes: boleto:42, or boleto:a%3Ab for the value a:b
         key: String,
         #[command(flatten)]
         database: DatabaseArguments,
@@ -133,40 +133,40 @@ Examples:
   lockctl schema --within > migrations/0007_lockruntime.sql
   for n in 2 3 4; do lockctl schema $n; done | psql -1 -v ON_ERROR_STOP=1 \"$DATABASE_URL\"")]
     Schema {
-        /// Only the migration with this number
+        /// Print only the migration with this number
         number: Option<u16>,
-        /// Only the short file that is enough for `within`
+        /// Print only the short file that is enough for `within`
         #[arg(long, conflicts_with = "number")]
         within: bool,
     },
-    /// Check whether the storage is fit for locks: version, memory, persistence, replicas, clock, rights, expiry, round trip
+    /// Check whether the backend is suitable for locks: version, memory, persistence, replicas, clock, permissions, expiry, round trip
     #[command(after_help = "\
-With --database, it also checks that this database has all migrations or within.sql, and that somebody sweeps it.
+With --database, it also checks that this database has all migrations or within.sql, and that its expired rows are being deleted.
 
 Exit code 4: there is a problem, or something couldn't be checked.")]
     Doctor {
-        /// Also check this PostgreSQL of `within` or `transaction`: postgres://user:password@host:5432/database
+        /// Also check the database used by `within` or `transaction`: postgres://user:password@host:5432/database
         // no variable: an old script that has set it for `show` must keep its exit code
         #[arg(long, value_name = "URL")]
         database: Option<String>,
     },
-    /// Delete the expired rows of `within` and `transaction`, of all apps and environments. Needs no --url
+    /// Delete the expired rows of `within` and `transaction`, for all apps and environments. Doesn't need --url
     Sweep {
         #[command(flatten)]
         database: DatabaseArguments,
     },
-    /// Measure how fast locks are on this storage. Uses its own locks, lockctl-bench:…
+    /// Benchmark locks on this backend, using separate keys, lockctl-bench:…
     Bench {
         /// How many locks to acquire and release
         #[arg(long, default_value_t = 500)]
         count: u32,
     },
-    /// Serve a live web page (feature `dashboard`)
+    /// Serve a live web dashboard (feature `dashboard`)
     Serve(Page),
     /// Print completions for a shell: bash, zsh, fish, …
     #[command(after_help = "Example: lockctl completions bash > /etc/bash_completion.d/lockctl")]
     Completions {
-        /// Which shell
+        /// The shell to generate completions for
         shell: clap_complete::Shell,
     },
 }
@@ -201,7 +201,7 @@ impl Command {
 /// Where `ls` and `watch` look for transactions.
 #[derive(Args, Debug)]
 pub(super) struct ListArguments {
-    /// Also list the transactions of `within` and `transaction` in this PostgreSQL [default with none://: LOCK_DATABASE_URL]
+    /// Also list the transactions of `within` and `transaction` in this database [default with none://: LOCK_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<String>,
 }
@@ -209,7 +209,7 @@ pub(super) struct ListArguments {
 /// Where functions with `within` or `transaction` store their results.
 #[derive(Args, Debug)]
 pub(super) struct DatabaseArguments {
-    /// For functions with `within` or `transaction`, their PostgreSQL: postgres://user:password@host:5432/database
+    /// The database used by `within` or `transaction`: postgres://user:password@host:5432/database
     #[arg(
         long,
         env = "LOCK_DATABASE_URL",
@@ -229,13 +229,13 @@ impl DatabaseArguments {
 /// How to serve the page.
 #[derive(Args, Debug)]
 pub(super) struct Page {
-    /// Where to listen. By default, only on this machine
+    /// The address to listen on. The default only accepts local connections
     #[arg(long, default_value = "127.0.0.1:7437")]
     pub(super) listen: std::net::SocketAddr,
-    /// Also accept requests for this host name. IP addresses and localhost always work. Can be given several times
+    /// Also accept requests for this host name. IP addresses and localhost always work. Can be repeated
     #[arg(long)]
     pub(super) host: Vec<String>,
-    /// Let everybody who can open the page release locks
+    /// Allow anyone who can open the dashboard to release locks
     #[arg(long)]
     pub(super) allow_release: bool,
 }
@@ -246,12 +246,12 @@ fn duration(text: &str) -> Result<Duration, String> {
         .find(|unit| ["M", "month", "months", "y", "yr", "yrs", "year", "years"].contains(unit))
     {
         return Err(format!(
-            "the unit {unit} is ambiguous; write m for minutes, or d for days"
+            "the unit {unit} is ambiguous; use m for minutes, or d for days"
         ));
     }
     let every = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if every < Duration::from_millis(50) {
-        return Err("it must be at least 50ms".to_owned());
+        return Err("the interval must be at least 50ms".to_owned());
     }
     Ok(every)
 }

@@ -44,10 +44,7 @@ pub(super) async fn bench(
             cell(times.len().to_string()),
             cell(format!("{} µs", micros(p50))),
             cell(format!("{} µs", micros(at(times, 99)))),
-            toned(
-                format!("{rate:.0} per second, one after the other"),
-                Tone::Faint,
-            ),
+            toned(format!("{rate:.0} per second, sequentially"), Tone::Faint),
         ]
     };
     let rows: Vec<_> = results.iter().map(row).collect();

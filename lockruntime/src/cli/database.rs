@@ -189,7 +189,8 @@ mod missing {
     use crate::stored::StoredResult;
 
     fn refused<T>() -> Result<T, Stop> {
-        let message = "--database and LOCK_DATABASE_URL need a lockctl that was built with the features cli,sqlx-0_9";
+        let message =
+            "--database and LOCK_DATABASE_URL require a lockctl built with --features cli,sqlx-0_9";
         Err(Stop::Failed(message.to_owned(), USAGE_ERROR))
     }
 

@@ -10,7 +10,8 @@ use axum::response::{IntoResponse, Response};
 use http::uri::Authority;
 use http::{StatusCode, header};
 
-const REFUSAL: &str = "use an IP address, localhost, or a name that was allowed with --host\n";
+const REFUSAL: &str =
+    "this Host header isn't allowed; use an IP address, localhost, or a name passed to --host\n";
 
 /// Refuses requests for other host names. Otherwise another website could resolve its own name to this machine, and read this page through its
 /// visitor's browser.

@@ -124,7 +124,7 @@ pub(super) async fn hint(
     for (app, environment) in locks.elsewhere(pattern).await {
         writeln!(
             screen.out,
-            "another system has such a lock: {}",
+            "a matching lock exists under another app or env: {}",
             screen
                 .advice
                 .in_system(&app, &environment)
@@ -212,7 +212,7 @@ fn frame(text: &str, height: usize) -> String {
             let (seen, more) = rest.split_at(room - 2);
             seen.iter().copied().for_each(&mut add);
             add(&format!(
-                "… and {} more; use a pattern to see fewer",
+                "… and {} more; use a pattern to narrow the list",
                 more.len()
             ));
             add(last);
@@ -244,14 +244,14 @@ fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Res
     for gap in gaps {
         writeln!(
             screen.complaints,
-            "lockctl: some locks are missing: {}",
+            "lockctl: the list is incomplete: {}",
             clean(gap)
         )?;
     }
     if let Some(lock) = &overview.table_lock {
         transaction_table::write_table_lock(lock, screen.out)?;
     } else if locks.is_empty() && transactions.is_empty() && gaps.is_empty() {
-        return writeln!(screen.out, "no lock is held or waited for");
+        return writeln!(screen.out, "no locks are held, and no calls are waiting");
     }
     if !locks.is_empty() {
         write_locks(locks, redraws, screen)?;
@@ -298,7 +298,7 @@ fn row(lock: &Listed) -> Vec<Cell> {
         LockState::Held(held) => held_row(&lock.key, held, waiting),
         LockState::Free => {
             let note = toned(
-                "free; the first waiter gets it with its next heartbeat",
+                "free; the first waiter gets it at its next heartbeat",
                 Tone::Warning,
             );
             vec![cell(&lock.key), cell("-"), cell("-"), waiting, note]
@@ -324,7 +324,7 @@ fn held_row(key: &str, held: &Held, waiting: Cell) -> Vec<Cell> {
     let mut row = vec![cell(key), cell(time(held.age)), left, waiting];
     match &held.holder {
         _ if held.is_of_several() => {
-            let note = format!("several, by {}; see lockctl show", held.sharing);
+            let note = format!("several holders ({}); see lockctl show", held.sharing);
             row.push(cell(note));
             return row;
         }
@@ -335,7 +335,7 @@ fn held_row(key: &str, held: &Held, waiting: Cell) -> Vec<Cell> {
     let owner = held.owner.to_string();
     row.push(if held.version > RECORD_VERSION {
         toned(
-            format!("{owner}  (record of a newer version, {})", held.version),
+            format!("{owner}  (newer record version {})", held.version),
             Tone::Warning,
         )
     } else {
@@ -360,7 +360,7 @@ mod tests {
         assert_eq!(shown(6), text);
         assert_eq!(
             shown(5),
-            "KEY\na\n… and 2 more; use a pattern to see fewer\n3 held\n"
+            "KEY\na\n… and 2 more; use a pattern to narrow the list\n3 held\n"
         );
     }
 }

@@ -41,8 +41,8 @@ pub const NOT_HELD: u8 = 3;
 pub const PROBLEM: u8 = 4;
 
 /// What a command that needs a storage says on `none://`.
-const NO_STORAGE: &str = "none:// has no storage, because the locks of `within` are in PostgreSQL: only ls, watch, show, forget, doctor and \
-                          sweep work, with --database URL";
+const NO_STORAGE: &str = "none:// has no backend, because `within` keeps its locks in PostgreSQL: \
+    only ls, watch, show, forget, doctor and sweep are available, with --database URL";
 
 /// The program's output.
 pub struct Screen<'a> {
@@ -89,7 +89,10 @@ impl From<io::Error> for Stop {
         if error.kind() == io::ErrorKind::BrokenPipe {
             Self::Closed
         } else {
-            Self::Failed(format!("can't write or start: {error}"), NO_REPLY)
+            Self::Failed(
+                format!("failed to start or to write the output: {error}"),
+                NO_REPLY,
+            )
         }
     }
 }
@@ -219,8 +222,8 @@ fn all_if_empty(pattern: &str) -> &str {
 
 fn manager(storage: &StorageArguments) -> Result<LockManager, Stop> {
     let Some(url) = storage.url.as_ref().filter(|url| !url.is_empty()) else {
-        let message = "no storage given; use --url redis://host:6379, or set LOCK_URL. If your service only uses `within`, the URL is \
-                       'none://?app=APP&env=ENV'";
+        let message = "no backend specified; use --url redis://host:6379, or set LOCK_URL. If \
+                       your service only uses `within`, the URL is 'none://?app=APP&env=ENV'";
         return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
     };
     let mut builder = LockManager::builder().url_of("--url or LOCK_URL", url);

@@ -17,7 +17,7 @@ pub(super) async fn release(
     screen: &mut Screen<'_>,
 ) -> Outcome {
     let Some(owner) = OwnerToken::parse(owner.trim()) else {
-        let message = "an owner token has 32 hexadecimal digits, as lockctl show prints it";
+        let message = "--owner must be 32 hexadecimal digits, as printed by lockctl show";
         return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
     };
     let (held, released) = locks.evict_owner(key, owner).await?;
@@ -34,23 +34,24 @@ pub(super) async fn release(
     let Some(held) = held.filter(|_| done) else {
         writeln!(
             screen.complaints,
-            "lockctl: changed meanwhile: this owner no longer holds {}; nothing was done",
+            "lockctl: this owner no longer holds {}, so nothing was released",
             clean(key)
         )?;
         return Ok(NOT_HELD);
     };
     let now = match released {
-        Released::HandedOff | Released::HandedOffHere(_) => "the first waiter has the lock now",
+        Released::HandedOff | Released::HandedOffHere(_) => "the first waiter now holds the lock",
         Released::Free | Released::Kept | Released::NotHeld => {
-            "it is free, or the first waiter gets it at once"
+            "the lock is free, or goes to the first waiter immediately"
         }
     };
     writeln!(screen.out, "released {}: {now}", clean(key))?;
     let third = held.lease.unwrap_or(held.left) / 3;
     writeln!(
         screen.out,
-        "if the old holder is still alive, it is stopped at its next renewal, within {}, or, if its lease isn't renewed, when that ends, in {}; \
-         until then two calls can run, and your database should reject fencing tokens below {}",
+        "if the old holder is still alive, it stops at its next renewal (within {}) or, if it \
+         doesn't renew, when its lease expires (in {}). Until then two calls can run \
+         concurrently, so your database should reject fencing tokens below {}",
         time(third),
         time(held.left),
         held.token.get().saturating_add(1)
@@ -89,7 +90,7 @@ pub(super) async fn forget(
     } else if forgotten {
         writeln!(
             screen.out,
-            "forgot the {} of {}: the next call runs the function",
+            "forgot the {} of {}: the next call will run the function",
             match result {
                 Some(_) if is_claim => "claim",
                 Some(_) => "result",
@@ -105,7 +106,8 @@ pub(super) async fn forget(
         )?;
     }
     if database.is_none() && !screen.json {
-        let hint = "if its function has `within` or `transaction`, the result is in PostgreSQL: add --database URL";
+        let hint = "if the function uses `within` or `transaction`, its result is in PostgreSQL: \
+                    add --database URL";
         writeln!(screen.complaints, "lockctl: {hint}")?;
     }
     Ok(if forgotten { SUCCESS } else { NOT_HELD })

@@ -9,7 +9,7 @@ pub(super) fn schema(number: Option<u16>, screen: &mut Screen<'_>) -> Outcome {
     let wanted: Vec<_> = MIGRATIONS.iter().filter(is_wanted).collect();
     if wanted.is_empty() {
         let last = MIGRATIONS.len();
-        let message = format!("there is no such migration; the first is 1, and the latest {last}");
+        let message = format!("no such migration; the number must be between 1 and {last}");
         return Err(Stop::Failed(message, USAGE_ERROR));
     }
     if screen.json {

@@ -13,7 +13,7 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
     let listen = page.listen;
     let failed = |error: std::io::Error| {
         Stop::Failed(
-            format!("{listen} can't be listened on: {error}"),
+            format!("failed to listen on {listen}: {error}"),
             USAGE_ERROR,
         )
     };
@@ -21,7 +21,7 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
         .await
         .map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
-    writeln!(screen.out, "http://{address}/ until Ctrl-C")?;
+    writeln!(screen.out, "http://{address}/ (press Ctrl-C to stop)")?;
     screen.out.flush()?;
     let mut dashboard = Dashboard::new(locks);
     if page.allow_release {
@@ -42,6 +42,6 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
 pub(super) async fn serve(locks: LockManager, _: Page, _: &mut Screen<'_>) -> Outcome {
     drop(locks);
     let message =
-        "this lockctl was built without the web page; build it with --features cli,dashboard";
+        "this lockctl was built without the dashboard; rebuild it with --features cli,dashboard";
     Err(super::Stop::Failed(message.to_owned(), super::USAGE_ERROR))
 }

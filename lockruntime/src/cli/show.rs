@@ -62,7 +62,7 @@ pub(super) async fn show(
     if let Some(gap) = &gap {
         writeln!(
             screen.complaints,
-            "lockctl: transactions are missing: {}",
+            "lockctl: failed to list transactions: {}",
             clean(gap)
         )?;
     }
@@ -105,9 +105,9 @@ pub(super) async fn show(
         (Some(_), _) => ("held", Tone::Warning),
         (None, _) if holder.is_some() => ("held by a transaction", Tone::Warning),
         (None, _) if table_lock.is_some() => ("blocked by a table lock", Tone::Bad),
-        (None, NO_REPLY) => ("a transaction may hold it", Tone::Faint),
-        (None, NOT_HELD) => ("free, and nobody waits", Tone::Good),
-        (None, _) => ("free, but others wait", Tone::Warning),
+        (None, NO_REPLY) => ("possibly held by a transaction", Tone::Faint),
+        (None, NOT_HELD) => ("free, with no waiters", Tone::Good),
+        (None, _) => ("free, but has waiters", Tone::Warning),
     };
     writeln!(
         screen.out,
@@ -118,31 +118,36 @@ pub(super) async fn show(
     if let Some(left) = result.filter(|_| is_claim) {
         writeln!(
             screen.out,
-            "\nIt has a claim, and no result: its function began, and may have done all of its work, a part or nothing. Calls with `once` are refused for another {}.\nAfter you have checked its rows, to let it run again: {forget}",
+            "\nThe key was claimed but has no result: the function started, and its outcome is \
+             unknown. Calls with `once` are refused for another {}.\nCheck the rows that it \
+             writes. Then, to let it run again: {forget}",
             time(left),
         )?;
     } else if let Some(left) = result {
         writeln!(
             screen.out,
-            "\nIts function has succeeded. Calls with `once` get the stored result for another {}.\nTo let it run again: {forget}",
+            "\nThe function has succeeded. Calls with `once` get the stored result for another \
+             {}.\nIf its work is safe to repeat, let it run again: {forget}",
             time(left),
         )?;
     } else if let Some(left) = mark {
         writeln!(
             screen.out,
-            "\nAn attempt of its function was interrupted, and may have done its work. For another {}, calls with `once` are told so, or refused.\nAfter you have checked what was done: {forget}",
+            "\nAn earlier attempt was interrupted, and may have done its work. For another {}, \
+             calls with `once` are notified of this or refused, depending on \
+             `on_interrupted`.\nCheck what that attempt did. Then, to clear its mark: {forget}",
             time(left),
         )?;
     } else if is_unreadable {
         writeln!(
             screen.out,
-            "\nIts stored result can't be read while the table is blocked."
+            "\nThe stored result can't be read while the table is blocked."
         )?;
     } else if !locks.has_storage() {
         // with wrong names, a held key looks free
         let (app, environment) = locks.system();
         let system = clean(&format!("app {app} and env {environment}"));
-        writeln!(screen.out, "\nIt has no stored result under {system}.")?;
+        writeln!(screen.out, "\nThe key has no stored result under {system}.")?;
     } else if code == NOT_HELD {
         hint(locks, key, "show", screen).await?;
     }
@@ -228,15 +233,13 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
         add("function", cell(function(holder)));
         // when the call began, in UTC
         let created = humantime::format_rfc3339_millis(holder.created);
-        add("called", cell(format!("{created} (by its own clock)")));
+        add("called", cell(format!("{created} (by the holder's clock)")));
     }
     add(
         "since",
         cell(format!("{} ({} ago)", held.since(), time(held.age))),
     );
-    let lease = held
-        .lease
-        .map_or_else(|| "of unknown length".to_owned(), time);
+    let lease = held.lease.map_or_else(|| "unknown length".to_owned(), time);
     add("lease", cell(format!("{lease}, {} left", time(held.left))));
     add(
         "holder",
@@ -250,7 +253,8 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
             }
             RenewalState::Overdue { unrenewed } => toned(
                 format!(
-                    "no renewal for {}: it is dead, paused or disconnected, or its lease isn't renewed (watchdog = false, min_hold); the lock is free in {}",
+                    "no renewal for {}: it is dead, paused or disconnected, or doesn't renew its \
+                     lease (watchdog = false, min_hold); the lock expires in {}",
                     time(unrenewed),
                     time(held.left)
                 ),
@@ -260,7 +264,10 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
         },
     );
     if !held.sharing.is_alone() {
-        add("shared", cell(format!("with others, by {}", held.sharing)));
+        add(
+            "shared",
+            cell(format!("with other holders ({})", held.sharing)),
+        );
     }
     add("fencing", cell(held.token.to_string()));
     add("owner", cell(held.owner.to_string()));
@@ -268,7 +275,8 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
         add(
             "record",
             toned(
-                "of a newer version: some information may be missing; release works",
+                "written by a newer version: some information may be missing, but release still \
+                 works",
                 Tone::Warning,
             ),
         );

@@ -70,7 +70,8 @@ impl TableLock {
     /// Who blocks the table, and what to do. The lines contain names that clients have chosen.
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!(
-            "The table lockruntime.commits is blocked, which stalls the calls for all keys ({} waiting).",
+            "The table lockruntime.commits is blocked, which stalls calls for all keys ({} \
+             waiting).",
             self.waiting
         )];
         for blocker in &self.blockers {
@@ -78,7 +79,7 @@ impl TableLock {
             lines.push(if blocker.granted {
                 format!("It is locked by {who}, until that transaction ends.")
             } else {
-                format!("Calls queue behind {who}, which waits to lock it.")
+                format!("Calls are queued behind {who}, which is waiting to lock it.")
             });
             if let Some((oldest, others)) = blocker.behind.split_first() {
                 let more = match others.len() {
@@ -86,7 +87,7 @@ impl TableLock {
                     count => format!(" and {count} more"),
                 };
                 lines.push(format!(
-                    "That process waits for {}{more}.",
+                    "That process is waiting for {}{more}.",
                     oldest.describe()
                 ));
             }

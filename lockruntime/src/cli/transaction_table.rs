@@ -33,7 +33,8 @@ pub(super) fn write(
     if keys.any(|key| key.is_none()) {
         writeln!(
             screen.out,
-            "The name of a new key can't be read before its first commit, so no pattern, --app or --env filters it."
+            "The name of a new key isn't visible until its first commit, so it is listed \
+             regardless of the pattern, --app and --env."
         )?;
     }
     explain_hidden(transactions, screen.out)
@@ -56,7 +57,8 @@ pub(super) fn explain_hidden(
     }
     writeln!(
         out,
-        "The role in --database may not see the state, client and times of other roles' sessions. It needs the right pg_read_all_stats."
+        "The role in --database can't see the state, client and times of other roles' sessions. \
+         Grant it pg_read_all_stats."
     )
 }
 
@@ -71,7 +73,7 @@ fn row(transaction: &Transaction, redraws: bool) -> Vec<Cell> {
     let row = [
         match held.count() {
             0 => cell(first),
-            more => cell(format!("{first}, and has {more} more")),
+            more => cell(format!("{first} (holds {more} more)")),
         },
         known(transaction.pid.map(|pid| pid.to_string()).as_deref()),
         known(transaction.application.as_deref()),
@@ -106,7 +108,8 @@ fn since(transaction: &Transaction) -> String {
 /// What the holder of a key is doing, and what an operator can do about it.
 pub(super) fn advice(holder: &Transaction) -> String {
     let Some(pid) = holder.pid else {
-        return "A prepared transaction has the key. Find it in pg_prepared_xacts, and let its coordinator commit it or roll it back."
+        return "A prepared transaction holds the key. Find it in pg_prepared_xacts, and let its \
+                coordinator commit it or roll it back."
             .to_owned();
     };
     let since = since(holder);
@@ -115,22 +118,26 @@ pub(super) fn advice(holder: &Transaction) -> String {
         // ending this wait would show a commit that no synchronous replica has
         "IPC:SyncRep" => {
             return format!(
-                "The commit of process {pid} has waited for a synchronous replica{since}. Restore the replica, and don't end the process."
+                "The commit of process {pid} has been waiting for a synchronous replica{since}. \
+                 Restore the replica, and don't terminate the process."
             );
         }
         event if event.starts_with("Lock:") => format!(
-            "has itself waited for a lock{since}. To see who has that lock: SELECT pg_blocking_pids({pid});"
+            "has itself been waiting for a lock{since}. To see who holds that lock: SELECT \
+             pg_blocking_pids({pid});"
         ),
         _ if state.starts_with("idle") => format!(
-            "has been idle in its transaction{since}. Its application works outside of the database, hangs, or has forgotten to commit. \
-             To limit that, set idle_in_transaction_session_timeout."
+            "has been idle in its transaction{since}. Its application is busy outside the \
+             database, is stuck, or has forgotten to commit. To limit this, set \
+             idle_in_transaction_session_timeout."
         ),
         _ if state == "active" => format!("has been running a statement{since}."),
-        _ => "has the key.".to_owned(),
+        _ => "holds the key.".to_owned(),
     };
     let remedy = if holder.is_hidden() {
-        "Check it with a role that has pg_read_all_stats first: if its commit is waiting for a synchronous replica, ending the process \
-         keeps a commit that the replica lacks. Otherwise this SQL rolls it back"
+        "First inspect it with a role that has pg_read_all_stats: if its commit is waiting for a \
+         synchronous replica, terminating the process leaves a commit that the replica doesn't \
+         have. Otherwise this SQL rolls it back"
     } else {
         "To roll it back now, run this SQL"
     };

@@ -190,7 +190,11 @@ async fn read(
     let query = QUERY.replace("{gates}", gates).replace("{record}", record);
     let reply = database.ask(&query).await?;
     if reply.is_empty() {
-        return Err("--database is a replica, which doesn't see the transactions of its primary; name the primary".to_owned());
+        return Err(
+            "--database is a replica, which can't see the primary's transactions; use the \
+             primary's URL"
+                .to_owned(),
+        );
     }
     let mut all: Vec<Transaction> =
         serde_json::from_str(&reply).map_err(|error| error.to_string())?;
