@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use lockruntime::LockManager;
-use tests::RedisServer;
+use tests::{RedisServer, timing};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -156,4 +156,27 @@ async fn json_has_no_character_that_deceives_a_terminal() {
             .to_string();
         assert!(value.contains(key) && value.contains(name), "{value}");
     }
+}
+
+#[tokio::test]
+async fn an_empty_list_advises_the_command_that_finds_a_mark() {
+    let server = RedisServer::start();
+    let url = format!("redis://{}", server.address());
+    let locks = manager(&url, "payments");
+    let request = locks.lock("boleto:42").max_hold(timing::millis(300));
+    let stopped = request
+        .once(DAY)
+        .run(std::future::pending::<Result<(), ()>>());
+    stopped.await.unwrap_err();
+    locks.shutdown(timing::timeout()).await;
+
+    let (code, listed) = shell("lockctl --app payments ls", Some(&url));
+    assert!(
+        code == 0 && listed.starts_with("no locks are held"),
+        "{listed}"
+    );
+    let (_, shown) = shell(&advised(&listed).replace("KEY", "boleto:42"), Some(&url));
+    assert!(shown.contains("was interrupted"), "{shown}");
+    let (_, json) = shell("lockctl --app payments ls --json", Some(&url));
+    serde_json::from_str::<serde_json::Value>(&json).expect("scripts get no hint");
 }

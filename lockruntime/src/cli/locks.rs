@@ -88,6 +88,7 @@ pub(super) async fn list(
     database: Option<&str>,
     screen: &mut Screen<'_>,
 ) -> Outcome {
+    let database_option = advice::database(database);
     let database = database.map(Connection::to).transpose()?;
     let overview = overview(locks, pattern, database.as_ref()).await;
     let overview = overview.map_err(|error| Stop::Failed(error, NO_REPLY))?;
@@ -104,8 +105,16 @@ pub(super) async fn list(
     if is_empty {
         advice::about_pasted(pattern, "ls", "", screen)?;
     }
-    if is_empty && !screen.json && locks.has_storage() {
-        hint(locks, pattern, "ls", screen).await?;
+    if is_empty && !screen.json {
+        // A mark or a result can keep a function from running although nobody holds its key.
+        writeln!(
+            screen.out,
+            "ls doesn't list stored results or marks of interrupted attempts; to check a key: {}",
+            screen.advice.command("show", "KEY", &database_option)
+        )?;
+        if locks.has_storage() {
+            hint(locks, pattern, "ls", screen).await?;
+        }
     }
     Ok(if inventory.gaps.is_empty() {
         SUCCESS
