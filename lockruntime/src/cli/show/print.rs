@@ -1,110 +1,100 @@
-//! `show`: prints one lock, its queue, and why the first waiter isn't running.
+//! Prints the state of one key, as text or as JSON.
 
-use super::database::Connection;
-use super::locks::hint;
-use super::render::{self, Tone, caller, cell, clean, function, painted, process, table, toned};
-use super::table_lock::TableLock;
-use super::transactions::{self, Transaction};
-use super::{NO_REPLY, NOT_HELD, Outcome, SUCCESS, Screen, Stop, advice, transaction_table};
+use std::io;
+
+use super::fetch::KeyState;
 use crate::backend::{Held, RECORD_VERSION, RenewalState, WaitingTicket};
-use crate::error::{BackendErrorKind, LockError};
+use crate::cli::render::{
+    self, Tone, caller, cell, clean, function, painted, process, table, toned,
+};
+use crate::cli::transactions::Transaction;
+use crate::cli::{NO_REPLY, NOT_HELD, Screen, advice, transaction_table};
+use crate::error::BackendError;
 use crate::manager::LockManager;
 use crate::report::{self, time};
-use crate::schema::row::RowId;
-use crate::stored::{self, StoredResult};
 
-/// `lockctl show`.
-pub(super) async fn show(
-    locks: &LockManager,
+/// Reports a key whose value isn't a lock.
+pub(super) fn write_broken(
     key: &str,
-    database: Option<&str>,
+    source: &BackendError,
     screen: &mut Screen<'_>,
-) -> Outcome {
-    let snapshot = match locks.snapshot(key).await {
-        Ok(snapshot) => snapshot,
-        Err(LockError::Backend { source, .. }) if source.kind() == BackendErrorKind::Foreign => {
-            if screen.json {
-                let value = serde_json::json!({ "key": key, "state": "broken", "what": source.to_string() });
-                writeln!(screen.out, "{}", render::json(&value))?;
-            } else {
-                writeln!(
-                    screen.out,
-                    "{}  broken: {}",
-                    clean(key),
-                    clean(&source.to_string())
-                )?;
-            }
-            return Ok(SUCCESS);
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let InDatabase {
-        committed,
-        transactions,
-        gap,
-        table_lock,
-    } = match database {
-        Some(url) => in_database(locks, key, url).await?,
-        None => InDatabase::default(),
-    };
-    let is_unreadable = table_lock.as_ref().is_some_and(|lock| lock.blocks_reads);
-    let is_used = snapshot.held.is_some() || !snapshot.waiting.is_empty();
-    let code = match (
-        is_used || !transactions.is_empty() || table_lock.is_some(),
-        &gap,
-    ) {
-        // a script must not conclude that the key has no result
-        _ if is_unreadable => NO_REPLY,
-        (true, _) => SUCCESS,
-        (false, Some(_)) => NO_REPLY,
-        (false, None) => NOT_HELD,
-    };
-    if let Some(gap) = &gap {
+) -> io::Result<()> {
+    if screen.json {
+        let value =
+            serde_json::json!({ "key": key, "state": "broken", "what": source.to_string() });
+        writeln!(screen.out, "{}", render::json(&value))?;
+    } else {
         writeln!(
-            screen.complaints,
-            "lockctl: failed to list transactions: {}",
-            clean(gap)
+            screen.out,
+            "{}  broken: {}",
+            clean(key),
+            clean(&source.to_string())
         )?;
     }
-    let is_claim = (committed.as_ref()).is_some_and(|it| stored::is_claim(&it.text));
-    let result = (locks.listed_result(key, false).await?).max(committed.map(|it| it.keep));
-    let mark = locks.listed_mark(key).await?;
-    if code == NOT_HELD && result.or(mark).is_none() {
-        advice::about_pasted(key, "show", "", screen)?;
+    Ok(())
+}
+
+pub(super) fn write_json(
+    locks: &LockManager,
+    key: &str,
+    state: &KeyState,
+    database: Option<&str>,
+    screen: &mut Screen<'_>,
+) -> io::Result<()> {
+    let transactions = &state.database.transactions;
+    let mut value = report::snapshot(key, &state.snapshot);
+    if let Some(field) = value.get_mut("state").filter(|_| !locks.has_storage()) {
+        *field = "unknown".into();
     }
+    for (name, left) in [
+        ("resultKeptMs", state.result),
+        ("interruptedMarkMs", state.mark),
+    ] {
+        if let (Some(left), Some(fields)) = (left, value.as_object_mut()) {
+            fields.insert(name.to_owned(), report::millis(left).into());
+        }
+    }
+    if let Some(fields) = value.as_object_mut().filter(|_| database.is_some()) {
+        let all = state
+            .database
+            .gap
+            .is_none()
+            .then(|| Vec::from_iter(transactions.iter().map(Transaction::json)));
+        fields.insert("transactions".to_owned(), all.into());
+        fields.insert(
+            "claimed".to_owned(),
+            (!state.database.is_unreadable())
+                .then_some(state.database.has_claim())
+                .into(),
+        );
+        fields.extend(
+            state
+                .database
+                .table_lock
+                .as_ref()
+                .map(|lock| ("tableLock".to_owned(), lock.json())),
+        );
+    }
+    transaction_table::explain_hidden(transactions, screen.complaints)?;
+    writeln!(screen.out, "{}", render::json(&value))?;
+    Ok(())
+}
+
+/// Writes whether the key is held, and its result, claim or mark.
+pub(super) fn write_summary(
+    locks: &LockManager,
+    key: &str,
+    state: &KeyState,
+    database: Option<&str>,
+    screen: &mut Screen<'_>,
+) -> io::Result<()> {
     let forget = screen
         .advice
         .command("forget", key, &advice::database(database));
-    if screen.json {
-        let mut value = report::snapshot(key, &snapshot);
-        if let Some(state) = value.get_mut("state").filter(|_| !locks.has_storage()) {
-            *state = "unknown".into();
-        }
-        for (name, left) in [("resultKeptMs", result), ("interruptedMarkMs", mark)] {
-            if let (Some(left), Some(fields)) = (left, value.as_object_mut()) {
-                fields.insert(name.to_owned(), report::millis(left).into());
-            }
-        }
-        if let Some(fields) = value.as_object_mut().filter(|_| database.is_some()) {
-            let all = gap
-                .is_none()
-                .then(|| Vec::from_iter(transactions.iter().map(Transaction::json)));
-            fields.insert("transactions".to_owned(), all.into());
-            fields.insert(
-                "claimed".to_owned(),
-                (!is_unreadable).then_some(is_claim).into(),
-            );
-            fields.extend(table_lock.map(|lock| ("tableLock".to_owned(), lock.json())));
-        }
-        transaction_table::explain_hidden(&transactions, screen.complaints)?;
-        writeln!(screen.out, "{}", render::json(&value))?;
-        return Ok(code);
-    }
-    let holder = transactions.iter().find(|it| it.awaited().is_none());
-    let (state, tone) = match (&snapshot.held, code) {
+    let (status, tone) = match (&state.snapshot.held, state.exit_code()) {
         (Some(_), _) => ("held", Tone::Warning),
-        (None, _) if holder.is_some() => ("held by a transaction", Tone::Warning),
-        (None, _) if table_lock.is_some() => ("blocked by a table lock", Tone::Bad),
+        (None, _) if state.database.holder().is_some() => ("held by a transaction", Tone::Warning),
+        (None, _) if state.database.table_lock.is_some() => ("blocked by a table lock", Tone::Bad),
         (None, NO_REPLY) => ("possibly held by a transaction", Tone::Faint),
         (None, NOT_HELD) => ("free, with no waiters", Tone::Good),
         (None, _) => ("free, but has waiters", Tone::Warning),
@@ -113,9 +103,9 @@ pub(super) async fn show(
         screen.out,
         "{}  {}",
         clean(key),
-        painted(state, tone, screen.colored)
+        painted(status, tone, screen.colored)
     )?;
-    if let Some(left) = result.filter(|_| is_claim) {
+    if let Some(left) = state.result.filter(|_| state.database.has_claim()) {
         writeln!(
             screen.out,
             "\nThe key was claimed but has no result: the function started, and its outcome is \
@@ -123,14 +113,14 @@ pub(super) async fn show(
              writes. Then, to let it run again: {forget}",
             time(left),
         )?;
-    } else if let Some(left) = result {
+    } else if let Some(left) = state.result {
         writeln!(
             screen.out,
             "\nThe function has succeeded. Calls with `once` get the stored result for another \
              {}.\nIf its work is safe to repeat, let it run again: {forget}",
             time(left),
         )?;
-    } else if let Some(left) = mark {
+    } else if let Some(left) = state.mark {
         writeln!(
             screen.out,
             "\nAn earlier attempt was interrupted, and may have done its work. For another {}, \
@@ -138,7 +128,7 @@ pub(super) async fn show(
              `on_interrupted`.\nCheck what that attempt did. Then, to clear its mark: {forget}",
             time(left),
         )?;
-    } else if is_unreadable {
+    } else if state.database.is_unreadable() {
         writeln!(
             screen.out,
             "\nThe stored result can't be read while the table is blocked."
@@ -148,18 +138,30 @@ pub(super) async fn show(
         let (app, environment) = locks.system();
         let system = clean(&format!("app {app} and env {environment}"));
         writeln!(screen.out, "\nThe key has no stored result under {system}.")?;
-    } else if code == NOT_HELD {
-        hint(locks, key, "show", screen).await?;
     }
-    let holders = snapshot.held.iter().chain(&snapshot.other_holders);
+    Ok(())
+}
+
+/// Writes the holders, the waiters and the transactions, with advice.
+pub(super) fn write_details(
+    key: &str,
+    state: &KeyState,
+    screen: &mut Screen<'_>,
+) -> io::Result<()> {
+    let transactions = &state.database.transactions;
+    let holders = state
+        .snapshot
+        .held
+        .iter()
+        .chain(&state.snapshot.other_holders);
     for (index, held) in holders.clone().enumerate() {
         if index > 0 {
             writeln!(screen.out)?;
         }
         write_held(held, screen)?;
     }
-    write_queue(&snapshot.waiting, screen)?;
-    let why = report::why(&snapshot);
+    write_queue(&state.snapshot.waiting, screen)?;
+    let why = report::why(&state.snapshot);
     if !why.is_empty() {
         writeln!(screen.out, "\n{why}")?;
     }
@@ -174,54 +176,19 @@ pub(super) async fn show(
     }
     if !transactions.is_empty() {
         writeln!(screen.out)?;
-        transaction_table::write(&transactions, false, screen)?;
+        transaction_table::write(transactions, false, screen)?;
     }
-    if let Some(holder) = holder {
+    if let Some(holder) = state.database.holder() {
         writeln!(screen.out, "\n{}", transaction_table::advice(holder))?;
     }
-    if let Some(lock) = &table_lock {
+    if let Some(lock) = &state.database.table_lock {
         writeln!(screen.out)?;
         transaction_table::write_table_lock(lock, screen.out)?;
     }
-    Ok(code)
+    Ok(())
 }
 
-/// What `--database` knows about a key.
-#[derive(Default)]
-struct InDatabase {
-    /// Its result or claim.
-    committed: Option<StoredResult>,
-    transactions: Vec<Transaction>,
-    /// Why the transactions can't be seen.
-    gap: Option<String>,
-    table_lock: Option<TableLock>,
-}
-
-async fn in_database(locks: &LockManager, key: &str, url: &str) -> Result<InDatabase, Stop> {
-    let connection = Connection::to(url)?;
-    let gate = RowId::of(&locks.listed_record(key)?).gate();
-    let mut found = InDatabase::default();
-    // in this order, a transaction that commits meanwhile is seen as the holder, or by its result
-    let read_locks = async {
-        found.transactions = transactions::of_key(&connection, key, gate).await?;
-        connection.table_lock().await
-    };
-    match read_locks.await {
-        Ok(table_lock) => found.table_lock = table_lock,
-        Err(gap) => found.gap = Some(gap),
-    }
-    if !found
-        .table_lock
-        .as_ref()
-        .is_some_and(|lock| lock.blocks_reads)
-    {
-        found.committed = connection.result(locks, key, false).await?;
-    }
-    connection.close().await;
-    Ok(found)
-}
-
-fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
+fn write_held(held: &Held, screen: &mut Screen<'_>) -> io::Result<()> {
     let mut rows = Vec::new();
     let mut add = |name: &str, value| rows.push(vec![cell("  "), toned(name, Tone::Faint), value]);
     if let Some(holder) = &held.holder {
@@ -284,7 +251,7 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> std::io::Result<()> {
     table(screen.out, screen.colored, &[], &rows)
 }
 
-fn write_queue(waiting: &[WaitingTicket], screen: &mut Screen<'_>) -> std::io::Result<()> {
+fn write_queue(waiting: &[WaitingTicket], screen: &mut Screen<'_>) -> io::Result<()> {
     if waiting.is_empty() {
         return Ok(());
     }

@@ -1,0 +1,108 @@
+//! Reads what the backend and the database know about one key.
+
+use std::time::Duration;
+
+use crate::backend::Snapshot;
+use crate::cli::database::Connection;
+use crate::cli::table_lock::TableLock;
+use crate::cli::transactions::{self, Transaction};
+use crate::cli::{NO_REPLY, NOT_HELD, SUCCESS, Stop};
+use crate::manager::LockManager;
+use crate::schema::row::RowId;
+use crate::stored::{self, StoredResult};
+
+pub(super) struct KeyState {
+    pub(super) snapshot: Snapshot,
+    /// The remaining TTL of the key's result or claim.
+    pub(super) result: Option<Duration>,
+    /// The remaining TTL of an interrupted attempt's mark.
+    pub(super) mark: Option<Duration>,
+    pub(super) database: InDatabase,
+}
+
+impl KeyState {
+    pub(super) async fn fetch(
+        locks: &LockManager,
+        key: &str,
+        snapshot: Snapshot,
+        database: Option<&str>,
+    ) -> Result<Self, Stop> {
+        let database = match database {
+            Some(url) => in_database(locks, key, url).await?,
+            None => InDatabase::default(),
+        };
+        let committed = database.committed.as_ref().map(|row| row.keep);
+        Ok(Self {
+            snapshot,
+            result: locks.listed_result(key, false).await?.max(committed),
+            mark: locks.listed_mark(key).await?,
+            database,
+        })
+    }
+
+    pub(super) fn exit_code(&self) -> u8 {
+        let is_in_use = self.snapshot.held.is_some()
+            || !self.snapshot.waiting.is_empty()
+            || !self.database.transactions.is_empty()
+            || self.database.table_lock.is_some();
+        if self.database.is_unreadable() {
+            // A script must not conclude that the key has no result.
+            NO_REPLY
+        } else if is_in_use {
+            SUCCESS
+        } else if self.database.gap.is_some() {
+            NO_REPLY
+        } else {
+            NOT_HELD
+        }
+    }
+}
+
+/// What `--database` knows about a key.
+#[derive(Default)]
+pub(super) struct InDatabase {
+    /// Its result or claim.
+    committed: Option<StoredResult>,
+    pub(super) transactions: Vec<Transaction>,
+    /// Why the transactions can't be seen.
+    pub(super) gap: Option<String>,
+    pub(super) table_lock: Option<TableLock>,
+}
+
+impl InDatabase {
+    pub(super) fn is_unreadable(&self) -> bool {
+        self.table_lock
+            .as_ref()
+            .is_some_and(|lock| lock.blocks_reads)
+    }
+
+    pub(super) fn holder(&self) -> Option<&Transaction> {
+        self.transactions.iter().find(|it| it.awaited().is_none())
+    }
+
+    pub(super) fn has_claim(&self) -> bool {
+        self.committed
+            .as_ref()
+            .is_some_and(|row| stored::is_claim(&row.text))
+    }
+}
+
+async fn in_database(locks: &LockManager, key: &str, url: &str) -> Result<InDatabase, Stop> {
+    let connection = Connection::to(url)?;
+    let gate = RowId::of(&locks.listed_record(key)?).gate();
+    let mut found = InDatabase::default();
+    // in this order, a transaction that commits meanwhile is seen as the holder, or by its result
+    let read_locks = async {
+        found.transactions = transactions::of_key(&connection, key, gate).await?;
+        connection.table_lock().await
+    };
+    match read_locks.await {
+        Ok(table_lock) => found.table_lock = table_lock,
+        Err(gap) => found.gap = Some(gap),
+    }
+    if !found.is_unreadable() {
+        found.committed = connection.result(locks, key, false).await?;
+    }
+    connection.close().await;
+    Ok(found)
+}

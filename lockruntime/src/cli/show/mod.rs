@@ -1,0 +1,51 @@
+//! `show`: one lock, its queue, and why the first waiter isn't running.
+
+mod fetch;
+mod print;
+
+use super::locks::hint;
+use super::render::clean;
+use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice};
+use crate::error::{BackendErrorKind, LockError};
+use crate::manager::LockManager;
+use fetch::KeyState;
+
+/// `lockctl show`.
+pub(super) async fn show(
+    locks: &LockManager,
+    key: &str,
+    database: Option<&str>,
+    screen: &mut Screen<'_>,
+) -> Outcome {
+    let snapshot = match locks.snapshot(key).await {
+        Ok(snapshot) => snapshot,
+        Err(LockError::Backend { source, .. }) if source.kind() == BackendErrorKind::Foreign => {
+            print::write_broken(key, &source, screen)?;
+            return Ok(SUCCESS);
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let state = KeyState::fetch(locks, key, snapshot, database).await?;
+    if let Some(gap) = &state.database.gap {
+        writeln!(
+            screen.complaints,
+            "lockctl: failed to list transactions: {}",
+            clean(gap)
+        )?;
+    }
+    let code = state.exit_code();
+    let found_nothing = code == NOT_HELD && state.result.or(state.mark).is_none();
+    if found_nothing {
+        advice::about_pasted(key, "show", "", screen)?;
+    }
+    if screen.json {
+        print::write_json(locks, key, &state, database, screen)?;
+    } else {
+        print::write_summary(locks, key, &state, database, screen)?;
+        print::write_details(key, &state, screen)?;
+        if found_nothing && locks.has_storage() {
+            hint(locks, key, "show", screen).await?;
+        }
+    }
+    Ok(code)
+}
