@@ -133,7 +133,7 @@ impl Args {
         if known == "with" {
             self.keys_are_unknown = true;
             if !input.peek(syn::token::Paren) {
-                return Err(wrong("`with` has its values in parentheses"));
+                return Err(wrong("`with` takes its values in parentheses"));
             }
             // from a copy, so that a mistake inside is reported once
             let values: proc_macro2::Group = input.parse()?;
@@ -150,7 +150,7 @@ impl Args {
             return Err(needs_value());
         }
         let value = input.parse().map_err(|_unreadable| {
-            wrong(&format!("the value of `{known}` can't be read; write"))
+            wrong(&format!("failed to parse the value of `{known}`; write"))
         })?;
         let value = value::without_group(value);
         match known {
@@ -190,7 +190,7 @@ impl Args {
             // most likely the key, so don't report a missing key as well
             self.given.push(("key", input.span()));
             return input
-                .error("an argument has a name; for the key write `key = \"boleto:<id>\"`");
+                .error("arguments must be named; for the key, write `key = \"boleto:<id>\"`");
         }
         input.error("expected an argument such as `key = \"boleto:<id>\"`")
     }
@@ -199,7 +199,9 @@ impl Args {
     fn known(&mut self, name: &Ident) -> Result<&'static str, Error> {
         let word = name.unraw().to_string();
         let message = match words::argument(&word) {
-            Word::Right(known) if self.has(known) => format!("`{known}` is given twice; keep one"),
+            Word::Right(known) if self.has(known) => {
+                format!("`{known}` is specified twice; remove one")
+            }
             Word::Right(known) => {
                 self.given.push((known, name.span()));
                 return Ok(known);
@@ -232,15 +234,16 @@ impl Args {
             for (name, never) in [("wait", "waits"), ("max_waiters", "queues")] {
                 errors.extend(self.span(name).map(|span| {
                     let message = format!(
-                        "`{name}` and `mode = \"{mode}\"` exclude each other: a {refused} call never {never}; remove `{name}`, or \
-                         write `mode = \"queue\"`"
+                        "`{name}` can't be combined with `mode = \"{mode}\"`: a {refused} call \
+                         never {never}; remove `{name}`, or write `mode = \"queue\"`"
                     );
                     Error::new(span, message)
                 }));
             }
         }
         if let (Some(_), Some(span)) = (self.span("permits"), self.span("access")) {
-            let message = "`permits` and `access` exclude each other: readers share a lock without a number; remove one of them";
+            let message = "`permits` can't be combined with `access`: any number of readers can \
+                share a lock; remove one of them";
             errors.push(Error::new(span, message));
         }
         self.check_once(errors);
@@ -249,7 +252,7 @@ impl Args {
             (&self.max_hold, &self.min_hold, self.span("min_hold"))
             && least > most
         {
-            let message = "`min_hold` is longer than `max_hold`; make it shorter";
+            let message = "`min_hold` must not be longer than `max_hold`";
             errors.push(Error::new(span, message));
         }
     }
@@ -258,8 +261,9 @@ impl Args {
     fn check_within(&self, errors: &mut Vec<Error>) -> bool {
         let ends = "the lock lasts exactly as long as your transaction";
         let has_no_lease = "the lock has no lease: it can't be lost while your transaction is open";
-        let is_alone = "only one transaction of a key runs at a time";
-        let opens = "`within` locks in a transaction that you have opened, and `transaction` opens one from a `pool`";
+        let is_alone = "only one transaction can hold a key at a time";
+        let opens = "`within` uses a transaction that you have opened, while `transaction` opens \
+                     one from a `pool`";
         let before = errors.len();
         for (name, why) in [
             ("lease", has_no_lease),
@@ -277,7 +281,7 @@ impl Args {
             ("access", is_alone),
             (
                 "max_waiters",
-                "waiting calls are in PostgreSQL's queue, which only your pool's size limits",
+                "calls wait in PostgreSQL's queue, which is only limited by the size of your pool",
             ),
             (
                 "reentrant",
@@ -294,7 +298,7 @@ impl Args {
         ] {
             let is_reported = name == "pool" && self.has("transaction");
             let message =
-                format!("`{name}` and `within` exclude each other: {why}; remove `{name}`");
+                format!("`{name}` can't be combined with `within`: {why}; remove `{name}`");
             let span = self.span(name).filter(|_| !is_reported);
             errors.extend(span.map(|span| Error::new(span, message)));
         }
@@ -304,18 +308,18 @@ impl Args {
     /// Reports what a function with `transaction` needs, and what it can't have.
     fn check_transaction(&self, errors: &mut Vec<Error>) {
         let Some(transaction) = self.span("transaction") else {
-            let message = "`pool` is for a transaction, so it needs a name for its connection: `transaction = tx`";
+            let message = "`pool` requires `transaction`, which names the connection inside the \
+                function: `transaction = tx`";
             errors.extend(self.span("pool").map(|span| Error::new(span, message)));
             return;
         };
         if !self.has("pool") {
-            let message =
-                "`transaction` needs the pool from which it takes its connection: `pool = db`";
+            let message = "`transaction` requires a pool to take its connection from: `pool = db`";
             errors.push(Error::new(transaction, message));
         }
         // `once` has reported the same
         let is_new = !self.has("once");
-        let shared = "only one transaction of a key runs at a time";
+        let shared = "only one transaction can hold a key at a time";
         for (name, forbidden, why) in [
             ("permits", is_new, shared),
             (
@@ -330,7 +334,8 @@ impl Args {
             ),
         ] {
             let message = format!(
-                "`{name}` and `transaction` exclude each other: {why}; remove `{name}`, or begin a transaction of your own in the function"
+                "`{name}` can't be combined with `transaction`: {why}; remove `{name}`, or begin \
+                 your own transaction in the function"
             );
             errors.extend(
                 self.span(name)
@@ -353,29 +358,35 @@ impl Args {
     fn check_once(&self, errors: &mut Vec<Error>) {
         let Some(once) = self.span("once") else {
             for (name, what) in [
-                ("fingerprint", "distinguishes repeated requests from others"),
-                ("on_interrupted", "is about earlier attempts"),
+                (
+                    "fingerprint",
+                    "distinguishes a retry from a different request",
+                ),
+                (
+                    "on_interrupted",
+                    "controls retries after an interrupted attempt",
+                ),
                 ("result_name", "names stored results"),
             ] {
-                let message = format!("`{name}` {what}, so it needs `once`: `once = \"24h\"`");
+                let message = format!("`{name}` {what}, so it requires `once`: `once = \"24h\"`");
                 errors.extend(self.span(name).map(|span| Error::new(span, message)));
             }
             return;
         };
-        let others = "several calls would run at the same time, and each would have a result";
+        let others = "several calls would run concurrently, each with its own result";
         for (name, forbidden, why) in [
             ("permits", true, others),
             ("access", matches!(self.access, Some(Access::Read)), others),
             (
                 "on_lost",
                 self.continues_if_lost,
-                "a function without its lock may run twice",
+                "a function that continues without its lock may run twice",
             ),
         ] {
             errors.extend(self.span(name).filter(|_| forbidden).map(|span| {
                 Error::new(
                     span,
-                    format!("`{name}` and `once` exclude each other: {why}; remove `{name}`"),
+                    format!("`{name}` can't be combined with `once`: {why}; remove `{name}`"),
                 )
             }));
         }
@@ -409,9 +420,10 @@ impl Args {
             ""
         };
         format!(
-            "`once` needs a single key that names the user and the request; keep these keys here, \
-             and move `once` to {place}: `#[distributed_lock(key = \"transfer:<user>:<id>\", \
-             once = \"24h\", fingerprint = (&from, &to, &amount){within})]`{manager}"
+            "`once` requires a single key that identifies the user and the request; keep these \
+             keys here, and move `once` to {place}: `#[distributed_lock(key = \
+             \"transfer:<user>:<id>\", once = \"24h\", fingerprint = (&from, &to, \
+             &amount){within})]`{manager}"
         )
     }
 }
@@ -504,34 +516,37 @@ mod tests {
         for (attribute, part) in [
             ("leese = \"30s\"", "did you mean `lease`?"),
             ("Key = \"a\"", "did you mean `key`?"),
-            ("timeout = \"3s\"", "called `wait`: `wait = \"5s\"`"),
-            ("ttl = \"3s\"", "called `lease`"),
-            ("resource = \"a\"", "called `key`"),
+            ("timeout = \"3s\"", "use `wait` instead: `wait = \"5s\"`"),
+            ("ttl = \"3s\"", "use `lease` instead"),
+            ("resource = \"a\"", "use `key` instead"),
             (
                 "colour = 3",
-                "the lock takes `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `within`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
+                "the supported arguments are `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `within`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
                  `reentrant`, `endless`, `release`, `manager`, `or_else`, `when`, `guard` and `crate`",
             ),
-            ("fingerprint = \"<a>\"", "needs `once`"),
+            ("fingerprint = \"<a>\"", "requires `once`"),
             (
                 "fingerprint = 7, once = \"1h\"",
                 "`fingerprint = \"<amount>:<payee>\"`",
             ),
             (
                 "once = \"24h\", permits = 2",
-                "`permits` and `once` exclude each other",
+                "`permits` can't be combined with `once`",
             ),
             (
                 "once = \"24h\", access = \"read\"",
-                "`access` and `once` exclude each other",
+                "`access` can't be combined with `once`",
             ),
             (
                 "once = \"24h\", on_lost = \"continue\"",
-                "`on_lost` and `once` exclude each other",
+                "`on_lost` can't be combined with `once`",
             ),
-            ("once = \"24h\", key = [\"a\", \"b\"]", "needs a single key"),
-            ("on_interrupted = \"refuse\"", "needs `once`"),
-            ("result_name = \"pay\"", "needs `once`"),
+            (
+                "once = \"24h\", key = [\"a\", \"b\"]",
+                "requires a single key",
+            ),
+            ("on_interrupted = \"refuse\"", "requires `once`"),
+            ("result_name = \"pay\"", "requires `once`"),
             (
                 "once = \"1h\", on_interrupted = \"refus\"",
                 "did you mean \"refuse\"?",
@@ -549,17 +564,17 @@ mod tests {
             ("once = \"1M\"", "is ambiguous"),
             ("with = id", "in parentheses"),
             ("with(id)", "a name and an expression"),
-            ("with(a = 1, a = 2)", "given twice"),
+            ("with(a = 1, a = 2)", "specified twice"),
             ("once = \"9000h\"", "`once = \"365d\"`"),
-            ("idempotent = \"1h\"", "here it is called `once`"),
-            ("permits = 0", "`permits = 1`, or more"),
+            ("idempotent = \"1h\"", "use `once` instead"),
+            ("permits = 0", "must be at least 1"),
             ("permits = \"3\"", "`permits = 3`"),
             ("permits = -1", "`permits = 3`"),
-            ("permits = 3, access = \"read\"", "exclude each other"),
+            ("permits = 3, access = \"read\"", "can't be combined with"),
             ("access = \"reed\"", "did you mean \"read\"?"),
             ("access = \"exclusive\"", "`access = \"write\"`"),
             ("access = read", "`access = \"read\"`"),
-            ("concurrency = 3", "here it is called `permits`"),
+            ("concurrency = 3", "use `permits` instead"),
             ("guards = lock", "did you mean `guard`?"),
             ("guard = \"hold\"", "without quotes: `guard = hold`"),
             ("guard = _", "`guard = lock`"),
@@ -567,13 +582,16 @@ mod tests {
             ("guard = self", "`guard = lock`"),
             ("guard = ref lock", "`guard = lock`"),
             ("manager = \"locks\"", "without quotes: `manager = locks`"),
-            ("manager = 3", "an expression that gives a `LockManager`"),
+            (
+                "manager = 3",
+                "an expression that evaluates to a `LockManager`",
+            ),
             ("or_else = \"busy\"", "without quotes: `or_else = busy`"),
             ("or_else = 409", "a path or a closure"),
             ("when = \"!dry_run\"", "without quotes: `when = !dry_run`"),
             ("when = 1", "a bool expression"),
-            ("condition = x", "here it is called `when`"),
-            ("on_error = x", "here it is called `or_else`"),
+            ("condition = x", "use `when` instead"),
+            ("on_error = x", "use `or_else` instead"),
             ("permit = 3", "did you mean `permits`?"),
             ("mode = \"Queue\"", "did you mean \"queue\"?"),
             ("mode = \"rejct\"", "did you mean \"reject\"?"),
@@ -593,13 +611,13 @@ mod tests {
             ("crate = \"my::rt\"", "`crate = my::rt`"),
             ("crate = 3", "`crate = path::to::lockruntime`"),
             ("key = 3", "`key = \"boleto:<id>\"`"),
-            ("key = b\"x\"", "the key is a string"),
+            ("key = b\"x\"", "the key must be a string"),
             ("key = []", "the list of keys is empty"),
             ("key = [\"a\", \"b\", \"a\"]", "\"a\" is in the list twice"),
-            ("key = [\"a\", 3]", "the key is a string"),
+            ("key = [\"a\", 3]", "the key must be a string"),
             ("key = [\"a\", KEY]", "`LockManager::lock`"),
             ("max_hold = 5", "`max_hold = \"5s\"`"),
-            ("min_hold = \"0s\"", "leave `min_hold` out"),
+            ("min_hold = \"0s\"", "omit `min_hold`"),
             (
                 "min_hold = \"2s\", max_hold = \"1s\"",
                 "longer than `max_hold`",
@@ -622,7 +640,7 @@ mod tests {
             ("on_lost = true", "`on_lost = \"continue\"`"),
             ("release = \"await\"", "`release = \"background\"`"),
             ("release = false", "`release = \"background\"`"),
-            ("renew = false", "called `watchdog`"),
+            ("renew = false", "use `watchdog` instead"),
             ("key = format!(\"a:{id}\")", "`LockManager::lock`"),
             ("key = KEY", "`LockManager::lock`"),
             ("key", "`key` needs a value"),
@@ -634,10 +652,10 @@ mod tests {
             (", key = \"a\"", "expected an argument"),
             ("key = \"a\" lease = \"3s\"", "expected `,`"),
             ("key = \"a\"; lease = \"3s\"", "expected `,`"),
-            ("key = \"a\", key = \"b\"", "`key` is given twice"),
+            ("key = \"a\", key = \"b\"", "`key` is specified twice"),
             (
                 "wait = \"3s\", mode = \"reject\"",
-                "`wait` and `mode = \"reject\"` exclude each other",
+                "`wait` can't be combined with `mode = \"reject\"`",
             ),
         ] {
             let error = only_error(attribute);

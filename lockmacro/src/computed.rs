@@ -17,13 +17,15 @@ impl Computed {
         let mut values: Vec<(Ident, Expr)> = Vec::new();
         while !input.is_empty() {
             if !input.peek(Ident) || !input.peek2(Token![=]) {
-                return Err(input.error("write a name and an expression, as in `id = order.id()`"));
+                return Err(
+                    input.error("expected a name and an expression, as in `id = order.id()`")
+                );
             }
             let (name, _): (Ident, Token![=]) = (input.parse()?, input.parse()?);
             if values.iter().any(|(known, _)| *known == name) {
                 return Err(Error::new(
                     name.span(),
-                    format!("`{name}` is given twice; keep one"),
+                    format!("`{name}` is specified twice; remove one"),
                 ));
             }
             values.push((name, input.parse()?));

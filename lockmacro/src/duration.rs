@@ -39,14 +39,14 @@ pub(crate) fn parse(text: &str, purpose: Use) -> Result<u64, String> {
     }
     match humantime::parse_duration(text) {
         Ok(time) if !time.subsec_nanos().is_multiple_of(1_000_000) => Err(format!(
-            "{given} is too fine; write a whole number of milliseconds"
+            "{given} is too precise; write a whole number of milliseconds"
         )),
         Ok(time) => purpose.check(text, u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
         Err(_) if text.trim().is_empty() => Err(format!(
             "`{name}` is empty; write a number and a unit: `{name} = {example:?}`"
         )),
         Err(_) if text.starts_with('-') => Err(format!(
-            "{given} is negative; write a number without sign: `{name} = {example:?}`"
+            "{given} is negative; write a positive duration: `{name} = {example:?}`"
         )),
         Err(_) if text.trim().parse::<f64>().is_ok_and(f64::is_finite) => Err(format!(
             "{given} has no unit; write `{name} = \"{}s\"` (units are ms, s, m, h, d and w)",
@@ -58,7 +58,7 @@ pub(crate) fn parse(text: &str, purpose: Use) -> Result<u64, String> {
         Err(error) => Err(match (meant(text), error) {
             (Some(meant), _) => format!("{given} is not a duration; write `{name} = {meant:?}`"),
             (None, DurationError::UnknownUnit { unit, .. }) if !unit.is_empty() => {
-                format!("{given} has no known unit: `{unit}` is none of ms, s, m, h, d and w")
+                format!("{given} has an unknown unit `{unit}`; use ms, s, m, h, d or w")
             }
             (None, _) => format!(
                 "{given} is not a duration; write a number and a unit: `{name} = {example:?}`"
@@ -113,21 +113,22 @@ impl Use {
         match self {
             Self::Lease => "to be renewed in time; the shortest lease is \"100ms\"",
             Self::Wait => "to wait at all; write `mode = \"reject\"`",
-            Self::MaxHold => "for any function; leave `max_hold` out if you want no limit",
-            Self::MinHold => "to change anything; leave `min_hold` out",
-            Self::Once => "to store anything; leave `once` out",
+            Self::MaxHold => "for any function; omit `max_hold` if you want no limit",
+            Self::MinHold => "to have any effect; omit `min_hold`",
+            Self::Once => "to store anything; omit `once`",
         }
     }
 
     fn longest(self) -> &'static str {
         match self {
             Self::Lease => {
-                "the longest lease is \"24h\": a crashed holder keeps its lock that long (a living one renews it)"
+                "the longest lease is \"24h\": a crashed holder blocks the key for its whole \
+                 lease, while a live one renews it automatically"
             }
-            Self::Wait => "leave `wait` out if you want no limit",
-            Self::MaxHold => "leave `max_hold` out if you want no limit",
+            Self::Wait => "omit `wait` if you want no limit",
+            Self::MaxHold => "omit `max_hold` if you want no limit",
             Self::MinHold => "the longest min_hold is \"24h\"",
-            Self::Once => "a result is stored for a year at most: `once = \"365d\"`",
+            Self::Once => "a result can be stored for at most a year: `once = \"365d\"`",
         }
     }
 
@@ -197,7 +198,7 @@ mod tests {
             ("1h30M", "`M` may be minutes or months"),
             ("1.0005s", "a whole number"),
             ("1y", "months and years differ in length"),
-            ("3 fortnights", "`fortnights` is none of"),
+            ("3 fortnights", "unknown unit `fortnights`"),
             ("25h", "the longest lease is \"24h\""),
             ("18446744073709551615ms", "the longest lease is \"24h\""),
             ("18446744073709551616ms", "is too long"),
@@ -216,9 +217,9 @@ mod tests {
         assert_eq!(parse("48h", Use::MaxHold), Ok(48 * 3_600_000));
         assert_eq!(parse("24h", Use::MinHold), Ok(24 * 3_600_000));
         for (text, purpose, part) in [
-            ("0s", Use::MaxHold, "leave `max_hold` out"),
-            ("9000h", Use::MaxHold, "leave `max_hold` out"),
-            ("0s", Use::MinHold, "leave `min_hold` out"),
+            ("0s", Use::MaxHold, "omit `max_hold`"),
+            ("9000h", Use::MaxHold, "omit `max_hold`"),
+            ("0s", Use::MinHold, "omit `min_hold`"),
             ("25h", Use::MinHold, "the longest min_hold is \"24h\""),
             ("5", Use::MinHold, "write `min_hold = \"5s\"`"),
         ] {
@@ -232,7 +233,7 @@ mod tests {
         assert!(
             parse("9000h", Use::Wait)
                 .unwrap_err()
-                .contains("leave `wait` out")
+                .contains("omit `wait`")
         );
     }
 }

@@ -59,8 +59,9 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
             errors.push(Error::new(
                 Span::call_site(),
                 format!(
-                    "the lock needs a key: `key = \"{}\"`. Functions that change the same data need \
-                     the same key, such as \"account:<id>\"; with `once`, name the user and the request",
+                    "the lock needs a key: `key = \"{}\"`. Functions that change the same data \
+                     need the same key, such as \"account:<id>\"; with `once`, the key must \
+                     identify the user and the request",
                     suggestion(&function)
                 ),
             ));
@@ -94,7 +95,8 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
     if let Some(name) = args.transaction.as_ref().filter(|_| errors.is_empty()) {
         if function.returns_opaque_response() || function.never_returns() {
             // an `Err` behind `impl IntoResponse` would become a response, and commit
-            let message = "with `transaction`, a function returns a `Result<T, E>`: `Ok` commits, and `Err` rolls back";
+            let message = "`transaction` requires the function to return a `Result<T, E>`: `Ok` \
+                commits, and `Err` rolls back";
             errors.push(Error::new_spanned(&function.signature.output, message));
         } else if !cfg!(feature = "transaction") {
             let message = "`transaction` needs a driver; in Cargo.toml, add lockruntime's feature `sqlx-0_9`, `sqlx-0_8` or \
@@ -115,7 +117,8 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
         .extend(types.map(|parameter| parameter.ident.clone()));
     args.endless = args.endless.or(function.is_endless().then_some(true));
     if args.once.is_some() && function.never_returns() {
-        let message = "with `once`, a function returns a `Result<T, E>`, of which `T` is stored; this return type has no value to store";
+        let message = "`once` requires the function to return a `Result<T, E>`, whose `T` is \
+                       stored; this return type has no value to store";
         errors.push(Error::new_spanned(&function.signature.output, message));
         return None;
     }
@@ -124,8 +127,9 @@ fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Opti
             readable.bound.contains(word)
         })
     {
-        let message = "this fingerprint names no argument, so every request would have the same; write one template, \
-                       `fingerprint = \"<amount>:<payee>\"`, or values, `fingerprint = (amount, &payee)`";
+        let message = "this fingerprint doesn't use any argument, so it would be the same for \
+                       every request; write one template, `fingerprint = \"<amount>:<payee>\"`, \
+                       or values, `fingerprint = (amount, &payee)`";
         errors.push(Error::new_spanned(value, message));
     }
     let mut keys = std::mem::take(&mut args.keys);
@@ -176,7 +180,10 @@ fn hiding(what: &str, variable: Option<&Ident>, parameters: &Parameters) -> Opti
     hidden.then(|| {
         Error::new(
             variable.span(),
-            format!("`{what} = {variable}` hides the argument `{variable}` from the function; choose another name, as in `{example}`"),
+            format!(
+                "`{what} = {variable}` shadows the function's argument `{variable}`; choose \
+                 another name, as in `{example}`"
+            ),
         )
     })
 }

@@ -70,7 +70,9 @@ impl Key {
                         {
                             let name = &placeholder.root;
                             let message = format!(
-                                "`<{name}>` in the key is a type, and a placeholder names a value; compute one, as in `with(kind = {name}::NAME)`, or write `<<{name}>>` for the text"
+                                "`<{name}>` in the key is a type, but a placeholder must be a \
+                                 value; compute one, as in `with(kind = {name}::NAME)`, or write \
+                                 `<<{name}>>` for the literal text"
                             );
                             errors.push(Error::new(at, message));
                         }
@@ -159,9 +161,9 @@ fn unknown(placeholder: &Placeholder, bound: &[Ident]) -> String {
     // `#[async_trait]` gives such names to parameters that are patterns
     names.retain(|name| !name.starts_with("__arg"));
     let found = if root == "self" {
-        format!("`<{name}>` in the key needs a method: this function has no `self`")
+        format!("`<{name}>` in the key can only be used in a method: this function has no `self`")
     } else {
-        format!("`<{name}>` in the key names no argument of this function")
+        format!("`<{name}>` in the key is not an argument of this function")
     };
     let words: Vec<&str> = names.iter().map(String::as_str).collect();
     if let Some(near) = nearest(root, &words) {
@@ -172,12 +174,13 @@ fn unknown(placeholder: &Placeholder, bound: &[Ident]) -> String {
         format!("{found}; did you mean `<{near}{fields}>`?")
     } else if names.len() < all {
         format!(
-            "{found}; below `#[async_trait]` it can't name what a pattern binds, so give that parameter a name"
+            "{found}; under `#[async_trait]`, a key can't use a variable bound by a pattern, so \
+             give that parameter a plain name"
         )
     } else if names.is_empty() {
-        format!("{found}, which has no arguments to fill it")
+        format!("{found}, which takes no arguments")
     } else {
-        format!("{found}; it has {}", listed(&words, "and"))
+        format!("{found}; you can use {}", listed(&words, "and"))
     }
 }
 
@@ -242,21 +245,23 @@ mod tests {
         let message = |template, bound: &[&str]| key(template, bound).err().unwrap().join("\n");
         assert_eq!(
             message("<boletto.id>", &["boleto", "self"]),
-            "`<boletto.id>` in the key names no argument of this function; did you mean `<boleto.id>`?"
+            "`<boletto.id>` in the key is not an argument of this function; did you mean `<boleto.id>`?"
         );
         assert_eq!(
             message("<customer>", &["id", "self"]),
-            "`<customer>` in the key names no argument of this function; it has `id` and `self`"
+            "`<customer>` in the key is not an argument of this function; you can use `id` and `self`"
         );
         assert_eq!(
             message("<id>", &[]),
-            "`<id>` in the key names no argument of this function, which has no arguments to fill it"
+            "`<id>` in the key is not an argument of this function, which takes no arguments"
         );
         assert_eq!(
             message("<self.tenant>", &["id"]),
-            "`<self.tenant>` in the key needs a method: this function has no `self`; it has `id`"
+            "`<self.tenant>` in the key can only be used in a method: this function has no `self`; you can use `id`"
         );
-        assert!(message("<id>", &["self", "__arg1"]).ends_with("so give that parameter a name"));
+        assert!(
+            message("<id>", &["self", "__arg1"]).ends_with("so give that parameter a plain name")
+        );
         assert_eq!(key("<a>:<b>", &[]).err().unwrap().len(), 2);
     }
 }

@@ -15,7 +15,7 @@ pub(crate) fn expand(input: TokenStream) -> TokenStream {
         let literal: LitStr = (input.parse()).map_err(|error| {
             Error::new(
                 error.span(),
-                "write a template, as in the attribute: `key!(\"boleto:<id>\")`",
+                "expected a key template, as in the attribute: `key!(\"boleto:<id>\")`",
             )
         })?;
         input.parse::<Option<Token![,]>>()?;

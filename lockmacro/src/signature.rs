@@ -277,7 +277,8 @@ fn not_async(signature: &Signature, body: Option<&Body>) -> Error {
     if body.is_some_and(|body| mentions(body.block.stream(), &|word| word == "block_on")) {
         return Error::new(
             signature.fn_token.span,
-            "an attribute above this one (`#[tokio::main]`, `#[tokio::test]` and the like) took the `async` away; put the lock above it",
+            "an attribute above this one, such as `#[tokio::main]` or `#[tokio::test]`, has \
+             removed the `async`; put `#[distributed_lock]` above it",
         );
     }
     if let ReturnType::Type(_, ty) = &signature.output
@@ -288,8 +289,8 @@ fn not_async(signature: &Signature, body: Option<&Body>) -> Error {
         })
     {
         let message = format!(
-            "the lock would end when `{name}` returns this future, before its work begins; write `async fn {name}` that returns \
-             the future's output"
+            "the lock would be released when `{name}` returns this future, before its work \
+             begins; write an `async fn {name}` that returns the future's output"
         );
         return Error::new_spanned(ty, message);
     }
@@ -306,31 +307,32 @@ fn no_room_for_a_refusal(signature: &Signature, error_return: ErrorReturn) -> Op
     match &signature.output {
         ReturnType::Default if error_return == ErrorReturn::Refused => Some(Error::new(
             name.span(),
-            format!("`{name}` returns nothing, so it has no room for a `LockError`; {fix}"),
+            format!("`{name}` returns nothing, so it can't return a `LockError`; {fix}"),
         )),
         ReturnType::Default => None,
         ReturnType::Type(_, ty) => match &**ty {
             Type::Tuple(unit) if unit.elems.is_empty() && error_return == ErrorReturn::Refused => {
                 Some(Error::new_spanned(
                     ty,
-                    format!("`()` has no room for a `LockError`; {fix}"),
+                    format!("`()` can't hold a `LockError`; {fix}"),
                 ))
             }
             Type::Never(_) if error_return == ErrorReturn::Skipped => Some(Error::new_spanned(
                 ty,
-                "a function that never returns has no value for a call that doesn't run; write \
-                 `-> Result<Option<std::convert::Infallible>, E>` where `E: From<lockruntime::LockError>`, or give an `or_else` that \
-                 never returns either",
+                "a function that never returns can't report a skipped call; write `-> \
+                 Result<Option<std::convert::Infallible>, E>` where `E: \
+                 From<lockruntime::LockError>`, or add an `or_else` that never returns either",
             )),
             Type::Never(_) if error_return == ErrorReturn::Refused => Some(Error::new_spanned(
                 ty,
-                "a function that never returns has no room for a `LockError`; write \
-                 `-> Result<std::convert::Infallible, E>` where `E: From<lockruntime::LockError>`, or give an `or_else` that never \
-                 returns either",
+                "a function that never returns can't report a `LockError`; write `-> \
+                 Result<std::convert::Infallible, E>` where `E: From<lockruntime::LockError>`, or \
+                 add an `or_else` that never returns either",
             )),
             Type::ImplTrait(_) if error_return == ErrorReturn::Skipped => Some(Error::new_spanned(
                 ty,
-                "an `impl Trait` has no value for a call that doesn't run; write `-> Option<impl …>`, or convert the error with `or_else`",
+                "an `impl Trait` can't represent a skipped call; write `-> Option<impl …>`, or \
+                 convert the error with `or_else`",
             )),
             _ => None,
         },
@@ -344,11 +346,12 @@ fn not_a_function(input: ParseStream<'_>) -> Error {
     };
     let message = match word.as_str() {
         "impl" | "trait" => format!(
-            "the lock goes on an async function; put it on each method of this {word} that needs it"
+            "this attribute only applies to async functions; put it on each method of this {word} \
+             that needs it"
         ),
         "struct" | "enum" | "union" | "mod" | "static" | "const" | "type" | "use"
         | "macro_rules" => {
-            format!("the lock goes on an async function, not on a `{word}`")
+            format!("this attribute only applies to async functions, not to a `{word}`")
         }
         _ => return unreadable(input, span),
     };
@@ -360,7 +363,7 @@ fn unreadable(input: ParseStream<'_>, span: Span) -> Error {
         Err(error) if mentions(input.cursor().token_stream(), &|word: &Ident| word == "fn") => {
             error
         }
-        _ => Error::new(span, "the lock goes on an async function"),
+        _ => Error::new(span, "this attribute only applies to async functions"),
     }
 }
 
@@ -452,7 +455,7 @@ mod tests {
             ("fn f() -> R {}", "write `async fn f`"),
             (
                 "fn f() -> R { Runtime::new().block_on(async { g() }) }",
-                "put the lock above it",
+                "put `#[distributed_lock]` above it",
             ),
             ("const fn f() -> R {}", "a const function can't wait"),
             (
@@ -469,14 +472,14 @@ mod tests {
             ),
             ("async fn f() -> R;", "`f` has no body to lock here"),
             ("async fn f() {}", "`f` returns nothing"),
-            ("async fn f() -> () {}", "`()` has no room"),
+            ("async fn f() -> () {}", "`()` can't hold"),
             ("async fn f() -> ! {}", "never returns"),
-            ("struct S;", "not on a `struct`"),
-            ("pub enum E {}", "not on a `enum`"),
+            ("struct S;", "not to a `struct`"),
+            ("pub enum E {}", "not to a `enum`"),
             ("impl S { async fn f() {} }", "each method of this impl"),
             ("trait T {}", "each method of this trait"),
-            ("static X: u8 = 1;", "not on a `static`"),
-            ("", "the lock goes on an async function"),
+            ("static X: u8 = 1;", "not to a `static`"),
+            ("", "only applies to async functions"),
         ] {
             let (_, errors) = read(item);
             assert_eq!(errors.len(), 1, "{item}: {errors:?}");

@@ -35,7 +35,7 @@ pub(crate) enum Field {
 pub(crate) fn parse(text: &str) -> Result<Vec<Piece>, Vec<String>> {
     if text.is_empty() {
         return Err(vec![
-            "the key is empty; name what must not run twice at once, as in \"boleto:<id>\""
+            "the key is empty; name the resource that the lock protects, as in \"boleto:<id>\""
                 .to_owned(),
         ]);
     }
@@ -106,7 +106,7 @@ impl Reading {
             ));
             return inside.split_once(wrong).map_or("", |(_, behind)| behind);
         }
-        let plain = format!("`{open}{open}` for a plain `{open}`");
+        let plain = format!("`{open}{open}` for a literal `{open}`");
         if inner.is_empty() {
             let name = before
                 .split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '.'))
@@ -118,7 +118,8 @@ impl Reading {
             return "";
         }
         self.mistakes.push(format!(
-            "`{open}{before}` in the key opens a placeholder that holds another; write {plain}"
+            "`{open}{before}` in the key contains another placeholder, but placeholders can't be \
+             nested; write {plain}"
         ));
         // behind the inner placeholder and the end of the outer one
         inner.rsplit_once(close).map_or("", |(_, behind)| behind)
@@ -132,7 +133,7 @@ impl Reading {
             return behind;
         }
         self.mistakes.push(format!(
-            "`{close}` in the key closes nothing; write `{close}{close}` for a plain `{close}`"
+            "unmatched `{close}` in the key; write `{close}{close}` for a literal `{close}`"
         ));
         behind
     }
@@ -166,8 +167,8 @@ impl Reading {
                 Piece::Value(value) => {
                     if let Some((first, false)) = before {
                         self.mistakes.push(format!(
-                            "`<{first}>` and `<{second}>` need a `:` between them, else different values could give the same key; \
-                             write `<{first}>:<{second}>`",
+                            "`<{first}>` and `<{second}>` need a `:` between them, or different \
+                             values could produce the same key; write `<{first}>:<{second}>`",
                             second = value.name
                         ));
                     }
@@ -184,7 +185,7 @@ fn placeholder(name: &str) -> Result<Placeholder, String> {
         return Err("is empty; write the name of an argument between the brackets".to_owned());
     }
     if name.trim() != name {
-        return Err(format!("has spaces inside; write `{}`", name.trim()));
+        return Err(format!("contains spaces; write `{}`", name.trim()));
     }
     let mut steps = name.split('.');
     let root = steps.next().unwrap_or_default();
@@ -218,19 +219,23 @@ fn identifier(word: &str) -> Option<String> {
 
 fn unreadable(name: &str) -> &'static str {
     if name.contains('(') {
-        "calls something other than a method without arguments; give the expression a name: `key = \"a:<id>\", with(id = …)`"
+        "can only call methods without arguments; give the expression a name: `key = \"a:<id>\", \
+         with(id = …)`"
     } else if name.contains('[') {
         "uses an index; write a field, as in `<pair.0>`, or give the expression a name: `with(id = ids[0])`"
     } else if name.contains("::") {
-        "is a path; a placeholder starts with an argument or `self`"
+        "is a path; a placeholder must start with an argument or `self`"
     } else if name.contains([':', '?', '#']) && !name.starts_with("r#") {
-        "has format options; values are written by their `Display`, as in `<id>`"
+        "has format options, which aren't supported; values are formatted with `Display`, as in \
+         `<id>`"
     } else if name.starts_with(|c: char| c.is_ascii_digit()) {
-        "is a number; a placeholder names an argument, as in `<id>`"
+        "is a number; a placeholder must name an argument, as in `<id>`"
     } else if name.starts_with(['&', '*']) {
-        "has an operator; write only the name, references are followed by themselves"
+        "contains an operator; write only the name, because references are dereferenced \
+         automatically"
     } else {
-        "is not a name; write an argument and then fields, as in `<id>` or `<req.id>`"
+        "is not a name; write an argument, optionally followed by fields, as in `<id>` or \
+         `<req.id>`"
     }
 }
 
@@ -303,21 +308,21 @@ mod tests {
             ("boleto:{", "is not closed"),
             ("boleto:<", "is not closed"),
             ("boleto:<id}", "closes with the wrong bracket; write `<id>`"),
-            ("boleto:id>", "`>` in the key closes nothing; write `>>`"),
-            ("boleto:<a<b>>", "opens a placeholder that holds another"),
-            ("boleto:{a{b}c}x", "opens a placeholder that holds another"),
+            ("boleto:id>", "unmatched `>` in the key; write `>>`"),
+            ("boleto:<a<b>>", "placeholders can't be nested"),
+            ("boleto:{a{b}c}x", "placeholders can't be nested"),
             ("boleto:<>", "`<>` in the key is empty"),
             ("boleto:{}", "`{}` in the key is empty"),
-            ("boleto:< id >", "has spaces inside; write `id`"),
-            ("boleto:<id.max(1)>", "calls something"),
-            ("boleto:<id()>", "calls something"),
+            ("boleto:< id >", "contains spaces; write `id`"),
+            ("boleto:<id.max(1)>", "can only call methods"),
+            ("boleto:<id()>", "can only call methods"),
             ("boleto:<ids[0]>", "uses an index"),
             ("boleto:<a::B>", "is a path"),
             ("boleto:{id:?}", "has format options"),
             ("boleto:{id:>4}", "has format options"),
             ("boleto:<a}:<b>", "closes with the wrong bracket"),
             ("boleto:{0}", "is a number"),
-            ("boleto:<&id>", "has an operator"),
+            ("boleto:<&id>", "contains an operator"),
             ("boleto:<id.>", "is not a name"),
             ("boleto:<.id>", "is not a name"),
             ("boleto:<a.00>", "is not a name"),

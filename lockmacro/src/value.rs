@@ -55,7 +55,7 @@ pub(crate) fn keys(value: &Expr) -> Result<Vec<LitStr>, Error> {
     for element in &list.elems {
         let key = key(&without_group(element.clone()))?;
         if keys.iter().any(|known| known.value() == key.value()) {
-            let message = format!("{:?} is in the list twice; keep one", key.value());
+            let message = format!("{:?} is in the list twice; remove one", key.value());
             return Err(Error::new(key.span(), message));
         }
         keys.push(key);
@@ -70,10 +70,12 @@ pub(crate) fn keys(value: &Expr) -> Result<Vec<LitStr>, Error> {
 
 fn key(value: &Expr) -> Result<LitStr, Error> {
     let message = match value {
-        Expr::Lit(_) => "the key is a string: `key = \"boleto:<id>\"`",
+        Expr::Lit(_) => "the key must be a string: `key = \"boleto:<id>\"`",
         _ => {
-            "the key is a literal string whose placeholders name arguments: `key = \"boleto:<id>\"`; a value can be computed: \
-             `with(id = order.id())`; for a whole computed key take the lock with `LockManager::lock`"
+            "the key must be a string literal whose placeholders name arguments: `key = \
+             \"boleto:<id>\"`. To compute a value, add `with(id = order.id())`. For keys built at \
+             run time, use `LockManager::lock` for one key, or `LockManager::lock_all` for a \
+             collection"
         }
     };
     string(value)
@@ -90,7 +92,8 @@ pub(crate) enum Fingerprint {
 }
 
 pub(crate) fn fingerprint(value: Expr) -> Result<Fingerprint, Error> {
-    let message = "the fingerprint is a template, `fingerprint = \"<amount>:<payee>\"`, or a value with `Serialize`, `fingerprint = order`";
+    let message = "the fingerprint must be a template, `fingerprint = \"<amount>:<payee>\"`, or a \
+                   value that implements `Serialize`, `fingerprint = order`";
     match (string(&value), &value) {
         (Some(template), _) => Ok(Fingerprint::Template(template.clone())),
         (None, Expr::Lit(_)) => Err(Error::new_spanned(value, message)),
@@ -129,14 +132,15 @@ pub(crate) fn length(value: Expr, purpose: Use) -> Result<Length, Error> {
         }) if !matches!(value, Expr::Unary(_)) => Err(Error::new_spanned(
             &value,
             format!(
-                "`{name}` is a string with a unit: `{name} = \"{}s\"`",
+                "`{name}` must be a string with a unit: `{name} = \"{}s\"`",
                 number.base10_digits()
             ),
         )),
         Some(_) => Err(Error::new_spanned(
             &value,
             format!(
-                "`{name}` is a string with a number and a unit, `{name} = \"{example}\"`, or an expression of type `Duration`"
+                "`{name}` must be a string with a number and a unit, `{name} = \"{example}\"`, or \
+                 an expression of type `Duration`"
             ),
         )),
         None => Ok(Length::Computed(Box::new(value))),
@@ -162,17 +166,18 @@ pub(crate) fn mode(value: &Expr) -> Result<Mode, Error> {
         _ => None,
     };
     let message = match meant {
-        Some(mode) => format!("the mode is a string: `mode = \"{mode}\"`"),
-        None => format!("the mode is a string: {}", words::modes()),
+        Some(mode) => format!("the mode must be a string: `mode = \"{mode}\"`"),
+        None => format!("the mode must be a string: {}", words::modes()),
     };
     Err(Error::new_spanned(value, message))
 }
 
 pub(crate) fn manager(value: Expr) -> Result<Expr, Error> {
     expression(value, |_| false, &|quoted| match quoted {
-        Some(text) => format!("`manager` is an expression without quotes: `manager = {text}`"),
+        Some(text) => format!("`manager` must be an expression without quotes: `manager = {text}`"),
         None => {
-            "`manager` is an expression that gives a `LockManager`, such as `manager = self.locks`"
+            "`manager` must be an expression that evaluates to a `LockManager`, such as `manager \
+             = self.locks`"
                 .to_owned()
         }
     })
@@ -181,16 +186,19 @@ pub(crate) fn manager(value: Expr) -> Result<Expr, Error> {
 pub(crate) fn pool(value: Expr) -> Result<Expr, Error> {
     expression(value, |_| false, &|quoted| match quoted {
         Some(text) if !text.contains("://") => {
-            format!("`pool` is an expression without quotes: `pool = {text}`")
+            format!("`pool` must be an expression without quotes: `pool = {text}`")
         }
-        _ => "`pool` is an expression that gives a `PgPool`, such as `pool = self.db`".to_owned(),
+        _ => "`pool` must be an expression that evaluates to a connection pool, such as `pool = \
+              self.db`"
+            .to_owned(),
     })
 }
 
 pub(crate) fn within(value: Expr) -> Result<Expr, Error> {
     expression(value, |_| false, &|quoted| match quoted {
-        Some(text) => format!("`within` is an expression without quotes: `within = {text}`"),
-        None => "`within` is an expression that gives your open transaction, such as `within = tx`"
+        Some(text) => format!("`within` must be an expression without quotes: `within = {text}`"),
+        None => "`within` must be an expression that evaluates to your open transaction, such as \
+                 `within = tx`"
             .to_owned(),
     })
 }
@@ -200,19 +208,21 @@ pub(crate) fn when(value: Expr) -> Result<Expr, Error> {
         value,
         |literal| matches!(literal, Lit::Bool(_)),
         &|quoted| match quoted {
-            Some(text) => format!("`when` is an expression without quotes: `when = {text}`"),
-            None => "`when` is a bool expression that says whether to lock: `when = !dry_run`"
-                .to_owned(),
+            Some(text) => format!("`when` must be an expression without quotes: `when = {text}`"),
+            None => {
+                "`when` must be a bool expression that decides whether to lock: `when = !dry_run`"
+                    .to_owned()
+            }
         },
     )
 }
 
 pub(crate) fn or_else(value: Expr) -> Result<Expr, Error> {
-    expression(value, |_| false, &|quoted| {
-        match quoted {
-        Some(text) => format!("`or_else` is an expression without quotes: `or_else = {text}`"),
-        None => "`or_else` is a path or a closure from `LockError` to what the function returns: `or_else = busy`".to_owned(),
-    }
+    expression(value, |_| false, &|quoted| match quoted {
+        Some(text) => format!("`or_else` must be an expression without quotes: `or_else = {text}`"),
+        None => "`or_else` must be a path or a closure that converts a `LockError` to the \
+                 function's return type: `or_else = busy`"
+            .to_owned(),
     })
 }
 
@@ -253,9 +263,10 @@ fn variable(value: &Expr, argument: &str, what: &str, example: &str) -> Result<I
     }
     let quoted = string(value).map(LitStr::value);
     let message = match quoted.filter(|text| syn::parse_str::<Ident>(text).is_ok()) {
-        Some(name) => format!("`{argument}` is a name without quotes: `{argument} = {name}`"),
+        Some(name) => format!("`{argument}` must be a name without quotes: `{argument} = {name}`"),
         None => format!(
-            "`{argument}` is a name for {what} inside the function: `{argument} = {example}`"
+            "`{argument}` must be a variable name for {what} inside the function: `{argument} = \
+             {example}`"
         ),
     };
     Err(Error::new_spanned(value, message))
@@ -272,7 +283,7 @@ pub(crate) fn switch(name: &str, value: &Expr) -> Result<bool, Error> {
     }
     Err(Error::new_spanned(
         value,
-        format!("`{name}` is `true` or `false`: `{name} = false`"),
+        format!("`{name}` must be `true` or `false`: `{name} = false`"),
     ))
 }
 
@@ -310,8 +321,9 @@ pub(crate) fn on_interrupted(value: &Expr) -> Result<bool, Error> {
 pub(crate) fn result_name(value: &Expr) -> Result<LitStr, Error> {
     let is_name = |part: &str| syn::parse_str::<Ident>(part).is_ok_and(|name| name == part);
     let fits = |name: &&LitStr| name.value().splitn(2, "::").all(is_name);
-    let message = "`result_name` is the name under which the function stores its results, without its module: `result_name = \"pay\"`, or \
-                   for a method `result_name = \"Payment::pay\"`";
+    let message = "`result_name` must be the function name under which results are stored, \
+                   without its module: `result_name = \"pay\"`, or for a method `result_name = \
+                   \"Payment::pay\"`";
     (string(value).filter(fits).cloned()).ok_or_else(|| Error::new_spanned(value, message))
 }
 
@@ -320,7 +332,8 @@ pub(crate) fn release(value: &Expr) -> Result<bool, Error> {
     if text.as_deref() == Some("background") {
         return Ok(true);
     }
-    let message = "write `release = \"background\"` to return without waiting for the release, or leave `release` out to wait for it";
+    let message = "write `release = \"background\"` to return without waiting for the release, or \
+                   omit `release` to wait for it";
     Err(Error::new_spanned(value, message))
 }
 
@@ -349,7 +362,7 @@ pub(crate) fn permits(value: Expr) -> Result<Expr, Error> {
     }) = &value
         && number.base10_parse::<u64>().is_ok_and(|number| number == 0)
     {
-        let message = "with no permits nobody could hold the lock; write `permits = 1`, or more";
+        let message = "`permits` must be at least 1, or no call could ever hold the lock";
         return Err(Error::new_spanned(&value, message));
     }
     count("permits", value)
@@ -360,7 +373,7 @@ pub(crate) fn count(name: &str, value: Expr) -> Result<Expr, Error> {
     let negative = matches!(&value, Expr::Unary(unary) if matches!(unary.op, syn::UnOp::Neg(_)));
     let message = |_: Option<String>| {
         let example = words::example(name);
-        format!("`{name}` is a number, or an expression of type `u32`: `{example}`")
+        format!("`{name}` must be a number, or an expression of type `u32`: `{example}`")
     };
     if negative {
         return Err(Error::new_spanned(&value, message(None)));
@@ -376,8 +389,10 @@ pub(crate) fn runtime(value: Expr) -> Result<Path, Error> {
         return Ok(path.path.clone());
     }
     let message = match string(&value).map(LitStr::value) {
-        Some(path) => format!("`crate` is a path without quotes: `crate = {path}`"),
-        None => "`crate` is the path of the runtime: `crate = path::to::lockruntime`".to_owned(),
+        Some(path) => format!("`crate` must be a path without quotes: `crate = {path}`"),
+        None => {
+            "`crate` must be the path to lockruntime: `crate = path::to::lockruntime`".to_owned()
+        }
     };
     Err(Error::new_spanned(value, message))
 }

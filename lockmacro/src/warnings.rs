@@ -26,9 +26,10 @@ pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenSt
             other => Ident::new("tx", other.span()),
         };
         let note = format!(
-            "this function takes its caller's transaction, but its lock ends before the caller commits: the next holder reads old rows, and \
-             a result of `once` outlasts a rollback. Write `within = {name}`, so that the lock ends with the transaction. If the lock \
-             has nothing to do with this transaction, add `#[allow(deprecated)]`"
+            "this function takes its caller's transaction, but its lock is released before the \
+             caller commits: the next holder reads stale rows, and a `once` result survives a \
+             rollback. Write `within = {name}` to hold the lock until the transaction ends. If \
+             the lock is unrelated to this transaction, add `#[allow(deprecated)]`"
         );
         warnings.extend(warning("LOCK_ENDS_BEFORE_THE_COMMIT", &note, name.span()));
     }
@@ -77,14 +78,14 @@ fn check_order(upper: &Args, lower: &Args) -> Option<TokenStream> {
     }
     let once = lower.span("once")?;
     let harm = if upper.mode == Mode::Skip {
-        "a call that it skips is stored as done"
+        "a skipped call is stored as completed"
     } else if upper.has("or_else") {
         "the value of its `or_else` can be stored as the result"
     } else if lower.has("within") || upper.has("once") {
         // `within` leaves no mark, and of two attributes with `once`, one has to be the lower
         return None;
     } else {
-        "a call that only waited for it, or was refused, counts as half done"
+        "a call that only waited for that lock, or was refused, counts as interrupted"
     };
     let note = format!(
         "the lower attribute is the outer one, so the upper lock is taken inside `once`, and \
@@ -180,20 +181,24 @@ mod tests {
     #[test]
     fn only_harmful_orders_of_two_attributes_are_warned_of() {
         for (upper, lower, words) in [
-            ("mode = 'skip'", "once = '1h'", "stored as done"),
+            ("mode = 'skip'", "once = '1h'", "stored as completed"),
             (
                 "mode = 'skip', within = tx",
                 "once = '1h', within = tx",
-                "stored as done",
+                "stored as completed",
             ),
             (
                 "or_else = busy, within = tx",
                 "once = '1h', within = tx",
                 "`or_else`",
             ),
-            ("", "once = '1h'", "half done"),
-            ("mode = 'reject'", "once = '1h'", "half done"),
-            ("", "once = '1h', transaction = tx, pool = db", "half done"),
+            ("", "once = '1h'", "counts as interrupted"),
+            ("mode = 'reject'", "once = '1h'", "counts as interrupted"),
+            (
+                "",
+                "once = '1h', transaction = tx, pool = db",
+                "counts as interrupted",
+            ),
             ("once = '1h'", "within = tx", "BEFORE_THE_COMMIT"),
             (
                 "once = '1h'",

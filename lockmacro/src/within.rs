@@ -82,15 +82,18 @@ impl Within {
                 FnArg::Receiver(_) => None,
             });
         if !self.has_argument(&function.signature) {
-            let message = "`within` must name an argument of this function that has the caller's transaction: `within = tx`. If the function \
-                           begins the transaction itself, move the rest of it into a function of its own";
+            let message = "`within` must name the argument that holds the caller's transaction: \
+                `within = tx`. If this function begins the transaction itself, move the locked \
+                part into a separate function";
             Some(Error::new_spanned(&self.expression, message))
         } else if let Some(owned) = typed.find(is_owned) {
-            let message = "this function owns the transaction, but the caller must commit it after the call; take a `&mut` of it";
+            let message = "this function owns the transaction, but the caller must commit it \
+                after the call; take it by `&mut` reference";
             Some(Error::new_spanned(&owned.ty, message))
         } else if !cfg!(feature = "transaction") {
-            let message = "`within` needs a client; in Cargo.toml, add lockruntime's feature `sqlx-0_9`, `sqlx-0_8` or `tokio-postgres-0_7`, \
-                           or the crate `lockruntime-diesel-async`. For a client of your own, add the feature `transaction`";
+            let message = "`within` needs a client; in Cargo.toml, add lockruntime's feature \
+                `sqlx-0_9`, `sqlx-0_8` or `tokio-postgres-0_7`, or the crate \
+                `lockruntime-diesel-async`. For a custom client, add the feature `transaction`";
             Some(Error::new_spanned(&self.expression, message))
         } else {
             None

@@ -145,7 +145,7 @@ pub(crate) fn argument(word: &str) -> Word {
         let example = example(ours);
         Word::Meant(
             ours,
-            format!("unknown argument `{word}`; here it is called `{ours}`: `{example}`"),
+            format!("unknown argument `{word}`; use `{ours}` instead: `{example}`"),
         )
     } else if let Some(near) = nearest(word, KNOWN) {
         Word::Meant(
@@ -153,7 +153,9 @@ pub(crate) fn argument(word: &str) -> Word {
             format!("unknown argument `{word}`; did you mean `{near}`?"),
         )
     } else {
-        Word::Wrong(format!("unknown argument `{word}`; the lock takes {known}"))
+        Word::Wrong(format!(
+            "unknown argument `{word}`; the supported arguments are {known}"
+        ))
     }
 }
 

@@ -48,7 +48,8 @@ pub use lockmacro::fill_key;
     label = "a placeholder in this key has type `{Self}`",
     note = "use one of its fields, as in `<req.id>`, implement `std::fmt::Display` for it, or \
             compute a value: `with(id = order.id())`. For an `Option`, reject `None` before the \
-            call: with a default value, unrelated calls would share a key and its result"
+            call: with a default value, unrelated calls would share a key and its result. To lock \
+            each item of a collection, use `LockManager::lock_all`"
 )]
 pub trait KeyValue {
     #[doc(hidden)]

@@ -35,6 +35,11 @@ async fn unknown(id: u64) -> Answer {
     Ok(())
 }
 
+#[distributed_lock(key = seats)]
+async fn collection(seats: Vec<String>) -> Answer {
+    Ok(())
+}
+
 fn main() {
     drop(empty(1));
     drop(twice(1));
@@ -42,4 +47,5 @@ fn main() {
     drop(constant(1));
     drop(tuple(1));
     drop(unknown(1));
+    drop(collection(Vec::new()));
 }
