@@ -12,8 +12,7 @@ use syn::{Expr, FnArg, Lifetime, Pat, ReceiverKind, Type, UnOp};
 
 use crate::parameter::mentions;
 use crate::pattern;
-use crate::signature::Function;
-use crate::within::ungrouped;
+use crate::signature::{Function, ungrouped};
 
 /// Whether the syntax allows evaluating the expression again after the body.
 pub(crate) fn outlasts_body(expression: &Expr, function: &Function) -> bool {

@@ -367,6 +367,15 @@ fn unreadable(input: ParseStream<'_>, span: Span) -> Error {
     }
 }
 
+/// A type that `macro_rules` has passed on is in an invisible group.
+pub(crate) fn ungrouped(ty: &Type) -> &Type {
+    match ty {
+        Type::Group(group) => ungrouped(&group.elem),
+        Type::Paren(parentheses) => ungrouped(&parentheses.elem),
+        _ => ty,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,9 +10,8 @@ use syn::{FnArg, GenericArgument, Pat, PatType, PathArguments, Signature, Type};
 
 use crate::args::Args;
 use crate::parameter::mentions;
-use crate::signature::Function;
+use crate::signature::{Function, ungrouped};
 use crate::value::Mode;
-use crate::within::ungrouped;
 
 /// Statements that cause the warnings for this function. Must see the signature as the user has written it.
 pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenStream {

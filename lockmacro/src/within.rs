@@ -12,7 +12,7 @@ use crate::args::Args;
 use crate::boxed::regrouped;
 use crate::lending;
 use crate::parameter::{Parameters, mentions};
-use crate::signature::Function;
+use crate::signature::{Function, ungrouped};
 use crate::value::Mode;
 
 /// The transactions that roll back when their owner drops them.
@@ -314,15 +314,6 @@ fn error_route(args: &Args, function: &Function, output: &TokenStream) -> TokenS
     } else {
         let route = quote_spanned!(span=> __lockruntime_private::TypeOf::<#output>::skip_route);
         quote_spanned!(Span::mixed_site()=> #route(&__lockruntime_type))
-    }
-}
-
-/// A type that `macro_rules` has passed on is in an invisible group.
-pub(crate) fn ungrouped(ty: &Type) -> &Type {
-    match ty {
-        Type::Group(group) => ungrouped(&group.elem),
-        Type::Paren(parentheses) => ungrouped(&parentheses.elem),
-        _ => ty,
     }
 }
 
