@@ -184,6 +184,11 @@ fn unknown(placeholder: &Placeholder, bound: &[Ident]) -> String {
     }
 }
 
+/// The placeholders of all these keys.
+pub(crate) fn values(keys: &[Key]) -> impl Iterator<Item = &Value> {
+    keys.iter().flat_map(Key::values)
+}
+
 #[cfg(test)]
 mod tests {
     use proc_macro2::Span;

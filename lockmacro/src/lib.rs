@@ -3,6 +3,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `expand` | runs the steps below |
 //! | `args` | parses the attribute's arguments |
 //! | `value`, `duration`, `template` | parse the values of the attribute's arguments |
 //! | `words`, `spelling` | suggest the right name for a wrong one |
@@ -10,7 +11,8 @@
 //! | `parameter`, `pattern` | move the function's arguments into its new body |
 //! | `key`, `computed` | connect the key's placeholders with the function's arguments, and with expressions |
 //! | `key_macro` | fills a template outside of the attribute |
-//! | `expand`, `output`, `response` | generate the new function |
+//! | `validate` | checks that the arguments fit the function |
+//! | `generate`, `call`, `output`, `response` | generate the new function |
 //! | `within`, `lending` | generate a call with `within`, and its check after the body |
 //! | `warnings` | warns of arguments that are probably a mistake |
 #![forbid(unsafe_code)]
@@ -21,9 +23,11 @@
 
 mod args;
 mod boxed;
+mod call;
 mod computed;
 mod duration;
 mod expand;
+mod generate;
 mod key;
 mod key_macro;
 mod lending;
@@ -34,6 +38,7 @@ mod response;
 mod signature;
 mod spelling;
 mod template;
+mod validate;
 mod value;
 mod warnings;
 mod within;
