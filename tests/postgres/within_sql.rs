@@ -216,7 +216,12 @@ async fn the_migrations_apply_on_top_beside_running_payments_and_lose_no_result(
     let bank = short_bank("short_migrated").await;
     let db = pool(&bank.url(ROLE), 4);
     let refused = bank::pay(&bank.locks, &bank.db, &bank.key).await;
-    assert!(format!("{refused:?}").contains("lockctl schema | psql"));
+    // The error advises the same command as the reference, which this test runs.
+    let command = format!("{:?}", format!("`{}`", block("text").trim()));
+    assert!(
+        format!("{refused:?}").contains(command.trim_matches('"')),
+        "{refused:?}"
+    );
 
     let (paid, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
     // both payers pay the same keys, so each key has a duplicate

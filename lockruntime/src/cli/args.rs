@@ -125,13 +125,19 @@ Example:
     #[command(after_help = "\
 Without a number, the SQL skips the migrations that are already applied, so it is safe to repeat.
 If you reapply a numbered migration, also reapply all later ones in the same transaction. Otherwise
-it reverts the functions that they replace.
+it reverts the functions that they replace. To restore a dropped table or function, reapply all
+migrations, starting at 1, and grant your roles their permissions again.
+
+The lock timeout below keeps a migration from stalling running calls. If it expires, nothing has
+changed, and you can run the command again.
 
 Examples:
-  lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"
+  lockctl schema |
+    psql -v ON_ERROR_STOP=1 -1 -c \"SET LOCAL lock_timeout = '200ms'\" -f - \"$DATABASE_URL\"
   lockctl schema 1 > migrations/0007_lockruntime_1.sql
   lockctl schema --within > migrations/0007_lockruntime.sql
-  for n in 2 3 4; do lockctl schema $n; done | psql -1 -v ON_ERROR_STOP=1 \"$DATABASE_URL\"")]
+  for n in 2 3 4; do lockctl schema $n; done |
+    psql -v ON_ERROR_STOP=1 -1 -c \"SET LOCAL lock_timeout = '200ms'\" -f - \"$DATABASE_URL\"")]
     Schema {
         /// Print only the migration with this number
         number: Option<u16>,

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::MIGRATIONS;
+use super::sqlstate::APPLY;
 
 /// A stricter level would take its snapshot before the turn.
 pub(crate) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
@@ -19,10 +20,8 @@ pub(crate) fn reapply_command(first: u16) -> String {
         .filter(|migration| migration.number >= first)
         .map(|migration| migration.number.to_string())
         .collect();
-    format!(
-        "for n in {}; do lockctl schema $n; done | psql -1 -v ON_ERROR_STOP=1 \"$DATABASE_URL\"",
-        numbers.join(" ")
-    )
+    let print_each = format!("for n in {}; do lockctl schema $n; done", numbers.join(" "));
+    APPLY.replace("lockctl schema", &print_each)
 }
 
 /// One statement that applies the migrations that the database lacks. For the others, it takes no lock on a table.

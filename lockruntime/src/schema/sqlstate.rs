@@ -2,8 +2,10 @@
 
 use crate::error::BackendErrorKind as Kind;
 
-/// The command that applies the schema.
-pub(crate) const APPLY: &str = "lockctl schema | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"";
+/// The command that applies the schema. Without the timeout, migration 1 could wait for an open
+/// transaction of `within`, and the calls for all keys would queue behind it.
+pub(crate) const APPLY: &str = "lockctl schema | \
+    psql -v ON_ERROR_STOP=1 -1 -c \"SET LOCAL lock_timeout = '200ms'\" -f - \"$DATABASE_URL\"";
 
 /// The transaction is read-only.
 pub(crate) const READ_ONLY: &str = "25006";
@@ -95,7 +97,8 @@ impl ServerError<'_> {
                 Kind::Unsupported,
                 &format!(
                     "the schema `lockruntime` is missing or too old: run `{APPLY}`, or call `lockruntime::transaction::migrate` or \
-                     `lockruntime::backend::postgres::migrate`"
+                     `lockruntime::backend::postgres::migrate`. If part of the schema was dropped, \
+                     see `lockctl schema --help`"
                 ),
             ),
             ("3D000", _) => (

@@ -19,7 +19,8 @@ async fn the_advised_repair_restores_every_function_to_its_latest_version() {
     let error = locks.lock("key").try_acquire().await.unwrap_err();
     let message = error.to_string();
     let command = message.rsplit('`').nth(1).expect(&message);
-    assert!(lockctl("", &["schema", "--help"]).out.contains(command));
+    let help = lockctl("", &["schema", "--help"]).out;
+    assert!(help.replace("|\n    ", "| ").contains(command), "{help}");
 
     // This package has no lockctl binary, so a shell function replays its output.
     let script = format!(r#"lockctl() {{ local name=$1_$2; echo "${{!name}}"; }}; {command}"#);
