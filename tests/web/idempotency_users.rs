@@ -1,4 +1,6 @@
-//! `IdempotencyKeys` and requests whose user it doesn't know.
+//! `IdempotencyKeys` keeps users apart, and handles requests whose user it doesn't know.
+
+use std::time::Duration;
 
 use actix_web::dev::{Service, ServiceRequest};
 use actix_web::{HttpMessage, HttpRequest, web};
@@ -6,8 +8,8 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::middleware::map_request;
 use axum::{Router, routing::post};
-use lockruntime::LockManager;
 use lockruntime::web::IdempotencyKeys;
+use lockruntime::{LockManager, OnInterrupted};
 use tests::logs;
 
 use crate::idempotency_site::{DAY, Site, receipt};
@@ -20,6 +22,36 @@ struct User(String);
 async fn sites(header: &'static str) -> [Site; 2] {
     logs::listen();
     Site::both(axum_routes(header), move |app| actix_routes(app, header)).await
+}
+
+const SETTINGS: [&str; 10] = [
+    "default",
+    "required",
+    "allow_anonymous",
+    "methods",
+    "store_if",
+    "wait",
+    "lease",
+    "on_interrupted",
+    "largest_request",
+    "largest_response",
+];
+
+fn apply<U: Clone>(setting: &str, keys: &IdempotencyKeys<U>) -> IdempotencyKeys<U> {
+    let keys = keys.clone();
+    match setting {
+        "default" => keys,
+        "required" => keys.required(),
+        "allow_anonymous" => keys.allow_anonymous(),
+        "methods" => keys.methods(["POST"]),
+        "store_if" => keys.store_if(|_, _| true),
+        "wait" => keys.wait(Duration::from_secs(1)),
+        "lease" => keys.lease(Duration::from_secs(60)),
+        "on_interrupted" => keys.on_interrupted(OnInterrupted::Refuse),
+        "largest_request" => keys.largest_request(1_000),
+        "largest_response" => keys.largest_response(1_000),
+        _ => panic!("unknown setting: {setting}"),
+    }
 }
 
 fn axum_routes(header: &str) -> Router {
@@ -36,7 +68,19 @@ fn axum_routes(header: &str) -> Router {
     let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user).header(header);
     let public = keys.clone().required().allow_anonymous();
     let new = IdempotencyKeys::new(locks, DAY, name).header(header);
-    Router::new()
+    let mut routes = Router::new();
+    for setting in SETTINGS {
+        routes = routes
+            .route(
+                &format!("/per_user/{setting}"),
+                post(receipt).layer(apply(setting, &keys)),
+            )
+            .route(
+                &format!("/new/{setting}"),
+                post(receipt).layer(apply(setting, &new)),
+            );
+    }
+    routes
         .route("/early", post(receipt).layer(keys.clone()))
         .route("/public", post(receipt).layer(public))
         .route("/new", post(receipt).layer(new))
@@ -58,7 +102,13 @@ fn actix_routes(app: &mut web::ServiceConfig, header: &str) {
     let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user).header(header);
     let public = keys.clone().required().allow_anonymous();
     let new = IdempotencyKeys::new(locks, DAY, name).header(header);
-    let at = |path| web::resource(path).to(receipt);
+    let at = |path: &str| web::resource(path).to(receipt);
+    for setting in SETTINGS {
+        let per_user = at(&format!("/per_user/{setting}")).wrap(apply(setting, &keys));
+        let new = at(&format!("/new/{setting}")).wrap(apply(setting, &new));
+        app.service(per_user.wrap_fn(sign_in))
+            .service(new.wrap_fn(sign_in));
+    }
     app.service(at("/early").wrap(keys.clone()).wrap_fn(sign_in))
         .service(at("/public").wrap(public).wrap_fn(sign_in))
         .service(at("/new").wrap(new).wrap_fn(sign_in))
@@ -97,6 +147,25 @@ async fn a_response_is_only_replayed_to_its_own_user() {
             pay(nobody).await.assert_problem(403, "idempotency-no-user");
         }
         site.request("POST /early", &[]).await.assert_fresh(200);
+    }
+}
+
+#[tokio::test]
+async fn with_each_setting_two_users_of_one_key_get_their_own_responses() {
+    let paths = SETTINGS.map(|it| [format!("/per_user/{it}"), format!("/new/{it}")]);
+    for header in ["idempotency-key", "x-two-users"] {
+        for site in sites(header).await {
+            for path in paths.as_flattened() {
+                let target = format!("POST {path}");
+                let key = format!("{header}: {path}");
+                let pay = async |user| site.request(&target, &[&key, user]).await;
+                let ana = pay("user: ana").await;
+                let bruno = pay("user: bruno").await;
+                assert_ne!(ana.body, bruno.body, "{key}");
+                pay("user: ana").await.assert_replay(200, ana.body);
+                pay("user: bruno").await.assert_replay(200, bruno.body);
+            }
+        }
     }
 }
 
