@@ -51,6 +51,7 @@ pub const MIGRATIONS: &[Migration] = &[
 /// The file `within.sql`: those definitions of the migrations that `within`, its sweep and `lockctl` need. It has no `BEGIN` and `COMMIT`.
 ///
 /// It records no migration, so you can apply all [`MIGRATIONS`] on top of it later.
+/// Its text is frozen since 0.1.4, so your migration tool can record its checksum.
 pub const WITHIN: &str = include_str!("within.sql");
 
 #[cfg(test)]
@@ -72,6 +73,16 @@ mod tests {
         // git may check files out with other line ends
         let hash = |step: &Migration| const_hex::encode(Sha256::digest(step.sql.replace('\r', "")));
         assert_eq!(MIGRATIONS.iter().map(hash).collect::<Vec<_>>(), PINNED);
+    }
+
+    /// Migration tools record its checksum, so even a new comment stops a service from starting.
+    #[test]
+    fn the_file_for_within_never_changes() {
+        assert_eq!(
+            const_hex::encode(Sha256::digest(WITHIN.replace('\r', ""))),
+            "f121afa97bd25579543b0c35d6820c14bf6ef2ba2fcf5cb7cc39377c1c36b0f6",
+            "put the change into a new file"
+        );
     }
 
     #[test]
