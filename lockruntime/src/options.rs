@@ -168,7 +168,18 @@ pub(crate) struct Defaults {
     pub(crate) key_limit: usize,
     pub(crate) warn_after: Duration,
     pub(crate) warn_queue: Option<u32>,
-    pub(crate) cache_statements: bool,
+    pub(crate) cache_statements: Option<bool>,
+}
+
+impl Defaults {
+    /// Like `==`, but an unset `cache_statements` matches `true`, because programs install both.
+    pub(crate) fn matches(&self, other: &Self) -> bool {
+        let normalize = |defaults: &Self| Self {
+            cache_statements: defaults.cache_statements.or(Some(true)),
+            ..defaults.clone()
+        };
+        normalize(self) == normalize(other)
+    }
 }
 
 impl Default for Defaults {
@@ -181,7 +192,7 @@ impl Default for Defaults {
             key_limit: crate::key::DEFAULT_LIMIT,
             warn_after: Duration::from_secs(5 * 60),
             warn_queue: None,
-            cache_statements: true,
+            cache_statements: None,
         }
     }
 }

@@ -38,3 +38,14 @@ async fn a_programs_own_client_for_deadpool_gets_all_statements() {
     locks.lock("b").acquire_within(&tx).await.unwrap();
     assert_eq!(STATEMENTS.load(Ordering::Relaxed), 3);
 }
+
+/// It sets the default of its process, which no other test of this program uses.
+#[test]
+fn a_manager_that_opts_in_to_the_cache_can_be_installed_after_a_default_one() {
+    let builder = || LockManager::builder().url("none://?app=billing&env=test");
+    builder().build().unwrap().install().unwrap();
+    for caches in [true, false] {
+        let locks = builder().cache_statements(caches).build().unwrap();
+        assert_eq!(locks.install().is_ok(), caches);
+    }
+}

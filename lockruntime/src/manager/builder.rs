@@ -200,11 +200,15 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Whether calls with [`within`](crate::guide::within) let your driver keep their statements prepared, as it keeps your own. `true` by
-    /// default. Set `false` behind a [pooler without prepared statements](crate::guide::database#behind-a-pooler).
+    /// Whether calls with [`within`](crate::guide::within) let your driver keep their statements
+    /// prepared. By default, sqlx and diesel-async do, and deadpool-postgres doesn't.
+    ///
+    /// Set `true` to use [deadpool's cache](crate::guide::database#prepared-statements) too, but
+    /// only if your connections keep their prepared statements. Set `false` behind a
+    /// [pooler that doesn't](crate::guide::database#behind-a-pooler).
     #[cfg(feature = "transaction")]
     pub fn cache_statements(mut self, caches: bool) -> Self {
-        self.defaults.cache_statements = caches;
+        self.defaults.cache_statements = Some(caches);
         self
     }
 

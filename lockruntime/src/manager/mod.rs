@@ -314,7 +314,8 @@ impl LockManager {
             && !other.has_storage
             && has_same_hook
             && one.naming.prefix() == other.naming.prefix()
-            && (&one.defaults, one.redact) == (&other.defaults, other.redact)
+            && one.defaults.matches(&other.defaults)
+            && one.redact == other.redact
     }
 
     /// The start of every key, which has the names of the application and the environment.

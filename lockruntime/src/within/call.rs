@@ -48,7 +48,8 @@ pub struct WithinCall {
     pub(super) watchdog: Watchdog,
     /// Names the call in events, and is the random text of its claim.
     pub(super) owner: OwnerToken,
-    pub(super) may_cache: bool,
+    /// The manager's `cache_statements`, if it is set.
+    pub(super) may_cache: Option<bool>,
     pub(super) caller: Caller,
     pub(crate) error_route: ErrorRoute,
     /// The name of the transaction, once the call has its gates.
@@ -66,7 +67,7 @@ impl WithinCall {
     pub(crate) fn new(
         specs: CallSpecs,
         watchdog: Watchdog,
-        may_cache: bool,
+        may_cache: Option<bool>,
         caller: Caller,
     ) -> Self {
         let span = CallSpan::new();

@@ -56,4 +56,7 @@ pub struct LockStatement<'a> {
     pub parameters: &'a [&'a [u8]],
     /// Whether the client may keep the statement prepared in the session, as it keeps its other statements.
     pub may_cache: bool,
+    /// Whether the manager has an explicit `cache_statements(true)`.
+    #[cfg(feature = "deadpool-postgres-0_15")]
+    pub(super) is_cache_requested: bool,
 }

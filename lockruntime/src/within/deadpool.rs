@@ -2,8 +2,9 @@
 //!
 //! # Invariants
 //!
-//! 1. **The cache is only used if the service uses it** on this connection. A service that doesn't
-//!    may be behind a pooler without prepared statements.
+//! 1. **The cache is only used after `cache_statements(true)`**, and if the service uses it on this
+//!    connection. tokio-postgres numbers its statements per process, so behind a pooler without
+//!    prepared statements, one of our names can run a statement of another process.
 //! 2. **A statement is sent at the first poll.** On a cache miss it goes out unprepared, right
 //!    behind the request to prepare it. So joined calls keep their order and their round trips.
 //! 3. **A call never waits for another call's prepare**, as deadpool would make it do, because that
@@ -50,8 +51,9 @@ impl<'a> CachedTransaction<'a> {
 
 impl TransactionClient for CachedTransaction<'_> {
     fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
+        let may_cache = statement.may_cache && statement.is_cache_requested;
         // a statement without parameters has nothing to plan
-        if statement.may_cache && !statement.parameters.is_empty() && self.cache.size() > 0 {
+        if may_cache && !statement.parameters.is_empty() && self.cache.size() > 0 {
             Box::pin(fetch_cached(self.client, &self.cache, statement))
         } else {
             fetch(self.client, statement)

@@ -50,7 +50,9 @@ impl WithinCall {
         LockStatement {
             sql,
             parameters,
-            may_cache: self.may_cache,
+            may_cache: self.may_cache != Some(false),
+            #[cfg(feature = "deadpool-postgres-0_15")]
+            is_cache_requested: self.may_cache == Some(true),
         }
     }
 

@@ -53,6 +53,8 @@ async fn send_once<M>(
         sql,
         parameters,
         may_cache: false,
+        #[cfg(feature = "deadpool-postgres-0_15")]
+        is_cache_requested: false,
     };
     tx.fetch_reply(statement).await
 }

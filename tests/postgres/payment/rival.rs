@@ -80,7 +80,8 @@ impl Rival {
 
     /// The first two of [`all`](Self::all).
     pub(crate) fn without_storage(postgres: u16, size: u32) -> Outcome<[Self; 2]> {
-        let within = Way::Within(LockManager::without_storage("within", "prod")?);
+        let within = LockManager::builder().url("none://?app=within&env=prod");
+        let within = Way::Within(within.cache_statements(true).build()?);
         Ok([Way::ByHand, within].map(|way| Self::new(way, postgres, size)))
     }
 

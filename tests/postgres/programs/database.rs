@@ -85,6 +85,7 @@ impl Database {
         watcher.batch_execute(TABLES).await.unwrap();
         let locks = LockManager::builder()
             .url("memory://")
+            .cache_statements(true)
             .app("programs")
             .environment("test");
         Self {

@@ -14,6 +14,12 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use crate::bank::{Bank, SERVERS};
 
+fn opt_in(mut bank: Bank) -> Bank {
+    let builder = LockManager::builder().url("none://?app=app&env=prod");
+    bank.locks = builder.cache_statements(true).build().unwrap();
+    bank
+}
+
 /// A connection with an empty cache.
 async fn connect(bank: &Bank) -> Object {
     let manager = Manager::new(bank.url(ROLE).parse().unwrap(), NoTls);
@@ -45,8 +51,22 @@ async fn pay(locks: &LockManager, tx: &Transaction<'_>, key: &str) -> Result<i64
 }
 
 #[tokio::test]
-async fn statements_are_prepared_once_and_then_reused() {
+async fn by_default_calls_survive_the_loss_of_prepared_statements() {
     let bank = Bank::new();
+    let mut client = connect(&bank).await;
+    for _ in 0..3 {
+        let tx = begin_warm(&mut client).await;
+        pay(&bank.locks, &tx, &bank.key).await.unwrap();
+        tx.commit().await.unwrap();
+        client.batch_execute("DISCARD ALL").await.unwrap();
+    }
+    assert_eq!(client.statement_cache.size(), 1, "only the service's own");
+    assert_eq!(bank.receipts().await.len(), 1);
+}
+
+#[tokio::test]
+async fn statements_are_prepared_once_and_then_reused() {
+    let bank = opt_in(Bank::new());
     let mut client = connect(&bank).await;
     for payments in 0..3 {
         let tx = begin_warm(&mut client).await;
@@ -67,7 +87,7 @@ async fn a_service_that_only_uses_query_typed_prepares_nothing_behind_a_pooler()
         .postgres
         .create_bank("only_typed", "read committed")
         .await;
-    let bank = Bank::at("only_typed", true);
+    let bank = opt_in(Bank::at("only_typed", true));
     let clients = [(); 4].map(async |()| {
         let mut client = connect(&bank).await;
         for key in 0..10 {
@@ -87,7 +107,7 @@ async fn a_call_in_a_savepoint_prepares_nothing() {
     async fn job(locks: &LockManager, tx: &Transaction<'_>, key: &str) -> Option<()> {
         Some(())
     }
-    let bank = Bank::new();
+    let bank = opt_in(Bank::new());
     let mut client = connect(&bank).await;
     let tx = begin_warm(&mut client).await;
     job(&bank.locks, &tx, &bank.key).await.unwrap();
@@ -96,7 +116,7 @@ async fn a_call_in_a_savepoint_prepares_nothing() {
 
 #[tokio::test]
 async fn a_call_that_is_left_unpolled_while_it_prepares_blocks_no_other_key() {
-    let bank = Bank::new();
+    let bank = opt_in(Bank::new());
     let mut client = connect(&bank).await;
     let tx = begin_warm(&mut client).await;
     let mut unpolled = Box::pin(pay(&bank.locks, &tx, &bank.key));
@@ -113,7 +133,7 @@ async fn a_call_that_is_left_unpolled_while_it_prepares_blocks_no_other_key() {
 
 #[tokio::test]
 async fn an_error_of_the_prepare_is_the_one_that_the_caller_gets() {
-    let bank = Bank::at("postgres", false);
+    let bank = opt_in(Bank::at("postgres", false));
     let mut client = connect(&bank).await;
     let tx = begin_warm(&mut client).await;
     let error = pay(&bank.locks, &tx, &bank.key).await.unwrap_err();
@@ -122,7 +142,7 @@ async fn an_error_of_the_prepare_is_the_one_that_the_caller_gets() {
 
 #[tokio::test]
 async fn the_cache_is_found_behind_fields_and_deref_but_not_behind_a_call() {
-    let bank = Bank::new();
+    let bank = opt_in(Bank::new());
     macro_rules! check {
         ($tx:ident: $type:ty = $value:expr, $within:expr, $cached:literal) => {{
             #[distributed_lock(key = "<key>", within = $within, manager = locks)]
@@ -148,7 +168,7 @@ async fn the_cache_is_found_behind_fields_and_deref_but_not_behind_a_call() {
 
 #[tokio::test]
 async fn a_connection_that_has_lost_its_statements_goes_back_to_unprepared_ones() {
-    let bank = Bank::new();
+    let bank = opt_in(Bank::new());
     let mut client = connect(&bank).await;
     client.prepare_cached("SELECT").await.unwrap();
     for succeeds in [true, false, true, true] {
@@ -180,7 +200,7 @@ async fn looking_for_the_cache_runs_no_deref_of_an_own_client() {
     async fn lock(bank: &Bank, tx: &mut Own<'_>) -> Result<(), LockError> {
         Ok(())
     }
-    let bank = Bank::new();
+    let bank = opt_in(Bank::new());
     let mut client = connect(&bank).await;
     lock(&bank, &mut Own(begin_warm(&mut client).await))
         .await

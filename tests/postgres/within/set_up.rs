@@ -42,6 +42,15 @@ on_each_driver! {
         assert!(error.to_string().contains("isn't read-only"), "{error}");
     }
 
+    async fn by_default_every_driver_but_deadpool_keeps_statements_prepared(bank: Bank) {
+        begin!(tx, &bank.db);
+        pay(&bank.locks, &mut tx, &bank.key, "").await.unwrap();
+        let kept = tx.value("SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE 'INSERT INTO lockruntime%'").await;
+        let is_deadpool = matches!(bank.kind, tests_postgres::Kind::TokioPostgres);
+        assert_eq!(kept.unwrap(), if is_deadpool { "0" } else { "2" });
+        roll_back(tx).await;
+    }
+
     async fn statements_stay_prepared_unless_that_is_turned_off(bank: Bank) {
         for caches in [false, true] {
             let locks = LockManager::builder().url("none://?app=a&env=b").cache_statements(caches).build().unwrap();
