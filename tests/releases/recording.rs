@@ -43,14 +43,14 @@ impl Recording {
     /// All releases, in all their storages.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let in_redis = [
-            "50c7129", "cfaa66f", "5d0f2e8", "e00d9c2", "5b06ac1", "9be78c1",
+            "50c7129", "cfaa66f", "5d0f2e8", "e00d9c2", "5b06ac1", "9be78c1", "c880005",
         ]
         .into_iter()
         .map(Self::in_redis);
         in_redis.chain(Self::in_postgres())
     }
 
-    fn in_redis(release: &str) -> Self {
+    pub(crate) fn in_redis(release: &str) -> Self {
         let server = RedisServer::start();
         restore_keys(&server, &read(release, "keys.jsonl"));
         Self::new(release, "", Storage::new(Some(server), None))
@@ -63,6 +63,7 @@ impl Recording {
             "e00d9c2/postgres",
             "5b06ac1/postgres",
             "9be78c1/postgres",
+            "c880005/postgres",
         ]
         .into_iter();
         let cases = folders.flat_map(|folder| [(folder, false), (folder, true)]);
@@ -76,10 +77,15 @@ impl Recording {
         })
     }
 
-    /// A database that only has the released `within.sql`: as it is, after today's file, and
+    /// A database that only has a released `within.sql`: as it is, after today's file, and
     /// after today's migrations.
-    pub(crate) fn with_only_within_sql() -> [Self; 3] {
-        let folder = "9be78c1/within";
+    pub(crate) fn with_only_within_sql() -> impl Iterator<Item = Self> {
+        ["9be78c1/within", "c880005/within"]
+            .into_iter()
+            .flat_map(Self::with_each_upgrade)
+    }
+
+    fn with_each_upgrade(folder: &str) -> [Self; 3] {
         let upgrades = [
             ("", Vec::new()),
             (", with today's file", vec![WITHIN]),

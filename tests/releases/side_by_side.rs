@@ -139,18 +139,17 @@ fn neither_version_runs_a_handler_whose_response_the_other_has_stored() {
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
-fn inside_nest_only_a_response_of_today_is_tied_to_its_prefix() {
-    for start in Storage::BOTH {
-        let storage = start();
-        let mut today = Peer::today(&storage);
-        Peer::released(&storage).assert_pays("http axum /nest/1/pay old 100");
-        today.assert_pays("http axum /nest/1/pay new 100");
-        for (key, status) in [("old", 201), ("new", 422)] {
-            let answer = today.ask(&format!("http axum /nest/2/pay {key} 100"));
-            assert_eq!(answer["value"]["status"], status, "{key}");
-            assert_eq!(answer["ran"], false, "{key}");
-        }
-    }
+fn inside_nest_a_response_is_tied_to_its_prefix_if_both_versions_hash_the_path() {
+    let status = match &*std::env::var("LOCK_RELEASE").unwrap() {
+        "5b06ac1" | "9be78c1" => 201,
+        _ => 422,
+    };
+    in_both_directions(|first, second| {
+        first.assert_pays("http axum /nest/1/pay key 100");
+        let answer = second.ask("http axum /nest/2/pay key 100");
+        assert_eq!(answer["value"]["status"], status);
+        assert_eq!(answer["ran"], false);
+    });
 }
 
 #[test]

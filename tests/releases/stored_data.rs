@@ -106,8 +106,21 @@ fn stored_results_and_responses_are_replayed() {
     });
     assert_eq!(
         replayed.collect::<Vec<_>>(),
-        [0, 16, 16, 16, 16, 18, 18, 18, 19, 19, 21, 21, 23, 23]
+        [
+            0, 16, 16, 16, 16, 18, 18, 18, 18, 19, 19, 21, 21, 23, 23, 23, 23
+        ]
     );
+}
+
+#[test]
+fn a_stored_response_is_tied_to_its_prefix_if_it_has_the_hash_of_its_path() {
+    for (release, status) in [("9be78c1", 201), ("c880005", 422)] {
+        let recording = Recording::in_redis(release);
+        let mut today = Peer::today(&recording.storage);
+        let answer = today.ask(r#"http axum /nest/2/pay?x=1 "axum/nest/1/pay?x=1" 100"#);
+        assert_eq!(answer["value"]["status"], status, "{release}");
+        assert_eq!(answer["ran"], false, "{release}");
+    }
 }
 
 #[test]
@@ -126,7 +139,7 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
     });
     assert_eq!(
         found.collect::<Vec<_>>(),
-        [0, 0, 2, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4]
+        [0, 0, 2, 2, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4]
     );
 }
 
@@ -144,7 +157,7 @@ fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
         today.release("a");
         storage.ledger()
     });
-    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 4]);
+    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 6]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 # Shared by the scripts in this folder, which source it in the repository's root.
 
 # The last release.
-release=9be78c1
+release=c880005
 root=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 mkdir -p "$CARGO_TARGET_DIR/releases"
@@ -78,15 +78,18 @@ $(dependencies "$old/tests")
 async-trait = "0.1"
 END
   sed -E '/^mod (backend|chaos|current_schema|guide|lockctl|pages|service);/d' "$old/tests/postgres/main.rs" > "$workspace/released/tests/postgres/main.rs"
+  local own_client=
+  [ ! -f "$old/tests/postgres/own_client.rs" ] || own_client=', { name = "old_own_client", path = "own_client.rs" }'
   cat > "$workspace/released/tests/postgres/Cargo.toml" << END
 package = { name = "old_tests_postgres", edition = "2024" }
 lib = { name = "tests_postgres", path = "kit/lib.rs" }
-test = [{ name = "old_postgres", path = "main.rs" }]
+test = [{ name = "old_postgres", path = "main.rs" }$own_client]
 lints.rust.dead_code = "allow"
 $(dependencies "$old/tests/postgres" | sed -e 's/^examples = { /&package = "old_examples", /' -e '/^tests\./d' -e '/^lockruntime-diesel-async /d')
 async-trait = "0.1"
 lockruntime-diesel-async = { package = "old_lockruntime-diesel-async", path = "../../driver", features = ["bb8", "deadpool"] }
 tests = { package = "old_tests", path = ".." }
+tower-service = "0.3.3"
 END
 }
 
@@ -96,5 +99,5 @@ in_workspace() { (cd "$workspace" && cargo "$@" --workspace --all-features); }
 # Builds `peer` against the release of that workspace.
 build_peer() {
   in_workspace build --example released_peer
-  export LOCK_RELEASED_PEER=$CARGO_TARGET_DIR/debug/examples/released_peer
+  export LOCK_RELEASE=$release LOCK_RELEASED_PEER=$CARGO_TARGET_DIR/debug/examples/released_peer
 }
