@@ -6,29 +6,34 @@
 //!
 //! A call is either *running*, with a [`Hold`] on each of its keys, or *waiting* in the queue of
 //! one hold. When a hold ends, the first waiter that can run inherits the rest of its queue, so a
-//! handoff costs the same however many calls wait.
+//! handoff never visits the calls behind that one.
 //!
 //! 1. A call gets all of its keys at once, and holds none while it waits.
 //! 2. A nested call never waits for its callers.
 //! 3. A call never waits for a holder that waits for one of the call's callers. It runs *out of
 //!    turn* instead, so turns can't deadlock. Only joining a queue can close such a cycle, because
 //!    a call that inherits a queue hasn't made any calls yet.
+//! 4. Of the waiters that can run, the one that arrived first starts first.
 //!
 //! A call can be dropped at any point. Its [`Turn`] then ends its holds. If it was waiting, its
 //! token stays in the queue, and is skipped.
 
+mod queue;
+
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::oneshot;
 
+use self::queue::{Arrival, Group, Queue};
 use super::sql::TxName;
 use crate::mutex::lock;
 use crate::token::OwnerToken;
 
 /// Two managers with the same names share their gates, so this belongs to no manager.
 static TURNS: Mutex<Turns> = Mutex::new(Turns {
+    last_arrival: 0,
     calls: BTreeMap::new(),
     holds: BTreeMap::new(),
     waiting_inside: BTreeMap::new(),
@@ -37,9 +42,8 @@ static TURNS: Mutex<Turns> = Mutex::new(Turns {
 /// A transaction, and the full name of a key.
 type Key = (TxName, Arc<str>);
 
-type Queue = VecDeque<OwnerToken>;
-
 struct Turns {
+    last_arrival: Arrival,
     calls: BTreeMap<OwnerToken, Call>,
     /// A key only has several holds because of invariants 2 and 3.
     holds: BTreeMap<Key, Vec<Hold>>,
@@ -131,29 +135,23 @@ impl Turns {
         false
     }
 
-    /// Gives a call its keys, or else queues it behind a holder. A dropped call gets neither.
-    fn start_or_queue(&mut self, owner: OwnerToken) -> Option<Start> {
-        let call = self.calls.get(&owner)?;
+    /// Gives a call its keys, or else returns a key that it must wait for, and its holder.
+    fn try_start(&mut self, owner: OwnerToken) -> Result<Start, (Key, OwnerToken)> {
+        let call = self.calls.get(&owner).expect("dropped calls are skipped");
         let mut start = Start::InTurn;
-        let mut blocker = None;
         for (key, holder) in self.rivals(call) {
             if !self.would_deadlock(call, holder) {
-                blocker = Some((key.clone(), holder));
-                break;
+                return Err((key.clone(), holder));
             }
             start = Start::OutOfTurn;
-        }
-        if let Some((key, holder)) = blocker {
-            self.queue_of(&key, holder).push_back(owner);
-            return None;
         }
         for key in &call.keys {
             self.holds.entry(key.clone()).or_default().push(Hold {
                 holder: owner,
-                queue: Queue::new(),
+                queue: Queue::default(),
             });
         }
-        Some(start)
+        Ok(start)
     }
 
     fn begin_wait(&mut self, owner: OwnerToken) -> oneshot::Receiver<Start> {
@@ -208,27 +206,39 @@ impl Turns {
     /// Starts the first waiter of each queue that can run, and returns what wakes those calls. The
     /// waiters before it move to the holders of their other keys.
     fn hand_off(&mut self, queues: Vec<(Key, Queue)>) -> Vec<(oneshot::Sender<Start>, Start)> {
-        let mut heirs = Vec::new();
+        let mut heirs = BTreeSet::new();
         let mut wakes = Vec::new();
-        for (key, mut queue) in queues {
-            loop {
-                // The heir of an earlier queue may have taken this key too.
-                let heir = self
-                    .holds_of(&key)
-                    .map(|it| it.holder)
-                    .find(|it| heirs.contains(it));
-                if let Some(heir) = heir {
-                    let inherited = self.queue_of(&key, heir);
-                    queue.append(inherited);
-                    *inherited = queue;
-                    break;
-                }
-                let Some(next) = queue.pop_front() else { break };
-                if let Some(start) = self.start_or_queue(next) {
-                    heirs.push(next);
-                    wakes.extend(self.end_wait(next).map(|wake| (wake, start)));
-                }
+        // Waiters of different queues can want the same key, so the earliest of all goes first.
+        let by_arrival = |(key, queue): (Key, Queue)| Some((queue.first_arrival()?, (key, queue)));
+        let mut queues: BTreeMap<_, _> = queues.into_iter().filter_map(by_arrival).collect();
+        while let Some((_, (key, mut queue))) = queues.pop_first() {
+            let heir = self
+                .holds_of(&key)
+                .map(|it| it.holder)
+                .find(|it| heirs.contains(it));
+            if let Some(heir) = heir {
+                self.queue_of(&key, heir).merge(queue);
+                continue;
             }
+            let Some(mut group) = queue.pop() else {
+                continue;
+            };
+            let next = group.first();
+            let is_waiting = self.calls.contains_key(&next);
+            match is_waiting.then(|| self.try_start(next)) {
+                Some(Ok(start)) => {
+                    heirs.insert(next);
+                    wakes.extend(self.end_wait(next).map(|wake| (wake, start)));
+                    group.remove_first();
+                }
+                Some(Err((busy, holder))) => {
+                    let blocked = group.take_blocked_by(&busy);
+                    self.queue_of(&busy, holder).insert(blocked);
+                }
+                None => group.remove_first(),
+            }
+            queue.insert(group);
+            queues.extend(by_arrival((key, queue)));
         }
         wakes
     }
@@ -276,11 +286,18 @@ impl Turn {
             wake: None,
             is_reported: false,
         };
+        let caller = call.callers().next().copied();
         let mut turns = lock(&TURNS);
         turns.calls.insert(owner, call);
-        let admission = match turns.start_or_queue(owner) {
-            Some(start) => Admission::Now(start),
-            None => Admission::Later(turns.begin_wait(owner)),
+        turns.last_arrival += 1;
+        let arrival = turns.last_arrival;
+        let admission = match turns.try_start(owner) {
+            Ok(start) => Admission::Now(start),
+            Err((key, holder)) => {
+                let queue = turns.queue_of(&key, holder);
+                queue.insert(Group::new((caller, [key].into()), arrival, owner));
+                Admission::Later(turns.begin_wait(owner))
+            }
         };
         (Self { owner, chain }, admission)
     }

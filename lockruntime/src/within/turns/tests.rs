@@ -3,6 +3,18 @@
 use super::*;
 use crate::token::ProcessId;
 
+/// A test checks that the process's table is empty, so the tests run one at a time.
+static ALONE: Mutex<()> = Mutex::new(());
+
+/// Returns a generator of numbers below its argument.
+fn seeded_random() -> impl FnMut(usize) -> usize {
+    let mut state = 1_usize;
+    move |end| {
+        state = state.wrapping_mul(1_103_515_245).wrapping_add(12_345);
+        (state >> 16) % end
+    }
+}
+
 struct Simulated {
     turn: Turn,
     keys: Vec<Key>,
@@ -10,6 +22,30 @@ struct Simulated {
 }
 
 impl Simulated {
+    fn outermost(accounts: impl IntoIterator<Item = usize>) -> Self {
+        let transaction = TxName::new(b"turns".to_vec());
+        let accounts: BTreeSet<_> = accounts.into_iter().collect();
+        let key_of = |account: usize| (transaction.clone(), account.to_string().into());
+        let keys: Vec<Key> = accounts.into_iter().map(key_of).collect();
+        let chain = [OwnerToken::new(ProcessId::random())].into();
+        let (turn, admission) = Turn::request(chain, keys.clone(), false);
+        Self {
+            turn,
+            keys,
+            admission,
+        }
+    }
+
+    /// Returns whether the call runs.
+    fn poll(&mut self) -> bool {
+        if let Admission::Later(woken) = &mut self.admission
+            && let Ok(start) = woken.try_recv()
+        {
+            self.admission = Admission::Now(start);
+        }
+        self.start().is_some()
+    }
+
     fn start(&self) -> Option<Start> {
         match self.admission {
             Admission::Now(start) => Some(start),
@@ -43,13 +79,10 @@ fn assert_invariants(calls: &[Simulated]) {
 
 #[test]
 fn calls_exclude_each_other_never_deadlock_and_leave_nothing_behind() {
+    let _alone = lock(&ALONE);
     let transaction = TxName::new(b"turns".to_vec());
     let process = ProcessId::random();
-    let mut state = 1_usize;
-    let mut below = |end: usize| {
-        state = state.wrapping_mul(1_103_515_245).wrapping_add(12_345);
-        (state >> 16) % end
-    };
+    let mut below = seeded_random();
     let mut has_run_out_of_turn = false;
     for _ in 0..300 {
         let mut calls: Vec<Simulated> = Vec::new();
@@ -82,11 +115,7 @@ fn calls_exclude_each_other_never_deadlock_and_leave_nothing_behind() {
                 calls.retain(|it| !it.turn.chain.contains(&ended));
             }
             for call in &mut calls {
-                if let Admission::Later(woken) = &mut call.admission
-                    && let Ok(start) = woken.try_recv()
-                {
-                    call.admission = Admission::Now(start);
-                }
+                call.poll();
                 has_run_out_of_turn |= call.start() == Some(Start::OutOfTurn);
             }
             assert_invariants(&calls);
@@ -95,4 +124,41 @@ fn calls_exclude_each_other_never_deadlock_and_leave_nothing_behind() {
     assert!(has_run_out_of_turn);
     let turns = lock(&TURNS);
     assert!(turns.calls.is_empty() && turns.holds.is_empty() && turns.waiting_inside.is_empty());
+}
+
+#[test]
+fn a_transfer_keeps_its_place_when_it_moves_to_the_queue_of_its_other_account() {
+    let _alone = lock(&ALONE);
+    let [first, second, mut third, mut last] =
+        [[1, 2], [3, 4], [2, 3], [3, 5]].map(Simulated::outermost);
+    drop(first);
+    drop(second);
+    assert!(third.poll() && !last.poll());
+    drop(third);
+    assert!(last.poll());
+}
+
+#[test]
+fn a_handoff_starts_the_same_calls_as_a_scan_in_the_order_of_arrival() {
+    let _alone = lock(&ALONE);
+    let mut below = seeded_random();
+    for _ in 0..100 {
+        let mut calls: Vec<Simulated> = Vec::new();
+        for _ in 0..100 {
+            if calls.is_empty() || below(5) < 3 {
+                calls.push(Simulated::outermost((0..=below(3)).map(|_| below(6))));
+                continue;
+            }
+            calls.remove(below(calls.len()));
+            let running = calls.iter().filter(|it| it.start().is_some());
+            let mut held: Vec<Key> = running.flat_map(|it| it.keys.clone()).collect();
+            for waiter in calls.iter_mut().filter(|it| it.start().is_none()) {
+                let can_run = !waiter.keys.iter().any(|key| held.contains(key));
+                assert_eq!(waiter.poll(), can_run);
+                if can_run {
+                    held.extend_from_slice(&waiter.keys);
+                }
+            }
+        }
+    }
 }
