@@ -46,8 +46,10 @@ pub struct WithinCall {
     pub(super) specs: Vec<CallSpec>,
     /// Only for events and timers, and so that a shutdown waits for a function that runs to its end.
     pub(super) watchdog: Watchdog,
-    /// Names the call in events, and is the random text of its claim.
+    /// Names the call in events.
     pub(super) owner: OwnerToken,
+    /// The random text of its claim.
+    pub(super) claim: OwnerToken,
     /// The manager's `cache_statements`, if it is set.
     pub(super) may_cache: Option<bool>,
     pub(super) caller: Caller,
@@ -72,9 +74,11 @@ impl WithinCall {
     ) -> Self {
         let span = CallSpan::new();
         span.run(|| specs.describe());
+        let owner = OwnerToken::new(watchdog.process());
         let call = Self {
             specs: specs.into_sorted(),
-            owner: OwnerToken::new(watchdog.process()),
+            owner,
+            claim: owner,
             watchdog,
             may_cache,
             caller,
@@ -153,7 +157,7 @@ impl WithinCall {
 
     /// The end of the claim. `lockruntime.claim` puts the transaction's id before it.
     pub(super) fn claim_text(&self) -> String {
-        format!("{}\n", self.owner)
+        format!("{}\n", self.claim)
     }
 
     /// Emits the event of a call that ends with this error.

@@ -9,6 +9,7 @@ use futures_util::future::{Either, select};
 
 use super::errors::explain_error;
 use super::sql::{self, RowReply, TxName};
+use super::tentative::{self, Tentative};
 use super::turns::{self, Admission, Start, Turn};
 use super::{Caller, DriverError, TransactionClient, WithinCall};
 use crate::acquisition::CallSpec;
@@ -19,6 +20,7 @@ use crate::options::Mode;
 use crate::schema::row::{RowId, interval};
 use crate::schema::sqlstate::Task;
 use crate::telemetry;
+use crate::token::OwnerToken;
 
 const NO_TRANSACTION: &str = "`within` got a connection that is in no transaction, so the lock would end at once; call your driver's `begin` first";
 const HAS_BEGUN: &str = "a call with `once` and this key has begun in this transaction, and hasn't ended: it is around this one, or it was dropped";
@@ -75,12 +77,15 @@ impl WithinCall {
         if !tx.is_transaction_open() {
             return Err(self.first().misused(NO_TRANSACTION));
         }
+        let has_once = self.first().once.is_some();
+        let lacks_turn = self.caller == Caller::Attribute && self.turn.is_none();
+        let tentative = (has_once && lacks_turn).then(|| Tentative::new(self.claim));
         // The usual case takes one statement: a single key that is free.
         let written = match &self.specs[..] {
             [only] => self.write_row(tx, only).await?,
             _ => None,
         };
-        let has_row = written.is_some();
+        let mut has_row = written.is_some();
         self.transaction = match written {
             Some(transaction) => transaction,
             None => self.take_gates(tx).await?.ok_or_else(|| self.busy())?,
@@ -88,20 +93,47 @@ impl WithinCall {
         if self.turn.is_none() {
             self.request_turn()?;
         }
-        if self.needs_turn() && self.first().once.is_some() {
-            // A claim says that the function has started. This call may be dropped while it waits,
-            // and the running one may need the claim.
-            if has_row {
-                self.take_claim_back(tx).await?;
+        // A claim says that the function has started. This call may be dropped while it waits,
+        // and the running one may need the claim.
+        let claims_later = has_once && self.needs_turn();
+        if let Some(tentative) = tentative
+            && has_row
+            && (claims_later || !tentative.confirm())
+        {
+            self.take_claim_back(tx).await?;
+            has_row = false;
+        }
+        if has_row || claims_later {
+            return Ok(());
+        }
+        if has_once {
+            return self.claim_in_turn(tx).await;
+        }
+        for spec in &self.specs {
+            if self.write_row(tx, spec).await?.is_none() {
+                return Err(spec.misused(NO_TRANSACTION));
             }
-        } else if !has_row {
-            for spec in &self.specs {
-                if self.write_row(tx, spec).await?.is_none() {
-                    return Err(spec.misused(match spec.once {
-                        Some(_) => HAS_BEGUN,
-                        None => NO_TRANSACTION,
-                    }));
+        }
+        Ok(())
+    }
+
+    /// Writes the claim, in place of a [tentative] one if a joined call has written that.
+    async fn claim_in_turn<M>(&self, tx: &mut dyn TransactionClient<M>) -> Result<(), LockError> {
+        let mut last_seen = None;
+        while self.write_row(tx, self.first()).await?.is_none() {
+            let [id, key, _] = self.claim_parameters();
+            let reply = self.send(tx, sql::READ_CLAIM, &[&id, &key]).await;
+            match reply.map_err(|error| self.not_locked(error))? {
+                // Its owner has removed it between our two statements.
+                Some(claim) if claim.is_empty() => {}
+                // Its owner may have removed it since, so only a claim that stays blocks the key.
+                Some(claim) if last_seen.as_ref() != Some(&claim) => {
+                    if tentative::revoke(&claim) {
+                        self.remove_claim(tx, &claim).await?;
+                    }
+                    last_seen = Some(claim);
                 }
+                _ => return Err(self.first().misused(HAS_BEGUN)),
             }
         }
         Ok(())
@@ -156,9 +188,23 @@ impl WithinCall {
             .map(TxName::new))
     }
 
-    async fn take_claim_back<M>(&self, tx: &mut dyn TransactionClient<M>) -> Result<(), LockError> {
-        let [id, key, claim] = self.claim_parameters();
-        let reply = self.send(tx, sql::REMOVE, &[&id, &key, &claim]).await;
+    async fn take_claim_back<M>(
+        &mut self,
+        tx: &mut dyn TransactionClient<M>,
+    ) -> Result<(), LockError> {
+        self.remove_claim(tx, self.claim_text().as_bytes()).await?;
+        // A call that has revoked the old claim may still remove it (invariant 3 of `tentative`).
+        self.claim = OwnerToken::new(self.watchdog.process());
+        Ok(())
+    }
+
+    async fn remove_claim<M>(
+        &self,
+        tx: &mut dyn TransactionClient<M>,
+        claim: &[u8],
+    ) -> Result<(), LockError> {
+        let [id, key, _] = self.claim_parameters();
+        let reply = self.send(tx, sql::REMOVE, &[&id, &key, claim]).await;
         reply.map(drop).map_err(|error| self.not_locked(error))
     }
 

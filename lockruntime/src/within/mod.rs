@@ -37,6 +37,7 @@
 //!    so with `once` the claim is written again. The function can run a second time if it panics or is dropped instead, or if another call
 //!    takes the key first. Without `once` the call sends nothing, and only knows what the client reports.
 //! 8. **Annotated calls that share a transaction and a key take turns.** A nested call never waits for its caller. See `turns/`.
+//!    The call that has the turn also gets the claim, see `tentative.rs`.
 //! 9. **The lock never hides an aborted transaction** from a caller that awaits it. PostgreSQL answers the `COMMIT` of an aborted transaction
 //!    with a rollback, which clients report as `Ok`. So a call returns each error that it receives and that has aborted the transaction. A
 //!    call that can't return an error sends its statements in a savepoint, and panics if the transaction is lost all the same.
@@ -60,6 +61,7 @@ mod errors;
 mod savepoint;
 mod sending;
 mod sql;
+mod tentative;
 mod turns;
 mod upkeep;
 

@@ -89,6 +89,18 @@ RETURNING CASE WHEN result = lockruntime.claim($3) THEN ",
     " ELSE result END AS reply"
 );
 
+/// Returns the random text of this transaction's claim, which is empty if it has none. There is no
+/// row if the gate is busy.
+///
+/// `$1` is the row's id, and `$2` the key.
+pub(super) const READ_CLAIM: &str = "\
+INSERT INTO lockruntime.commits AS c (id, key, token, expires)
+SELECT $1, lockruntime.key_text($2), 0, lockruntime.row_end(NULL)
+WHERE pg_try_advisory_xact_lock(lockruntime.gate($1))
+ON CONFLICT (id) DO UPDATE SET key = excluded.key
+RETURNING CASE WHEN position(lockruntime.claim('') IN result) = 1
+    THEN substr(result, length(lockruntime.claim('')) + 1) ELSE '' END AS reply";
+
 /// Takes all gates in their order, or none (invariant 5). Returns the transaction's name, or no row if the wait is over first.
 ///
 /// `$1` has the rows' ids one after the other. `$2` is the longest wait in milliseconds, or empty for no limit.
@@ -108,7 +120,7 @@ ON CONFLICT (id) DO UPDATE SET result = CASE WHEN c.result = lockruntime.claim($
     result_until = greatest(c.result_until, clock_timestamp())
 RETURNING CASE WHEN result IS NULL THEN lockruntime.claim_is_gone() ELSE 'ok' END AS reply";
 
-/// Removes the call's own claim, and returns the transaction's name. The row stays (invariants 4 and 6). If the row was rolled back, this
+/// Removes a call's claim, and returns the transaction's name. The row stays (invariants 4 and 6). If the row was rolled back, this
 /// inserts the one that [`LOCK`] would insert.
 ///
 /// `$1` is the row's id, `$2` the key, and `$3` the call's random text.

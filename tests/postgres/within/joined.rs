@@ -168,16 +168,7 @@ async fn joined_calls_for_different_keys_run_concurrently() {
 async fn a_call_that_is_no_longer_polled_causes_one_warning_and_keeps_its_turn() {
     logs::listen();
     let balance = balance_after(async |tx, key| {
-        let (starts, has_started) = oneshot::channel();
-        let hangs = async {
-            starts.send(()).unwrap();
-            pending().await
-        };
-        let mut unpolled = queued(tx, key, hangs.boxed()).boxed();
-        tokio::select! {
-            ended = &mut unpolled => panic!("{ended:?}"),
-            _ = has_started => {}
-        }
+        let unpolled = hold_turn(tx, key).await;
         let warnings = || logs::warnings_about(&[key, "no longer polled"]).len();
         let drops_it = async {
             timing::until("a warning", timing::timeout(), || warnings() > 0).await;
@@ -232,4 +223,96 @@ async fn a_call_waits_for_its_turn_without_the_mutex_of_its_transaction() {
     let balances = timing::soon("all calls", bank.without_storage().scope(calls)).await;
     let balances: Vec<_> = balances.into_iter().map(Result::unwrap).collect();
     assert_eq!(balances, [1, 2, 3, 4, 2, 5]);
+}
+
+/// Polls a call once, so that it sends its claim and doesn't read the reply.
+fn send_claim<'a>(tx: &'a Transaction<'_>, key: &'a str) -> Work<'a> {
+    let mut call = once(tx, key, add(tx)).boxed();
+    assert!(call.as_mut().now_or_never().is_none());
+    call
+}
+
+/// Polls a call until its function runs, which keeps the turn until the call is dropped.
+async fn hold_turn<'a>(tx: &'a Transaction<'_>, key: &'a str) -> Work<'a> {
+    let (starts, has_started) = oneshot::channel();
+    let hangs = async {
+        starts.send(()).unwrap();
+        pending().await
+    };
+    let mut holder = queued(tx, key, hangs.boxed()).boxed();
+    tokio::select! {
+        ended = &mut holder => panic!("{ended:?}"),
+        _ = has_started => holder,
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_that_overtakes_an_unread_claim_runs_and_the_first_call_replays() {
+    let balance = balance_after(async |tx, key| {
+        let slow = send_claim(tx, key);
+        once(tx, key, add(tx)).await.unwrap();
+        slow.await.unwrap();
+    });
+    assert_eq!(balance.await, 1);
+}
+
+#[tokio::test]
+async fn an_overtaken_call_claims_again_if_the_duplicate_has_failed() {
+    let balance = balance_after(async |tx, key| {
+        let slow = send_claim(tx, key);
+        let declined = once(tx, key, async { Err("declined".into()) }.boxed());
+        assert_eq!(declined.await.unwrap_err().to_string(), "declined");
+        slow.await.unwrap();
+        once(tx, key, add(tx)).await.unwrap();
+    });
+    assert_eq!(balance.await, 1);
+}
+
+#[tokio::test]
+async fn an_unread_claim_does_not_refuse_a_call_whose_turn_has_come() {
+    let balance = balance_after(async |tx, key| {
+        let holder = hold_turn(tx, key).await;
+        let mut waiter = send_claim(tx, key);
+        // Replies arrive in order, so after this query the waiter reads its own, and queues.
+        assert_eq!(balance(tx).await, 0);
+        assert!(waiter.as_mut().now_or_never().is_none());
+        let newcomer = send_claim(tx, key);
+        drop(holder);
+        waiter.await.unwrap();
+        newcomer.await.unwrap();
+    });
+    assert_eq!(balance.await, 1);
+}
+
+#[tokio::test]
+async fn an_unread_claim_does_not_refuse_a_nested_call() {
+    let balance = balance_after(async |tx, key| {
+        let slow = send_claim(tx, key);
+        let nested = once(tx, key, add(tx));
+        queued(tx, key, nested.boxed()).await.unwrap();
+        slow.await.unwrap();
+    });
+    assert_eq!(balance.await, 1);
+}
+
+#[tokio::test]
+async fn the_claim_of_a_function_that_was_dropped_is_never_taken_over() {
+    let balance = balance_after(async |tx, key| {
+        let (adds, has_added) = oneshot::channel();
+        let hangs = async {
+            add(tx).await?;
+            adds.send(()).unwrap();
+            pending().await
+        };
+        tokio::select! {
+            ended = once(tx, key, hangs.boxed()) => panic!("{ended:?}"),
+            _ = has_added => {}
+        }
+        let error = once(tx, key, add(tx)).await.unwrap_err();
+        assert!(
+            matches!(error.downcast_ref(), Some(LockError::InvalidKey { .. })),
+            "{error}"
+        );
+    });
+    assert_eq!(balance.await, 1);
 }
