@@ -44,8 +44,8 @@ impl Backend for NoStorage {
     }
 
     fn acquire(&self, _: AcquireRequest) -> BoxFuture<AcquireReply> {
-        let message = "this manager has no storage, so it only serves calls with `within`; add `within = tx`, or give the manager the URL of a \
-                       storage";
+        let message = "this manager has no backend, so it only supports calls with `within`; add \
+                       `within = tx`, or build the manager with a backend URL";
         let error = BackendError::new(BackendErrorKind::Unsupported, message).unsent();
         Box::pin(ready(AcquireReply::new(Err(error), 0)))
     }

@@ -33,7 +33,7 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// # Ok::<(), lockruntime::ConfigError>(())
 /// ```
 #[derive(Default)]
-#[must_use = "call build"]
+#[must_use = "a builder does nothing until you call `build`"]
 pub struct LockManagerBuilder {
     pub(super) storage: Storage,
     app: Option<String>,
@@ -248,7 +248,8 @@ impl LockManagerBuilder {
         };
         if !has_storage && (app.is_none() || environment.is_none()) {
             return Err(ConfigError::new(
-                "a manager without a storage needs the names that separate its keys in the database: none://?app=billing&env=prod",
+                "a manager without a backend requires `app` and `env`, which namespace its keys \
+                 in the database: none://?app=billing&env=prod",
             ));
         }
         let naming = Naming::new(app, environment)?;
@@ -258,7 +259,7 @@ impl LockManagerBuilder {
         let longest = capabilities.longest_lease;
         if defaults.lease > longest {
             return Err(ConfigError::new(format!(
-                "the lease {:?} is longer than this backend gives; set one of {longest:?} at most",
+                "the lease {:?} is too long for this backend; it must be at most {longest:?}",
                 defaults.lease
             )));
         }
@@ -277,7 +278,7 @@ impl LockManagerBuilder {
         };
         let watchdog = watchdog.map_err(|error| {
             ConfigError::new(format!(
-                "the lock manager's watchdog can't be started: {error}"
+                "failed to start the lock manager's watchdog thread: {error}"
             ))
         })?;
         Ok(LockManager {
@@ -301,7 +302,7 @@ impl LockManagerBuilder {
         } = self.defaults;
         if !(SHORTEST_LEASE..=LONGEST_LEASE).contains(&lease) {
             return Err(ConfigError::new(format!(
-                "the lease {lease:?} must be 100 ms to 24 h"
+                "the lease {lease:?} must be between 100 ms and 24 h"
             )));
         }
         let least = |what: &str, time: Duration, ms: u64| {
@@ -319,7 +320,8 @@ impl LockManagerBuilder {
             .max(timing.heartbeat.saturating_mul(4));
         if presence > LONGEST_PRESENCE {
             return Err(ConfigError::new(format!(
-                "the presence timeout {presence:?}, which is four heartbeats or more, must be at most {LONGEST_PRESENCE:?}"
+                "the presence timeout {presence:?}, which is at least four heartbeats, must be at \
+                 most {LONGEST_PRESENCE:?}"
             )));
         }
         if key_limit < 128 {
@@ -346,7 +348,7 @@ mod tests {
         locks.run_to_end(async {}).await;
         assert!(locks.watchdog().is_unstarted());
         let error = locks.lock("boleto:42").acquire().await.unwrap_err();
-        assert!(error.to_string().contains("has no storage"), "{error}");
+        assert!(error.to_string().contains("has no backend"), "{error}");
         assert!(!locks.watchdog().is_unstarted());
     }
 

@@ -173,7 +173,7 @@ mod tests {
         let error = build(61).unwrap_err().to_string();
         assert_eq!(
             error,
-            "the lease 61s is longer than this backend gives; set one of 60s at most"
+            "the lease 61s is too long for this backend; it must be at most 60s"
         );
     }
 }

@@ -94,8 +94,9 @@ impl WithinCall {
             static WARNED: Once = Once::new();
             WARNED.call_once(|| {
                 telemetry::advise(
-                    "`within` uses the default `app` and `env`, so another service or environment in this database would share its keys and \
-                     results. Name both in the lock's URL; a change forgets all stored results",
+                    "`within` is using the default `app` and `env`, so another service or \
+                     environment in this database would share its keys and results. Set both in \
+                     the lock URL; note that results stored under the old names won't be found",
                 );
             });
         }

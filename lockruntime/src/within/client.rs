@@ -16,11 +16,14 @@ use super::Reply;
 /// `Marker` is a type of yours, so declare an empty one. The compiler infers it, so make it `pub`. The folder `examples/clients` has sea-orm
 /// and blocking diesel.
 #[diagnostic::on_unimplemented(
-    message = "`within` must be an open transaction of a client that is enabled, and this is a `{Self}`",
-    label = "not such a transaction",
-    note = "a `Transaction` or `PgConnection` of sqlx needs lockruntime's feature `sqlx-0_9` or `sqlx-0_8`, and a `Transaction` of tokio-postgres needs `tokio-postgres-0_7`",
-    note = "an `AsyncPgConnection` needs the crate `lockruntime-diesel-async`, and the line `use lockruntime_diesel_async as _;`",
-    note = "for a type of your own, name the transaction in it: `within = unit.tx`; for a pool, write `transaction = tx, pool = db` instead"
+    message = "`within` must be an open transaction of an enabled driver, found `{Self}`",
+    label = "not a supported transaction",
+    note = "sqlx's `Transaction` and `PgConnection` require lockruntime's feature `sqlx-0_9` or \
+            `sqlx-0_8`, and tokio-postgres's `Transaction` requires `tokio-postgres-0_7`",
+    note = "`AsyncPgConnection` requires the crate `lockruntime-diesel-async`, and the line `use \
+            lockruntime_diesel_async as _;`",
+    note = "for your own type, pass the field that holds the transaction: `within = unit.tx`; for \
+            a pool, use `transaction = tx, pool = db` instead"
 )]
 pub trait TransactionClient<Marker = ()>: Send {
     /// Runs the statement once, in the transaction. Returns the only column of its only row, or `None` if it has no row.

@@ -22,8 +22,11 @@ use crate::schema::sqlstate::Task;
 use crate::telemetry;
 use crate::token::OwnerToken;
 
-const NO_TRANSACTION: &str = "`within` got a connection that is in no transaction, so the lock would end at once; call your driver's `begin` first";
-const HAS_BEGUN: &str = "a call with `once` and this key has begun in this transaction, and hasn't ended: it is around this one, or it was dropped";
+const NO_TRANSACTION: &str = "`within` got a connection with no open transaction, so the lock \
+    would be released immediately; call your driver's `begin` first";
+const HAS_BEGUN: &str = "an enclosing or cancelled `once` call has already claimed this key in \
+                         this transaction; give a nested call its own key, or roll back after a \
+                         cancellation";
 
 /// A call that keeps its turn for this long, while another waits, causes a warning.
 const LONG_TURN: Duration = Duration::from_secs(5);
@@ -258,9 +261,10 @@ impl WithinCall {
             }
             if turns::mark_reported(holder) {
                 telemetry::advise(&format!(
-                    "a call with `within` has waited {LONG_TURN:?} for its turn at `{}`, which another call of the same \
-                     transaction has. That call can't finish if it is no longer polled, as in a `buffered` stream, or if \
-                     it needs a mutex that the waiting code holds. Collect the stream first, or await the calls one by one",
+                    "a call with `within` has waited {LONG_TURN:?} for the key `{}`, which \
+                     another call in the same transaction holds. That call can't finish if it is \
+                     no longer polled, as in a `buffered` stream, or if it needs a mutex that the \
+                     waiting code holds. Collect the stream first, or await the calls one by one",
                     self.first().key.shown()
                 ));
             }
@@ -273,8 +277,9 @@ impl WithinCall {
         if start == Start::OutOfTurn {
             WARNED.call_once(|| {
                 telemetry::advise(&format!(
-                    "a call with `within` runs out of turn at `{}`, so an update can be lost: joined functions of one \
-                     transaction each want the other's key, and waiting would deadlock. Name both keys in the outer call",
+                    "a call with `within` is running without exclusive access to `{}`, so an \
+                     update can be lost: concurrent calls in one transaction each need the \
+                     other's key, and waiting would deadlock. Lock both keys in the outer call",
                     self.first().key.shown()
                 ));
             });
@@ -301,7 +306,7 @@ impl WithinCall {
     }
 
     fn not_locked(&self, error: DriverError) -> LockError {
-        let source = explain_error("the key wasn't locked", Task::Use, error);
+        let source = explain_error("failed to lock the key", Task::Use, error);
         self.first().failed(source)
     }
 }

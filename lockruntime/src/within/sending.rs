@@ -27,8 +27,7 @@ impl WithinCall {
         match poll_fn(|context| self.span.run(|| reply.as_mut().poll(context))).await {
             Ok(reply) => Ok(reply),
             Err(Failure::Hidden(error)) if self.error_route == ErrorRoute::Logged => {
-                let source =
-                    explain_error("a statement has failed", Task::Use, error).rolled_back();
+                let source = explain_error("a statement failed", Task::Use, error).rolled_back();
                 panic_for_lost_writes(&self.report(self.first().failed(source)))
             }
             Err(Failure::Harmless(error) | Failure::Hidden(error)) => Err(error),
@@ -67,7 +66,8 @@ impl WithinCall {
 
 fn panic_for_lost_writes(error: &LockError) -> ! {
     panic!(
-        "{error}. The call can't return this error, and the caller's commit would say `Ok` for writes that are lost. Let the function return \
-         a `Result`, or call `Claim::try_remove`"
+        "{error}. The function's return type can't report this error, and the caller's commit \
+         would return `Ok` although the writes are lost. Make the function return a `Result`, or \
+         call `Claim::try_remove`"
     )
 }

@@ -24,7 +24,7 @@ pub async fn migrate<M>(mut tx: impl TransactionClient<M>) -> Result<(), Backend
     static SCRIPT: LazyLock<String> = LazyLock::new(|| script::script(Some(NEEDED)));
     for sql in [script::ISOLATION, &SCRIPT] {
         let done = send_once(&mut tx, sql, &[]).await;
-        done.map_err(|error| explain_error("the schema wasn't migrated", Task::Migrate, error))?;
+        done.map_err(|error| explain_error("failed to migrate the schema", Task::Migrate, error))?;
     }
     Ok(())
 }
@@ -39,7 +39,8 @@ pub async fn migrate<M>(mut tx: impl TransactionClient<M>) -> Result<(), Backend
 pub async fn sweep<M>(mut tx: impl TransactionClient<M>, most: u32) -> Result<u32, BackendError> {
     let most = i32::try_from(most).unwrap_or(i32::MAX).to_string();
     let reply = send_once(&mut tx, sql::SWEEP, &[most.as_bytes()]).await;
-    let reply = reply.map_err(|error| explain_error("nothing was swept", Task::Use, error))?;
+    let reply =
+        reply.map_err(|error| explain_error("failed to delete expired rows", Task::Use, error))?;
     let count = reply.and_then(|reply| str::from_utf8(&reply).ok()?.parse().ok());
     Ok(count.unwrap_or_default())
 }

@@ -10,7 +10,7 @@ use crate::program::{Isolation, Lock, Mode, Returns};
 use crate::trace::{ActionRecord, CallRecord, Failure, Run, Trace};
 
 /// Part of the library's panic in a call that can't return an error.
-pub(crate) const LIBRARY_PANIC: &str = "The call can't return this error";
+pub(crate) const LIBRARY_PANIC: &str = "The function's return type can't report this error";
 
 pub(crate) fn has_cause(trace: &Trace, number: usize) -> bool {
     let call = &trace.calls[number];

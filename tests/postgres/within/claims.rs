@@ -194,7 +194,10 @@ async fn hangs(locks: &LockManager, tx: &mut Tx<'_>, key: &str, sql: &str) -> Re
 #[distributed_lock(key = "<key>", once = "24h", result_name = "pay", within = tx, manager = locks)]
 async fn pays_inside(locks: &LockManager, tx: &mut Tx<'_>, key: &str) -> Result<i64, Failure> {
     let error = lock_error(pay(locks, tx, key, "").await);
-    assert!(error.to_string().contains("around this one"), "{error}");
+    assert!(
+        error.to_string().contains("an enclosing or cancelled"),
+        "{error}"
+    );
     locks.lock(key).try_acquire_within(&mut *tx).await?;
     Ok(tx.book(key).await?)
 }

@@ -13,7 +13,7 @@ const BOOK: &str = "INSERT INTO ledger (payment) VALUES ($1)";
 
 fn assert_no_transaction(outcome: Result<(), Error>) {
     let error = outcome.unwrap_err().downcast::<LockError>().unwrap();
-    assert!(error.to_string().contains("in no transaction"), "{error}");
+    assert!(error.to_string().contains("no open transaction"), "{error}");
 }
 
 async fn assert_pays_once(

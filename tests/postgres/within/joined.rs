@@ -106,7 +106,10 @@ async fn a_call_whose_turn_would_deadlock_goes_in_and_the_first_warns() {
         }
     });
     assert_eq!(balance.await, 4);
-    assert_eq!(logs::warnings_about(&["out of turn", "both keys"]).len(), 1);
+    assert_eq!(
+        logs::warnings_about(&["without exclusive access", "both keys"]).len(),
+        1
+    );
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ struct Unit {
     tx: Open,
 }
 
-#[distributed_lock(key = "a", once = "1h", within = pool)] //~ must be an open transaction of a client that is enabled, and this is a `Pool`
+#[distributed_lock(key = "a", once = "1h", within = pool)] //~ must be an open transaction of an enabled driver, found `Pool`
 async fn no_client(pool: &Pool) -> Result<u8, LockError> {
     Ok(1)
 }
