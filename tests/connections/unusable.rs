@@ -100,7 +100,7 @@ async fn a_foreign_value_at_our_key() {
             };
             assert_eq!(source.kind(), BackendErrorKind::Foreign, "{error}");
             assert!(!error.is_retryable());
-            assert_mentions(&error, &[&server.address(), "boleto:foreign", "remove"]);
+            assert_mentions(&error, &[&server.address(), "boleto:foreign", "delete"]);
         }
         assert_eq!(raw.run::<Vec<u8>>(&["DUMP", &record]), before);
         assert_eq!(raw.run::<i64>(&["PTTL", &record]), -1, "it got an expiry");
