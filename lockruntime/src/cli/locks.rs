@@ -107,11 +107,13 @@ pub(super) async fn list(
     }
     if is_empty && !screen.json {
         // A mark or a result can keep a function from running although nobody holds its key.
-        writeln!(
-            screen.out,
-            "ls doesn't list stored results or marks of interrupted attempts; to check a key: {}",
-            screen.advice.command("show", "KEY", &database_option)
-        )?;
+        if inventory.gaps.is_empty() {
+            writeln!(
+                screen.out,
+                "ls doesn't list stored results or marks of interrupted attempts; to check a key: {}",
+                screen.advice.command("show", "KEY", &database_option)
+            )?;
+        }
         if locks.has_storage() {
             hint(locks, pattern, "ls", screen).await?;
         }
