@@ -149,8 +149,9 @@ impl CallSpec {
                 }
             }
             Some(Err(Mismatch::Claim)) => {
-                let reason = "an earlier call began, and its transaction has committed without a result. That call may have done all of \
-                              its work, a part or nothing".to_owned();
+                let reason =
+                    "an earlier call committed without a result, so its outcome is unknown"
+                        .to_owned();
                 LockError::NoResult {
                     key,
                     mode,

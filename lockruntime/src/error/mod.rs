@@ -516,10 +516,9 @@ fn busy_details(waiting: Option<u64>, remaining: Option<Duration>) -> String {
 fn no_result(reason: &str, claimed: bool) -> String {
     match claimed {
         true => format!(
-            "the function didn't run, because an earlier attempt claimed this key but left no \
-             result: {reason}. Check the rows that it writes. To let the function run again, \
-             delete the claim: lockctl forget KEY --database URL, with this service's --app and \
-             --env"
+            "the function didn't run because the key is already claimed: {reason}. Check the rows \
+             that it writes. To let the function run again, delete the claim: lockctl forget KEY \
+             --database URL, with this service's --app and --env"
         ),
         false => format!(
             "the function didn't run because a result is already stored, but that result can't be \

@@ -289,7 +289,7 @@ async fn leave<D: Driver>(tx: OpenTransaction<'_, D>, error: Option<&DriverError
 pub(crate) fn check(spec: &CallSpec) -> Result<(), LockError> {
     turns::check_outside(&spec.key, spec.mode)?;
     if !spec.sharing.is_alone() {
-        let reason = "`transaction` needs a lock that nobody shares; remove `permits` or `read`";
+        let reason = "`transaction` requires an exclusive lock; remove `permits` or `read`";
         return Err(spec.misused(reason));
     }
     Ok(())

@@ -187,7 +187,7 @@ fn doctor_names_what_the_database_of_within_lacks() {
     }
     assert_finds("GRANT USAGE ON SCHEMA lockruntime TO \"app\"");
     sql.run("GRANT USAGE ON SCHEMA lockruntime TO app; GRANT SELECT ON ALL TABLES IN SCHEMA lockruntime TO app");
-    assert_finds("lacks migration 4");
+    assert_finds("is missing migration 4");
     sql.run(MIGRATIONS[3].sql);
     assert_eq!(doctor_beside(NONE, &database).0, 0);
 }
