@@ -275,7 +275,7 @@ async fn a_shared_lock_has_no_transaction() {
     for request in [request.clone().permits(2), request.clone().read()] {
         let guard = request.acquire().await.unwrap();
         let error = bank.pay(&guard).await.unwrap_err();
-        assert!(error.to_string().contains("nobody shares"), "{error}");
+        assert!(error.to_string().contains("exclusive lock"), "{error}");
         guard.release().await.unwrap();
     }
     let writer = request.write().acquire().await.unwrap();
