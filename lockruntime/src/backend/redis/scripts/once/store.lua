@@ -7,29 +7,24 @@
 -- Returns: {'MORE', number} if the queue is longer than one call searches; the lock isn't released yet. Else as release.lua
 -- Waiting tickets with `once` don't need the lock any more, so they leave the queue. One ticket of each channel gets a message with the token 0.
 -- It sends another request, and gets the result for its whole process. If the message is lost, a heartbeat shows that the tickets have left.
+--
+-- Redis doesn't undo the writes of a script that fails, so they have this order:
+-- 1. A write that changes nothing, because a server without free memory refuses a script only if
+--    its first write needs memory.
+-- 2. The result. If the server refuses it, the mark and the lock still protect the key.
+-- 3. The marks, the queue, and the lock.
 local STEP = 500 -- how many waiting tickets one call looks at
 local searched, kept, result, ending = table.remove(ARGV), table.remove(ARGV), table.remove(ARGV), table.remove(ARGV)
 local record = redis.call('GET', L)
 local holds = record and is_ours(record) and owner_of(record) == ARGV[1]
--- first, and without a change: a server without free memory refuses a script only if its first write needs memory
-if holds then redis.call('ZREM', M, '') end
+if holds or result ~= '' then redis.call('ZREM', M, '') end
 -- a queue lasts for longer than its waiters count as alive; negative if nobody waits
 local waiters_left = redis.call('PTTL', Q)
 
 local own_mark = redis.call('ZSCORE', M, ARGV[1])
-if ending == 'succeeded' and (holds or own_mark and not record) then
-  redis.call('DEL', M)
-elseif ending == 'succeeded' or ending == 'failed' then
-  redis.call('ZREM', M, ARGV[1])
-elseif ending == 'interrupted' and holds and (own_mark or waiters_left > 0) then
-  clock()
-  redis.call('ZREM', M, ARGV[1])
-  redis.call('ZADD', M, 'GT', math.max(tonumber(own_mark or 0), waiters_left > 0 and now + waiters_left or 0), ARGV[1] .. '!')
-end
-expire_marks()
-
 -- in a long queue, the first call has removed the mark
-if result ~= '' and (holds or not record or own_mark or searched ~= '0') then
+local has_result = result ~= '' and (holds or not record or own_mark or searched ~= '0')
+if has_result then
   -- A result that came while the holder's function ran is that of an earlier attempt. Any other result stays.
   local stored
   if holds and own_mark then
@@ -41,6 +36,20 @@ if result ~= '' and (holds or not record or own_mark or searched ~= '0') then
     local last = redis.call('ZRANGE', Q, '-1', '-1', 'WITHSCORES')[2]
     redis.call('SET', T, string.format('%016.0f', last) .. result, 'PX', waiters_left)
   end
+end
+
+if ending == 'succeeded' and (holds or own_mark and not record) then
+  redis.call('DEL', M)
+elseif ending == 'succeeded' or ending == 'failed' then
+  redis.call('ZREM', M, ARGV[1])
+elseif ending == 'interrupted' and holds and (own_mark or waiters_left > 0) then
+  clock()
+  redis.call('ZREM', M, ARGV[1])
+  redis.call('ZADD', M, 'GT', math.max(tonumber(own_mark or 0), waiters_left > 0 and now + waiters_left or 0), ARGV[1] .. '!')
+end
+expire_marks()
+
+if has_result then
   local informed = {}
   local names = redis.call('ZRANGE', Q, '(' .. searched, '+inf', 'BYSCORE', 'LIMIT', 0, STEP, 'WITHSCORES')
   for i = 1, #names, 2 do
