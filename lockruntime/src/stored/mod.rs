@@ -203,8 +203,15 @@ impl OnceCall {
             ..
         } = self.options;
         let fingerprint = self.fingerprint.get().map_or("", String::as_str);
-        let mut text = format!("{} {fingerprint}\n", function.name).into_bytes();
-        if let Some(json) = json.filter(|json| json.len() <= largest_value) {
+        let json = json.filter(|json| json.len() <= largest_value);
+        let header = [function.name, " ", fingerprint, "\n"];
+        let header_size: usize = header.map(str::len).iter().sum();
+        let value_size = json.as_ref().map_or(0, Vec::len);
+        let mut text = Vec::with_capacity(header_size + value_size + function::BLANK_LINE.len());
+        for part in header {
+            text.extend(part.as_bytes());
+        }
+        if let Some(json) = json {
             text.extend(json);
             function.write(&mut text);
         }

@@ -48,32 +48,35 @@ impl RecentRelease {
 
 /// The latest of them, oldest first.
 #[derive(Default)]
-pub(super) struct Recent(Mutex<VecDeque<(Moment, RecentRelease)>>);
+pub(super) struct Recent(Mutex<Releases>);
+
+#[derive(Default)]
+struct Releases {
+    queue: VecDeque<(Moment, RecentRelease)>,
+    /// The total size of the results in `queue`, so that a release doesn't have to sum them.
+    result_bytes: usize,
+}
 
 impl Recent {
     pub(super) fn add(&self, request: RecentRelease) {
         let now = clock::now();
-        let mut recent = lock(&self.0);
-        if request.result_size() > 0 {
-            let results = recent.iter().map(|(_, request)| request.result_size());
-            let mut results = results.sum::<usize>() + request.result_size();
-            while results > RESULTS
-                && let Some((_, oldest)) = recent.pop_front()
-            {
-                results -= oldest.result_size();
-            }
-        }
-        while let Some((since, _)) = recent.front()
-            && (now.since(*since) > WINDOW || recent.len() >= MOST)
+        let size = request.result_size();
+        let recent = &mut *lock(&self.0);
+        recent.result_bytes += size;
+        while let Some((since, oldest)) = recent.queue.front()
+            && (now.since(*since) > WINDOW
+                || recent.queue.len() >= MOST
+                || size > 0 && recent.result_bytes > RESULTS)
         {
-            recent.pop_front();
+            recent.result_bytes -= oldest.result_size();
+            recent.queue.pop_front();
         }
-        recent.push_back((now, request));
+        recent.queue.push_back((now, request));
     }
 
     /// All that one server confirmed in its last moments, however long ago those were.
     fn take(&self, now: Moment) -> Vec<RecentRelease> {
-        let mut recent = std::mem::take(&mut *lock(&self.0));
+        let mut recent = std::mem::take(&mut *lock(&self.0)).queue;
         let last = recent.back().map_or(Moment::ZERO, |(at, _)| *at);
         recent.retain(|(at, _)| last.since(*at) <= WINDOW);
         let since = |(at, mut request)| {
@@ -164,6 +167,19 @@ mod tests {
             recent.add(release(Some(StoredResult { text, keep })));
         }
         assert_eq!(recent.take(clock::now()).len(), 16);
+    }
+
+    #[test]
+    fn a_result_that_is_forgotten_frees_its_room() {
+        let recent = Recent::default();
+        let small = || release(Some(StoredResult::new(b"paid", WINDOW)));
+        recent.add(small());
+        recent.take(clock::now());
+        for _ in 0..MOST + 5 {
+            recent.add(small());
+        }
+        let releases = lock(&recent.0);
+        assert_eq!(releases.result_bytes, releases.queue.len() * b"paid".len());
     }
 
     #[test]
