@@ -106,6 +106,11 @@ impl Shared {
     }
 
     /// The connection of the caller's runtime, if it has one and the call can use it.
+    ///
+    /// A call with `once` stays on the watchdog's connection, because only the thread's acquire
+    /// requests look for a result that this manager still has to store (invariant 12 of
+    /// `acquisition`, in `thread/sending.rs`). On the caller's connection, a retry could get the
+    /// lock before that result reaches the server, and run the function again.
     pub(super) fn connection(&self, spec: &CallSpec) -> Option<Arc<dyn CallerConnection>> {
         let connections = self.connections.as_ref()?;
         if !spec.sharing.is_alone() || spec.once.is_some() {
