@@ -28,6 +28,7 @@ mod quorum_masters;
 mod quorum_queues;
 mod record;
 mod renewing;
+mod result_writes;
 mod results;
 mod schedule;
 mod server_states;

@@ -9,6 +9,7 @@
 
 mod acquisition;
 mod checker;
+mod fast_paths;
 mod heartbeats;
 mod holds;
 mod left_out;

@@ -117,6 +117,21 @@ fn neither_version_runs_a_function_whose_result_the_other_has_stored() {
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
+fn only_one_version_pays_when_both_race_for_a_new_key() {
+    in_both_directions(|first, second| {
+        for id in 0..100 {
+            let command = format!("once function {id} 100");
+            first.send(&command);
+            let answers = [second.ask(&command), first.answer()];
+            let runs = answers.iter().filter(|answer| answer["ran"] == true);
+            assert_eq!(runs.count(), 1, "{answers:?}");
+            assert_eq!(answers[0]["value"], answers[1]["value"]);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
 fn neither_version_runs_a_handler_whose_response_the_other_has_stored() {
     in_both_directions(|first, second| {
         for framework in ["axum", "actix"] {

@@ -4,7 +4,7 @@ use std::future::{pending, ready};
 
 use lockruntime::LockManager;
 use tests::fault::Proxy;
-use tests::{RedisServer, timing};
+use tests::{RedisServer, calls, timing};
 
 use crate::idempotency_site::{FRAMEWORKS, Framework, Reply, Seen, Settings, Site};
 
@@ -169,5 +169,21 @@ async fn a_handler_finds_the_lock_of_its_key_in_the_request_and_as_the_current_l
             handler,
         );
         assert_eq!(site.await.post("/", "k", &[], "").await.text(), "true");
+    }
+}
+
+#[tokio::test]
+async fn a_new_key_takes_the_fast_paths_of_redis() {
+    for framework in FRAMEWORKS {
+        let server = RedisServer::start();
+        let locks = calls::patient(server.manager_builder()).build().unwrap();
+        calls::connect(&locks).await;
+        let site = counting(framework, locks, Settings::default()).await;
+        // The general scripts of `once` use ZRANGE to find when the last mark expires.
+        let before = server.raw().calls("zrange");
+        site.post("/", "new", &[], "").await.assert_fresh(200);
+        let is_stored = || !server.raw().keys("*:d").is_empty();
+        timing::until("the response is stored", timing::timeout(), is_stored).await;
+        assert_eq!(server.raw().calls("zrange"), before);
     }
 }

@@ -63,9 +63,9 @@ macro_rules! release {
 
 /// An acquire script for calls with `once`. It becomes a function, because the mark depends on what it returns.
 macro_rules! marking {
-    ($acquire:expr) => {
+    ([$($fast:literal)?] $acquire:expr) => {
         concat!(
-            script!("once/marks", "once/acquire"),
+            script!("once/marks", "once/acquire" $(, $fast)?),
             "local function acquire()\n",
             $acquire,
             "end\n",
@@ -97,9 +97,19 @@ pub(crate) const WITHDRAW: [&str; 2] = [
 pub(crate) const RENEW: [&str; 2] = [parts!("renew"), shared!([] "shared/renew")];
 
 // The same for calls with `once`.
-pub(crate) const ACQUIRE_ONCE: [&str; 2] = [marking!(acquire!()), marking!(acquire!(shared))];
+pub(crate) const ACQUIRE_ONCE: [&str; 2] = [
+    marking!(["once/acquire_fast"] acquire!()),
+    marking!([] acquire!(shared)),
+];
 pub(crate) const RELEASE_ONCE: [&str; 2] = [
-    script!("once/marks", "prelude", "handoff", "once/store", "release"),
+    script!(
+        "once/store_fast",
+        "once/marks",
+        "prelude",
+        "handoff",
+        "once/store",
+        "release"
+    ),
     shared!(["once/marks"] "once/store", "shared/release"),
 ];
 pub(crate) const WITHDRAW_ONCE: [&str; 2] = [

@@ -1,12 +1,11 @@
--- The beginning of acquire.lua for a call with `once`: returns the stored result, if there is one. The rest of acquire.lua follows as the
--- function `acquire`, and then mark.lua.
+-- The beginning of acquire.lua for a call with `once`: returns the stored result, if there is one.
+-- acquire_fast.lua follows, then the rest of acquire.lua as the function `acquire`, then mark.lua.
 -- KEYS: the three keys of marks.lua follow the first five
 -- ARGV: as in acquire.lua, then for how many ms the mark lasts or '', and the call's first arrival number or '', and
 --       (optional) 'large' if the caller has room for a large result
 -- Returns: {'DONE', now, result, ticket}, {'LARGE', bytes} if the result needs that room, or what mark.lua returns
 local SMALL = 8192 -- bytes, see `LARGE_AT_ONCE` in once.rs
-local takes_large = ARGV[7] and table.remove(ARGV)
-local waited_as, lasts = table.remove(ARGV), table.remove(ARGV)
+local lasts, waited_as, takes_large = ARGV[5], ARGV[6], ARGV[7]
 local result = redis.call('GET', D)
 if not result and waited_as ~= '' then
   local late = redis.call('GET', T)
@@ -17,5 +16,3 @@ if result then
   local time = redis.call('TIME')
   return { 'DONE', time[1] * 1000 + math.floor(time[2] / 1000), result, ARGV[1] }
 end
--- if the key has a foreign type, this fails before the ticket has the lock
-redis.call('ZCARD', M)

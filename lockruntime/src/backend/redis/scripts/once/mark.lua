@@ -1,6 +1,8 @@
 -- The end of acquire.lua for a call with `once`: sets the mark of a ticket that has the lock.
 -- Returns: {'HELD', now, token, 1 if another ticket has a mark, ticket}, or another reply of acquire.lua
 local MOST_MARKS = 64
+-- if the key has a foreign type, this fails before the ticket has the lock
+redis.call('ZCARD', M)
 local reply = acquire()
 if type(reply) == 'string' then reply = { 'HELD', string.sub(reply, 60, 72) + 0, string.sub(reply, 60, 75), ARGV[1] } end
 if reply[1] ~= 'HELD' or lasts == '' then return reply end
