@@ -183,6 +183,7 @@ impl LockManagerBuilder {
     /// Whether a tokio runtime may open its own connection to Redis when the runtime makes many lock calls. `true` by default. With
     /// `false`, requests go through the watchdog's thread. That path costs two thread switches per call. If the latency to Redis is low,
     /// these switches take more than half of the time that locking adds to a call. This setting only concerns a single Redis.
+    /// Calls with `once`, `permits` or `access = "read"` always go through the watchdog's thread.
     ///
     /// With either setting, the watchdog's thread renews leases, and releases the locks of callers that were dropped.
     ///
