@@ -10,6 +10,8 @@ mod instructions;
 
 #[path = "../lock/floor.rs"]
 mod floor;
+#[path = "../lock/payer.rs"]
+mod payer;
 
 use std::time::Duration;
 
@@ -18,6 +20,7 @@ use tests::RedisServer;
 
 use allocator::Count;
 use floor::Floor;
+use payer::{Keys, Payer};
 
 const CALLS: u32 = 2_000;
 /// What is counted.
@@ -28,6 +31,8 @@ const CONTENDED: &str = "16 waiters";
 const LOADED: &str = "64 tasks";
 /// The attribute over a Unix socket.
 const SOCKET: &str = "Unix socket";
+/// Calls with `once`, and their baseline.
+const PAYMENTS: [&str; 4] = ["new key by hand", "new key", "replay by hand", "replay"];
 
 #[distributed_lock(key = "boleto:<id>", lease = "30s", manager = manager)]
 async fn pay(manager: &LockManager, id: usize) -> Result<(), LockError> {
@@ -40,6 +45,7 @@ enum Caller {
     Raw(Floor),
     Guard(LockManager),
     Attribute(LockManager),
+    Payment(Payer, Keys),
 }
 
 impl Caller {
@@ -57,6 +63,10 @@ impl Caller {
             "raw commands" => Self::Raw(Floor::connect(address).await),
             "guard" => Self::Guard(manager()),
             "attribute" | CONTENDED | LOADED | SOCKET => Self::Attribute(manager()),
+            "new key by hand" => Self::Payment(Payer::by_hand(address).await, Keys::New),
+            "new key" => Self::Payment(Payer::once(address), Keys::New),
+            "replay by hand" => Self::Payment(Payer::by_hand(address).await, Keys::Replayed),
+            "replay" => Self::Payment(Payer::once(address), Keys::Replayed),
             _ => Self::Attribute(LockManager::memory()),
         }
     }
@@ -70,6 +80,9 @@ impl Caller {
                 guard.release().await.expect("the lock is held");
             }
             Self::Attribute(manager) => pay(manager, id).await.expect("it is free"),
+            Self::Payment(payer, keys) => {
+                payer.pay(*keys, id).await;
+            }
         }
     }
 }
@@ -111,6 +124,12 @@ fn main() {
         (CONTENDED, 16),
     ] {
         let count = instructions::of_server(side, tasks);
+        numbers.push((format!("instructions of the server, {side}"), count));
+    }
+    for side in PAYMENTS {
+        let count = instructions::of_client(side, 1, &address(side));
+        numbers.push((format!("instructions, {side}, 1"), count));
+        let count = instructions::of_server(side, 1);
         numbers.push((format!("instructions of the server, {side}"), count));
     }
     show(numbers);

@@ -34,6 +34,8 @@ pub(crate) fn run(bench: &mut Bench) {
     let one = "instructions of an uncontended call, one task";
     let many = "instructions of an uncontended call, 64 tasks";
     let server = "instructions of the server for a call";
+    let once = "once, instructions of the client";
+    let once_server = "once, instructions of the server";
     let limit = |goal, gate| Some(Goal::at_most(goal, gate));
     for (row, name, goal) in [
         (allocations, "allocations, raw commands", None),
@@ -64,6 +66,30 @@ pub(crate) fn run(bench: &mut Bench) {
             server,
             "instructions of the server, 16 waiters",
             limit(285e3, 313.6e3),
+        ),
+        (once, "instructions, new key by hand, 1", None),
+        (once, "instructions, new key, 1", limit(115e3, 126.2e3)),
+        (once, "instructions, replay by hand, 1", None),
+        (once, "instructions, replay, 1", limit(68e3, 74.1e3)),
+        (
+            once_server,
+            "instructions of the server, new key by hand",
+            None,
+        ),
+        (
+            once_server,
+            "instructions of the server, new key",
+            limit(207e3, 227.3e3),
+        ),
+        (
+            once_server,
+            "instructions of the server, replay by hand",
+            None,
+        ),
+        (
+            once_server,
+            "instructions of the server, replay",
+            limit(70e3, 76.3e3),
         ),
     ] {
         let count = answer.as_ref().map_or(f64::NAN, number(name));

@@ -20,8 +20,10 @@ mod floor;
 mod handoff;
 mod limits;
 mod memory;
+mod once;
 mod overload;
 mod passing;
+mod payer;
 mod peers;
 mod processes;
 mod quorum;
@@ -42,9 +44,10 @@ use report::{Goal, Report};
 /// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
 
-const SECTIONS: [Section; 16] = [
+const SECTIONS: [Section; 17] = [
     Section("uncontended", true, uncontended::run),
     Section("tls", true, uncontended::over_tls),
+    Section("once", false, once::run),
     Section("handoff", true, handoff::run),
     Section("processes", true, processes::run),
     Section("commands", true, commands::run),
