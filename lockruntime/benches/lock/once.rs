@@ -18,10 +18,10 @@ const KEYS: [(Keys, &str); 2] = [(Keys::New, "new keys"), (Keys::Replayed, "repl
 
 /// Each load's name and tasks, and its ratios in `results.md` for new keys and for replays.
 const LOADS: [(&str, usize, [f64; 2]); 4] = [
-    ("one task", 1, [0.28, 0.27]),
-    ("16 tasks", 16, [0.28, 0.28]),
-    ("64 tasks", 64, [0.27, 0.20]),
-    ("256 tasks", 256, [0.26, 0.20]),
+    ("one task", 1, [0.39, 0.30]),
+    ("16 tasks", 16, [0.33, 0.28]),
+    ("64 tasks", 64, [0.30, 0.22]),
+    ("256 tasks", 256, [0.28, 0.22]),
 ];
 
 pub(crate) fn run(bench: &mut Bench) {
@@ -37,7 +37,7 @@ pub(crate) fn run(bench: &mut Bench) {
     // tokio's timers count in milliseconds, so a round trip takes about 4 ms.
     proxy.delay(Duration::from_micros(500));
     let payers = connect(bench, &proxy.address());
-    let load = ("one task through a slow proxy", 1, [0.91, 0.88]);
+    let load = ("one task through a slow proxy", 1, [0.84, 0.81]);
     compare_speed(bench, &raw, &payers, load);
 }
 
