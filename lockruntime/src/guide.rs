@@ -6,6 +6,7 @@
 //!
 //! | Topic | Pages |
 //! |---|---|
+//! | Jobs, consumers and leaders | [`background`] |
 //! | Reference | [`choosing`], [`settings`], [`once`], [`transaction`], [`patterns`] |
 //! | Safety | [`guarantees`], [`failures`], [`fencing`], [`cancellation`], [`edge_cases`] |
 //! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
@@ -33,6 +34,7 @@ macro_rules! pages {
 pages! {
     payments: "guide/payments" if "axum",
     idempotency: "guide/idempotency" if "axum" && "sqlx-0_9",
+    background: "guide/background",
     choosing: "guide/choosing",
     settings: "settings",
     guarantees: "guarantees",
@@ -70,7 +72,7 @@ macro_rules! moved {
 moved! {
     cluster: "see `guide::failover`",
     faq: "see `guide::comparison`",
-    leader: "see `guide::patterns`",
+    leader: "see `guide::background`",
     memory: "see `guide::choosing`",
     migrating: "see `guide::comparison`",
     oncall: "see `guide::operating`",

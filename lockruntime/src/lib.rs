@@ -44,6 +44,7 @@
 //! | Learn what you can rely on | [`guide::guarantees`], [`guide::failures`] |
 //! | Choose a lease, a timeout and a backend | [`guide::choosing`] |
 //! | Look up a setting, URL or Cargo feature | [`guide::settings`] |
+//! | Run scheduled jobs, consumers and leaders | [`guide::background`] |
 //! | Run a service in production | [`guide::shutdown`], [`guide::operating`] |
 //! | Write your own backend | [`backend`] |
 //!
@@ -127,10 +128,10 @@ pub use key::LockKey;
 #[cfg(feature = "macros")]
 #[doc = concat!(include_str!("docs/links.md"), "\n", include_str!("docs/attribute.md"))]
 pub use lockmacro::distributed_lock;
-pub use manager::backend_from_url;
 #[cfg(feature = "transaction")]
 pub use manager::{Claim, Claimed};
 pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockRequest, OnceRequest};
+pub use manager::{ServeStop, backend_from_url};
 pub use options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use redact::Redact;
 pub use telemetry::{Event, Subject};

@@ -4,6 +4,7 @@
 use std::{env, fs, io};
 
 const README: &str = "../../README.md";
+const BACKGROUND: &str = "../../lockruntime/src/docs/guide/background.md";
 const IDEMPOTENCY: &str = "../../lockruntime/src/docs/guide/idempotency.md";
 const ONCE: &str = "../../lockruntime/src/docs/guide/once.md";
 const PAYMENTS: &str = "../../lockruntime/src/docs/guide/payments.md";
@@ -25,7 +26,8 @@ fn main() -> io::Result<()> {
         ("transfer", PAYMENTS, "\"transfer:"),
         ("within_transfer", WITHIN, "\"transfer:"),
         ("within_alone", WITHIN, "fn main("),
-        ("job", SHUTDOWN, "fn pay_all("),
+        ("job", BACKGROUND, "fn pay_all("),
+        ("checkout", PAYMENTS, "fn checkout("),
     ] {
         write(name, &snippet(page, words)?)?;
     }
@@ -43,6 +45,8 @@ fn main() -> io::Result<()> {
     let main = snippet(SHUTDOWN, "#[actix_web::main]")?;
     let main = replace(&main, "(routes)", "(|config| routes(config, &data))")?;
     write("actix_main", &main)?;
+    write("scaled_actix_main", &scale_service(&main)?)?;
+    write_recipes()?;
     let layer = [
         snippet(IDEMPOTENCY, "fn with_replays(")?,
         snippet(IDEMPOTENCY, "fn authenticate(")?,
@@ -53,7 +57,9 @@ fn main() -> io::Result<()> {
     let handler = snippet(README, "fn pay(Path(")?;
     let main = snippet(README, "fn main(")?;
     write("readme", &format!("{handler}{main}"))?;
-    write("readme_main", &replace(&main, ROUTER, "routes(&locks)")?)?;
+    let routed = replace(&main, ROUTER, "routes(&locks)")?;
+    write("readme_main", &routed)?;
+    write("scaled_axum_main", &scale_service(&routed)?)?;
     let observed = observe_payment(&handler)?;
     write("readme_handler", &observed)?;
     write(
@@ -83,6 +89,43 @@ fn main() -> io::Result<()> {
         "within_after_readme",
         &format!("mod payments;\n{handler}{main}"),
     )
+}
+
+fn write_recipes() -> io::Result<()> {
+    let repeat = snippet(BACKGROUND, "fn repeat<")?;
+    let job = snippet(BACKGROUND, "fn schedule(")?;
+    let job = replace(&job, "std::time::UNIX_EPOCH.elapsed()", "read_clock()")?;
+    let daily = replace(&job, "15 * 60", "24 * 60 * 60")?;
+    write("daily_job", &format!("{repeat}{daily}"))?;
+    let recipes = [
+        repeat,
+        replace_line(&job, "const PERIOD", "")?.replace("PERIOD", "seconds(50)"),
+        snippet(BACKGROUND, "fn consume(")?,
+        snippet(BACKGROUND, "fn campaign(")?,
+    ];
+    write("recipes", &scale(&recipes.concat()))?;
+    let main = snippet(BACKGROUND, "fn main(")?;
+    write(
+        "worker_main",
+        &scale(&replace(&main, "schedule(", "run_recipe(")?),
+    )
+}
+
+/// Scales a service's `main`, and starts background work beside it as the guide says.
+fn scale_service(main: &str) -> io::Result<String> {
+    let spawn = "tokio::spawn(crate::background::run_recipe(locks.clone()));\nlet budget";
+    replace(&scale(main), "let budget", spawn)
+}
+
+/// Lets the tests choose how long a second lasts.
+fn scale(code: &str) -> String {
+    let mut code = code
+        .replace("std::time::Duration::", "Duration::")
+        .replace("Duration::from_secs(", "crate::steps::seconds(");
+    for count in 1..=60 {
+        code = code.replace(&format!("\"{count}s\""), &format!("seconds({count})"));
+    }
+    code
 }
 
 /// On a page, a sleep stands for the payment. The tests need one that they can count and pause.

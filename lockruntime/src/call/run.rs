@@ -18,6 +18,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use super::lock_key::lock_key;
 use super::{CallSpecs, Entered, several};
 use crate::acquisition::CallSpec;
 use crate::call::nesting::{self, ChainEntry, NewEntry};
@@ -432,8 +433,7 @@ pub(crate) async fn acquire(
     watchdog: &Watchdog,
     spec: Box<CallSpec>,
 ) -> Result<LockGuard, LockError> {
-    let (of, token) = watchdog.acquire(spec).await?;
-    let guard = LockGuard::new(KeyHold::new(of, token), watchdog.clone());
+    let guard = lock_key(watchdog, spec).await?;
     guard.start_work();
     Ok(guard)
 }

@@ -9,20 +9,25 @@
 //!
 //! 1. The whole future moves, because the function may borrow from it, and needn't be `Send` or
 //!    `'static` itself.
-//! 2. Two managers' shutdowns wait for a started future: that of its first protected function, and
-//!    its own, which is often the only one that a service shuts down. Only the former stops it, so
-//!    that a short shutdown doesn't cut off the payment of a manager that has more time.
-//! 3. Only `once` changes what later calls return, see [`has_begun`].
+//! 2. Several managers' shutdowns wait for a started future: those of its protected functions, and
+//!    its own, which is often the only one that a service shuts down. It is only stopped when all
+//!    of the former have stopped their functions, so that a short shutdown doesn't cut off the
+//!    payment of a manager that has more time.
+//! 3. Without `serve`, only `once` changes what later calls return, see [`has_begun`]. Released
+//!    handlers may loop until a shutdown refuses their next lock.
+//! 4. With `serve`, a future either starts before the shutdown and [gets its later
+//!    locks](gets_later_locks), or [doesn't start](is_too_late).
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 
 use futures_util::future::select;
 use tokio::runtime::Handle;
 
 use crate::blocking::block_on;
+use crate::mutex::lock;
 use crate::watchdog::{Watchdog, Work};
 
 /// The work that keeps a future from being dropped.
@@ -36,15 +41,15 @@ pub(crate) enum Protects {
 struct Progress {
     /// That of the future's own manager.
     watchdog: Watchdog,
-    protects_every_lock: AtomicBool,
+    /// The manager of the layer that protects every lock, in this future or around it.
+    every_lock_layer: OnceLock<Watchdog>,
     has_once: AtomicBool,
-    started: OnceLock<Started>,
-}
-
-/// Keeps the two shutdowns of invariant 2 waiting.
-struct Started {
-    of_function: Work,
-    _of_future: Work,
+    /// Whether protected work has started in a future around this one.
+    has_outer_started: AtomicBool,
+    /// Keeps the shutdown of the future's own manager waiting.
+    started: OnceLock<Work>,
+    /// The same for each manager of its protected functions.
+    functions: Mutex<Vec<Work>>,
 }
 
 tokio::task_local! {
@@ -54,18 +59,50 @@ tokio::task_local! {
 impl Progress {
     /// Protected work starts under a lock of this watchdog (invariant 2).
     fn start(&self, watchdog: &Watchdog) {
-        self.started.get_or_init(|| Started {
-            of_function: Work::begin(watchdog.clone()),
-            _of_future: Work::begin(self.watchdog.clone()),
-        });
+        self.started
+            .get_or_init(|| Work::begin(self.watchdog.clone()));
+        let mut functions = lock(&self.functions);
+        if !functions.iter().any(|work| work.watchdog().is(watchdog)) {
+            functions.push(Work::begin(watchdog.clone()));
+        }
+    }
+
+    fn is_part_of_started_work(&self) -> bool {
+        self.started.get().is_some() || self.has_outer_started.load(Relaxed)
+    }
+
+    /// The manager whose shutdown keeps this future from starting (invariant 4).
+    fn refusing_manager(&self) -> Option<&Watchdog> {
+        let layer = self.every_lock_layer.get()?;
+        (layer.drain().has_server() && !self.is_part_of_started_work()).then_some(layer)
+    }
+
+    /// Calls only see the innermost future, which must not hide an outer one from them.
+    fn inherit(&self, outer: &Self) {
+        if let Some(layer) = outer.every_lock_layer.get() {
+            self.every_lock_layer.get_or_init(|| layer.clone());
+        }
+        self.has_outer_started
+            .fetch_or(outer.is_part_of_started_work(), Relaxed);
     }
 
     /// What has started in an inner future has also started in this one.
     fn include(&self, inner: &Self) {
         self.has_once
             .fetch_or(inner.has_once.load(Relaxed), Relaxed);
-        if let Some(started) = inner.started.get() {
-            self.start(started.of_function.watchdog());
+        for work in lock(&inner.functions).iter() {
+            self.start(work.watchdog());
+        }
+    }
+
+    /// Completes when all managers of its functions have stopped them (invariant 2).
+    async fn wait_until_stopped(&self) {
+        // The list can grow while this waits.
+        for index in 0.. {
+            let Some(stopped) = lock(&self.functions).get(index).map(Work::stopped) else {
+                return;
+            };
+            stopped.await;
         }
     }
 }
@@ -84,7 +121,7 @@ pub(crate) fn begin(watchdog: impl FnOnce() -> Option<Watchdog>) {
 /// A call has all its locks, so its work starts.
 pub(crate) fn note_lock(watchdog: &Watchdog) {
     let _outside = PROGRESS.try_with(|progress| {
-        if progress.protects_every_lock.load(Relaxed) {
+        if progress.every_lock_layer.get().is_some() {
             progress.start(watchdog);
         }
     });
@@ -93,6 +130,34 @@ pub(crate) fn note_lock(watchdog: &Watchdog) {
 /// Whether a function with `once` has begun in this future. Its later calls count as inner calls.
 pub(crate) fn has_begun() -> bool {
     PROGRESS.try_with(|progress| progress.has_once.load(Relaxed)) == Ok(true)
+}
+
+/// Whether the shutdown of this manager admits a call of this future (invariant 4).
+pub(crate) fn gets_later_locks(watchdog: &Watchdog) -> bool {
+    watchdog.drain().has_server()
+        && PROGRESS.try_with(|progress| progress.is_part_of_started_work()) == Ok(true)
+}
+
+/// Whether this handler must not start, because `serve` is shutting the locks down (invariant 4).
+pub(crate) fn is_too_late() -> bool {
+    let is_refused = |progress: &Arc<Progress>| {
+        progress
+            .refusing_manager()
+            .is_some_and(Watchdog::is_shutting_down)
+    };
+    PROGRESS.try_with(is_refused) == Ok(true)
+}
+
+/// Like [`note_lock`], for a call that no shutdown waits for. Returns `false` if it is too late.
+#[cfg(feature = "transaction")]
+pub(crate) fn try_start(watchdog: &Watchdog) -> bool {
+    // Without this, an idle manager could finish its shutdown between the check and the start.
+    let _work = PROGRESS.try_with(|progress| progress.refusing_manager().cloned().map(Work::begin));
+    if is_too_late() {
+        return false;
+    }
+    note_lock(watchdog);
+    true
 }
 
 /// A future that is passed to `spawn` instead of being dropped, once protected work has started.
@@ -119,9 +184,14 @@ impl<F> RunsToEnd<F> {
             future: Box::pin(future),
             progress: Arc::new(Progress {
                 watchdog: watchdog.clone(),
-                protects_every_lock: AtomicBool::new(protects == Protects::EveryLock),
+                every_lock_layer: match protects {
+                    Protects::Once => OnceLock::new(),
+                    Protects::EveryLock => OnceLock::from(watchdog.clone()),
+                },
                 has_once: AtomicBool::new(false),
+                has_outer_started: AtomicBool::new(false),
                 started: OnceLock::new(),
+                functions: Mutex::default(),
             }),
         });
         Self { running, spawn }
@@ -134,10 +204,7 @@ impl<F: Future> Future for RunsToEnd<F> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         // taken out, so that a future that panics isn't polled again
         let mut running = self.running.take().expect("polled after its end");
-        // Calls only see the innermost future, which must not hide them from an outer one.
-        if PROGRESS.try_with(|outer| outer.protects_every_lock.load(Relaxed)) == Ok(true) {
-            running.progress.protects_every_lock.store(true, Relaxed);
-        }
+        let _outermost = PROGRESS.try_with(|outer| running.progress.inherit(outer));
         let polled = running.poll(context);
         let _outermost = PROGRESS.try_with(|outer| outer.include(&running.progress));
         if polled.is_pending() {
@@ -165,10 +232,8 @@ impl<F: Future> Running<F> {
 
     /// Runs the rest of a future that has started. Nobody is there to get its output.
     pub(crate) async fn rest(mut self) {
-        let Some(started) = self.progress.started.get() else {
-            return;
-        };
-        let stopped = started.of_function.stopped();
+        let progress = Arc::clone(&self.progress);
+        let stopped = progress.wait_until_stopped();
         let ends = std::future::poll_fn(|context| self.poll(context).map(drop));
         select(pin!(ends), pin!(stopped)).await;
     }

@@ -22,6 +22,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use crate::acquisition::{CallSpec, Input};
 use crate::backend::BoxFuture;
 use crate::call::Entered;
+use crate::call::lock_key::lock_key;
 use crate::call::nesting::{self, ChainEntry, NestedPermit, NewEntry};
 use crate::clock::{self, Moment};
 use crate::error::LockError;
@@ -227,9 +228,8 @@ async fn take(
 }
 
 async fn lock(watchdog: &Watchdog, spec: Box<CallSpec>) -> Result<(KeyHold, LockGuard), LockError> {
-    let (acquisition, token) = watchdog.acquire(spec).await?;
-    let key = KeyHold::new(acquisition, token);
-    Ok((key.clone(), LockGuard::new(key, watchdog.clone())))
+    let guard = lock_key(watchdog, spec).await?;
+    Ok((guard.held_lock().first().clone(), guard))
 }
 
 /// Waits for more keys while the others are held.

@@ -129,7 +129,7 @@ impl<'a> LockRequest<'a> {
         self
     }
 
-    /// Says that it is normal to hold this lock, or to wait for it, without end, as a [leader](crate::guide::patterns#leader-election) and its followers do.
+    /// Says that it is normal to hold this lock, or to wait for it, without end, as a [leader](crate::guide::background#a-leader) and its followers do.
     /// The call then never counts as stuck.
     pub fn endless(mut self) -> Self {
         self.options.endless = true;

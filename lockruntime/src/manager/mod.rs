@@ -6,6 +6,7 @@ mod inspect;
 mod lock_request;
 mod naming;
 mod once_request;
+mod serve;
 mod specs;
 #[cfg(feature = "sqlx-0_9")]
 mod sqlx_methods;
@@ -31,6 +32,7 @@ use lock_request::Keys;
 pub use lock_request::LockRequest;
 use naming::Naming;
 pub use once_request::{Done, OnceRequest};
+pub use serve::ServeStop;
 pub(crate) use specs::NamedKey;
 pub use storage::backend_from_url;
 #[cfg(feature = "transaction")]
@@ -55,7 +57,8 @@ use crate::watchdog::Watchdog;
 /// task has no manager, the function uses the default manager of the process ([`install`](Self::install)).
 ///
 /// A manager with a storage has one thread. The thread ends when the last clone and the last guard are dropped and all locks are released. Before your
-/// process exits, call [`shutdown`](Self::shutdown). Otherwise locks that are still held stay locked until their leases end.
+/// process exits, call [`shutdown`](Self::shutdown), or run your server in [`serve`](Self::serve).
+/// Otherwise locks that are still held stay locked until their leases end.
 ///
 /// If your program forks, into workers or into the background, build and install the manager after the fork, in each process. A forked
 /// process can't use a manager that it inherited:
@@ -170,6 +173,10 @@ impl LockManager {
     /// manager and its tracing span, and loses other task-local values. [`shutdown`](Self::shutdown) waits for it, and stops it together
     /// with the other functions.
     ///
+    /// **Put it around the outermost locked call.** Inside a locked function, it doesn't keep that
+    /// function's lock. If that function is dropped, `future` can fail midway, and a retry repeats
+    /// its work.
+    ///
     /// Put timeouts around this call. Inside `future`, a timeout, `select!` or `try_join` still
     /// drops the function, so await concurrent calls with `join!` or `join_all`.
     ///
@@ -238,16 +245,21 @@ impl LockManager {
     /// Checks whether the storage can hold locks, and whether it will keep them. It acquires, renews and releases a lock on a key of its own.
     /// When the manager first connects, it runs the checks that only read, and logs each finding once.
     ///
+    /// A readiness probe should only fail for [fatal](crate::Finding::is_fatal) findings. Locks
+    /// still work with the others, such as an eviction policy, so alert on those instead.
+    ///
     /// ```
-    /// # async fn check(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
-    /// let health = locks.health().await?;
-    /// for finding in &health.findings {
-    ///     eprintln!("{finding}");
+    /// use lockruntime::{Finding, LockManager};
+    ///
+    /// async fn is_ready(locks: &LockManager) -> bool {
+    ///     if locks.is_shutting_down() {
+    ///         return false;
+    ///     }
+    ///     let health = locks.health().await;
+    ///     health.is_ok_and(|health| !health.findings.iter().any(Finding::is_fatal))
     /// }
-    /// assert!(health.is_sound());
-    /// # Ok(()) }
-    /// # let locks = lockruntime::LockManager::memory();
-    /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(check(&locks)).unwrap();
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    /// # assert!(runtime.block_on(is_ready(&LockManager::memory())));
     /// ```
     ///
     /// # Cancel safety
@@ -267,7 +279,8 @@ impl LockManager {
         self.inner.capabilities
     }
 
-    /// Ends this manager's work within `budget`:
+    /// Ends this manager's work within `budget`. In a service, use [`serve`](Self::serve), which
+    /// drains the server's requests first and then calls this.
     ///
     /// * New calls are refused, and waiting calls end at once. All these calls return [`LockError::ShuttingDown`]. A running function
     ///   can still take the other locks that it needs, and so can the rest of a future in [`run_to_end`](Self::run_to_end).
@@ -291,15 +304,16 @@ impl LockManager {
         self.inner.watchdog.shutdown(budget).await;
     }
 
-    /// Whether [`shutdown`](Self::shutdown) has started. It stays `true` afterwards.
+    /// Whether [`serve`](Self::serve) has received its signal, or [`shutdown`](Self::shutdown) has
+    /// started. It stays `true` afterwards.
     ///
     /// A running function still gets its inner locks during a shutdown, so a batch job would keep
     /// starting payments until it is stopped in the middle of one. Check this before each item, let
     /// the started items finish, and return an `Err`, because `once` would store an `Ok` as if the
-    /// job were complete. The guide has [an example](crate::guide::shutdown#batch-jobs).
+    /// job were complete. The guide has [an example](crate::guide::background#batch-jobs).
     #[must_use]
     pub fn is_shutting_down(&self) -> bool {
-        self.inner.watchdog.is_shutting_down()
+        self.inner.watchdog.drain().has_started()
     }
 
     /// Whether neither has a storage, and a call would do the same with both. Two hooks can't be compared, so they count as different.

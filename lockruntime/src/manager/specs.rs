@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Inner, LockManager};
 use crate::acquisition::CallSpec;
 use crate::call::several::Several;
-use crate::call::{CallSpecs, nesting};
+use crate::call::{CallSpecs, nesting, run_to_end};
 use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
 use crate::options::{
@@ -96,7 +96,7 @@ impl LockManager {
         if sharing == Sharing::Permits(0) {
             return Err(LockError::InvalidPermits { key, mode });
         }
-        let inner = nesting::is_inner(&key, mode)?;
+        let inner = nesting::is_inner(&key, mode)? || run_to_end::gets_later_locks(self.watchdog());
         // only queue calls wait
         let waits = |_: &Duration| mode == Mode::Queue;
         Ok(CallSpec {

@@ -33,9 +33,13 @@ use crate::token::FencingToken;
 
 impl Watchdog {
     /// Waits for a lock. Dropping the future releases the lock, or leaves the queue.
+    ///
+    /// `is_inner_now` is only asked during a shutdown. A joined call may have started its handler's
+    /// work since `spec` was made, and refusing this call would leave that work half done.
     pub(crate) async fn acquire(
         &self,
         mut spec: Box<CallSpec>,
+        is_inner_now: impl Fn(&Self) -> bool,
     ) -> Result<(Arc<Acquisition>, FencingToken), LockError> {
         let mut now = clock::now();
         let mut since = now;
@@ -43,6 +47,7 @@ impl Watchdog {
             if self.is_inherited() {
                 return Err(spec.failed(BackendError::inherited()));
             }
+            spec.inner |= self.is_shutting_down() && is_inner_now(self);
             let mut caller = self.start_acquisition(*spec, since, now)?;
             let polled;
             (polled, now) = poll_fn(|context| caller.poll(context)).await?;
@@ -56,6 +61,12 @@ impl Watchdog {
                         waited,
                     });
                     return Ok((Arc::clone(acquisition), token));
+                }
+                AcquirePoll::Refused(LockError::ShuttingDown { .. })
+                    if !acquisition.spec.inner && is_inner_now(self) =>
+                {
+                    *spec = acquisition.spec.clone();
+                    continue;
                 }
                 AcquirePoll::Refused(error) => error,
                 // this runtime was blocked until the wait was over

@@ -28,6 +28,7 @@
 //! Then [`Shared::apply`] wakes the caller's task. On a quorum, the next ticket has to acquire the lock itself: see `backend/redis/quorum`.
 
 mod caller;
+mod drain;
 mod key_queue;
 mod shared;
 #[cfg(test)]
@@ -51,6 +52,7 @@ use crate::mutex::lock;
 use crate::telemetry::Observer;
 use crate::timing::Timing;
 use crate::token::ProcessId;
+use drain::Drain;
 use shared::Shared;
 use table::{Changed, TableState};
 use thread::{Message, Thread};
@@ -77,6 +79,7 @@ struct WatchdogInner {
     inbox: mpsc::UnboundedSender<Message>,
     shared: Arc<Shared>,
     origin: Origin,
+    drain: Drain,
     is_shutting_down: AtomicBool,
     /// For a thread that starts on demand. It has the thread until then.
     unstarted: Option<Box<Mutex<Option<Thread>>>>,
@@ -91,6 +94,7 @@ impl WatchdogInner {
             inbox,
             shared,
             origin: Origin::here(),
+            drain: Drain::default(),
             is_shutting_down: AtomicBool::new(false),
             unstarted: None,
         };
@@ -264,6 +268,15 @@ impl Watchdog {
         reply.await.map_err(|_closed| watchdog_ended())?
     }
 
+    pub(crate) fn drain(&self) -> &Drain {
+        &self.0.drain
+    }
+
+    /// Whether a shutdown has used up the time that it gives running functions.
+    pub(crate) fn has_stopped_functions(&self) -> bool {
+        *self.0.shared.stopped.borrow()
+    }
+
     /// Whether [`shutdown`](Self::shutdown) was called, even if the thread hasn't seen it yet.
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.0.is_shutting_down.load(Ordering::Relaxed)
@@ -273,6 +286,7 @@ impl Watchdog {
     /// or when the budget is over.
     pub(crate) async fn shutdown(&self, budget: Duration) {
         self.0.is_shutting_down.store(true, Ordering::Relaxed);
+        self.0.drain.start();
         if self.is_inherited() {
             return;
         }

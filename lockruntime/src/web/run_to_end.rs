@@ -23,11 +23,11 @@ use crate::telemetry::in_current_span;
 ///
 /// [`for_every_lock`](Self::for_every_lock) extends this to functions without `once`.
 ///
-/// `max_hold` and a lost lock still stop the function. [`LockManager::shutdown`] on this layer's
-/// manager waits for the handler, even if the function names another manager. A shutdown of the
-/// function's manager also stops it when its time is nearly over.
-/// Your server's graceful shutdown doesn't wait for a handler without a client, so call both. **With actix-web, let `shutdown` return
-/// before you stop the server**, because its workers drop such handlers when they end: see the [guide](crate::guide::shutdown#actix-web).
+/// **Run your server in [`LockManager::serve`], on this layer's manager.** A server's own graceful
+/// shutdown doesn't wait for a handler without a client, but `serve` does, even if the function
+/// names another manager. With actix-web, wrap the whole `App`, because `serve` only knows the
+/// requests that pass this layer. `max_hold`, a lost lock and the end of its own manager's
+/// [shutdown](crate::guide::shutdown) still stop a function.
 ///
 /// **Put this layer outside of all others but timeouts**, see [the order of layers](crate::guide::idempotency#the-order-of-layers). In its new
 /// task, the handler keeps its manager and its tracing span, but loses the task-local values of outer layers.
@@ -85,10 +85,12 @@ impl RunToEnd {
     /// in flight, in `spawn_blocking` or on a database's connection. The next holder then reads the
     /// old value, and one update is lost.
     ///
-    /// A handler that is still waiting for its first lock is dropped as before, and no error or
-    /// status changes. But a timeout outside this layer no longer frees the key of a handler that
-    /// hangs. `max_hold` does, although it can't stop work in `spawn_blocking`. With `within`, use
-    /// PostgreSQL's `statement_timeout` and `idle_in_transaction_session_timeout`.
+    /// A handler that is still waiting for its first lock is dropped when its client disconnects.
+    /// But a timeout outside this layer no longer ends a handler that has started, so it needs
+    /// [deadlines of its own](crate::guide::cancellation#a-client-that-disconnects): `wait` for its
+    /// later locks, `max_hold` for their functions, and a timeout for anything else, such as a long
+    /// poll. With `within`, use PostgreSQL's `statement_timeout` and
+    /// `idle_in_transaction_session_timeout`.
     #[must_use]
     pub fn for_every_lock(mut self) -> Self {
         self.protects = Protects::EveryLock;
@@ -160,6 +162,7 @@ mod actix {
     use std::future::{Ready, ready};
 
     use actix_web::dev::{Service, Transform};
+    use futures_util::FutureExt;
 
     use super::*;
 
@@ -171,6 +174,7 @@ mod actix {
         type Future = Ready<Result<Self::Transform, Self::InitError>>;
 
         fn new_transform(&self, service: S) -> Self::Future {
+            self.locks.watchdog().drain().stop_server_last();
             ready(Ok(self.around(service)))
         }
     }
@@ -185,7 +189,9 @@ mod actix {
         }
 
         fn call(&self, request: R) -> Self::Future {
+            let in_flight = self.locks.watchdog().drain().track();
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
+            let handler = handler.inspect(move |_| drop(in_flight));
             let request = RunsToEnd::new(
                 in_current_span(handler),
                 self.locks.watchdog(),

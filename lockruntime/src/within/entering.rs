@@ -13,7 +13,7 @@ use super::tentative::{self, Tentative};
 use super::turns::{self, Admission, Start, Turn};
 use super::{Caller, DriverError, TransactionClient, WithinCall};
 use crate::acquisition::CallSpec;
-use crate::call::nesting;
+use crate::call::{nesting, run_to_end};
 use crate::clock::{self, millis_up};
 use crate::error::LockError;
 use crate::options::Mode;
@@ -41,7 +41,7 @@ impl WithinCall {
     ///
     /// If the function must not run. A stored result is [`LockError::AlreadyDone`].
     pub async fn enter<M>(&mut self, mut tx: impl TransactionClient<M>) -> Result<(), LockError> {
-        let locked = Box::pin(self.lock_keys(&mut tx)).await;
+        let locked = Box::pin(self.lock_unless_too_late(&mut tx)).await;
         locked.map_err(|error| self.refuse(error))?;
         if !self.needs_turn() {
             self.start();
@@ -74,6 +74,27 @@ impl WithinCall {
             self.start();
         }
         Ok(())
+    }
+
+    /// Refuses a handler's first call once `serve` shuts the locks down, because the handler could
+    /// commit and then be denied its next lock. That can also start while the call waits for a key.
+    async fn lock_unless_too_late<M>(
+        &mut self,
+        tx: &mut dyn TransactionClient<M>,
+    ) -> Result<(), LockError> {
+        let is_inner = self.first().inner;
+        if !is_inner && run_to_end::is_too_late() {
+            return Err(self.first().shutting_down());
+        }
+        self.lock_keys(tx).await?;
+        if is_inner || self.needs_turn() || run_to_end::try_start(&self.watchdog) {
+            return Ok(());
+        }
+        // A caller that commits anyway would leave a claim that blocks every retry.
+        if self.first().once.is_some() {
+            self.take_claim_back(tx).await?;
+        }
+        Err(self.first().shutting_down())
     }
 
     async fn lock_keys<M>(&mut self, tx: &mut dyn TransactionClient<M>) -> Result<(), LockError> {

@@ -128,6 +128,7 @@ impl Deployment {
     }
 
     /// Sends SIGTERM to the first instance, and returns when that refuses locks or connections.
+    /// actix-web only does so after its drain, which the paused work extends to 5 s.
     pub(super) async fn terminate(&mut self) {
         // Holding this key keeps the probe from paying if it arrives before the signal.
         let guard = self.locks.lock("boleto:0").acquire().await.unwrap();

@@ -104,6 +104,7 @@ macro_rules! services {
 services! {
     readme: README,
     readme_on_actix: Service { program: "actix", ..README },
+    readme_without_serve: Service { program: "without_serve", ..README },
     readme_with_once: Service { path: "/once/{user}{id}", after_kill: (200, 2), ..BANK },
     bank: BANK,
     bank_on_actix: Service { program: "actix", ..BANK },
@@ -113,6 +114,7 @@ services! {
     transfer_on_actix: Service { program: "actix", ..TRANSFER },
     transfer_in_transaction: Service { path: "/within/{user}", effects: CREDITS, ..WITHIN },
     transfer_in_transaction_on_actix: Service { program: "actix", path: "/within/{user}", effects: CREDITS, ..WITHIN },
+    rows_then_provider: Service { path: "/checkout/{user}", effects: CHARGES, ..WITHIN },
     layer: LAYER,
     layer_on_actix: Service { program: "actix", ..LAYER },
     layer_and_within: LAYER_AND_WITHIN,

@@ -166,7 +166,8 @@ impl Attempt {
         let released = async {
             let mut pauses = POLLING;
             // A manager that shuts down can't fetch the response, so don't hold up its server.
-            while !locks.is_shutting_down()
+            // While `serve` only drains its requests, it still can.
+            while !locks.watchdog().is_shutting_down()
                 && locks
                     .snapshot(&self.key)
                     .await

@@ -68,9 +68,9 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// The handler then moves to a new task, and keeps its lock manager. It only keeps the task-local values of outer layers if
 /// [`RunToEnd`](super::RunToEnd) is outside of those. A timeout inside this layer stops the handler half-way.
 ///
-/// Your HTTP server's graceful shutdown doesn't wait for a handler whose client has left. So call [`LockManager::shutdown`] too. That
-/// method gives these handlers time to finish, and stops them when that time is nearly over. With actix-web, let it return
-/// [before you stop the server](crate::guide::shutdown#actix-web).
+/// Your server's graceful shutdown doesn't wait for a handler whose client has disconnected, so add
+/// `RunToEnd` and run the server in [`LockManager::serve`]. The whole handler counts as started
+/// work, so [its locks need a `wait`](crate::guide::shutdown#limits).
 ///
 /// # Locks inside the handler
 ///
@@ -345,6 +345,9 @@ impl<U> IdempotencyKeys<U> {
     ///   spawned task has reduced to its status. Once a handler has converted such an error, its own
     ///   response with the same status isn't stored either.
     ///
+    /// So if your handler charges and then takes a lock, **give the charge its own `once`**.
+    /// Otherwise each retry after a busy lock charges again.
+    ///
     /// # Panics
     ///
     /// If `rule` stores no 2xx status, because each retry of a success would then run again.
@@ -387,7 +390,8 @@ impl<U> IdempotencyKeys<U> {
     ///
     /// A handler that responds wasn't interrupted. So even with [`OnInterrupted::Refuse`], **a
     /// response that isn't stored, such as a 502, lets the retry run again**. If your handler can
-    /// fail after it has charged, store those statuses with [`store_if`](Self::store_if).
+    /// fail after it has charged, store those statuses with [`store_if`](Self::store_if), and give
+    /// the charge its own `once`, because the 409 or 503 of a later lock may not be stored.
     #[must_use]
     pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> Self {
         self.settings.on_interrupted = on_interrupted;

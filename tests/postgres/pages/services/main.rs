@@ -15,9 +15,13 @@ macro_rules! snippet {
     };
 }
 
+mod background;
 mod layer;
 mod ledger;
 mod routes;
+mod steps;
+mod transfers;
+mod without_serve;
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
@@ -33,6 +37,25 @@ mod on_actix {
     use crate::routes::for_actix as routes;
 
     snippet!("actix_main");
+
+    pub(super) const MAIN: fn() -> super::Outcome = main;
+}
+
+mod scaled_axum {
+    use crate::transfers::for_axum as routes;
+
+    snippet!("scaled_axum_main");
+
+    /// The tests use the README's route to see that the server has started.
+    async fn pay() {}
+
+    pub(super) const MAIN: fn() -> super::Outcome = main;
+}
+
+mod scaled_actix {
+    use crate::transfers::for_actix as routes;
+
+    snippet!("scaled_actix_main");
 
     pub(super) const MAIN: fn() -> super::Outcome = main;
 }
@@ -54,7 +77,18 @@ mod within_after_readme {
 }
 
 fn main() -> Outcome {
-    match std::env::args().nth(1).as_deref() {
+    let program = std::env::args().nth(1);
+    if program
+        .as_ref()
+        .is_some_and(|name| name.starts_with("scaled_"))
+    {
+        tests::tracing_subscriber::fmt::init();
+    }
+    match program.as_deref() {
+        Some("scaled_axum") => scaled_axum::MAIN(),
+        Some("scaled_actix") => scaled_actix::MAIN(),
+        Some("scaled_worker") => background::WORKER().map_err(|error| error as _),
+        Some("without_serve") => without_serve::main(),
         Some("axum") => on_axum::MAIN(),
         Some("actix") => on_actix::MAIN(),
         Some("within") => within::MAIN(),

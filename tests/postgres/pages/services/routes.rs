@@ -38,9 +38,10 @@ async fn respond(
     let outcome = match &*function {
         "once" => readme_once::handle(number.into()).await,
         "bank" => bank::handle(number.into()).await,
-        "payouts" => bank::run_job(&locks, number.into()).await,
+        "payouts" => job::run_job(&locks, number.into()).await,
         "transfers" => transfer::handle(number.into(), &key).await,
         "within" => within::run_transfer(number.into(), &key).await,
+        "checkout" => within::run_checkout(number.into(), &key).await,
         _ => Err(Failure::from("there is no such function")),
     };
     match outcome {
@@ -73,18 +74,36 @@ mod readme_once {
 
 mod bank {
     snippet!("bank_handler");
-    snippet!("job");
 
     pub(super) async fn handle(id: u64) -> Result<String, super::Failure> {
         Ok(pay(Path(id)).await?)
     }
 
-    pub(super) async fn run_job(
-        locks: &super::LockManager,
-        day: u64,
-    ) -> Result<String, super::Failure> {
+    /// A bank that honours idempotency keys.
+    pub(super) async fn transfer(_id: u64, key: &str) -> Result<(), super::Failure> {
+        let key = key.trim_start_matches("payout:").parse()?;
+        if !is_charged(key) {
+            charge(key).await;
+        }
+        Ok(())
+    }
+}
+
+mod job {
+    use lockruntime::{LockManager, distributed_lock};
+
+    use super::{Failure, bank};
+
+    snippet!("job");
+
+    #[distributed_lock(key = "job:payout:<day>", mode = "skip")]
+    async fn pay_day(locks: &LockManager, day: u64) -> Result<(), Failure> {
         let due: Vec<_> = (day * 100..).take(8).collect();
-        pay_all(locks, &day.to_string(), &due).await?;
+        pay_all(locks, &due).await
+    }
+
+    pub(super) async fn run_job(locks: &LockManager, day: u64) -> Result<String, Failure> {
+        pay_day(locks, day).await?;
         Ok(format!("payout {day}"))
     }
 }
@@ -105,6 +124,23 @@ mod transfer {
 mod within {
     snippet!("payments");
     snippet!("within_transfer");
+    snippet!("checkout");
+
+    mod provider {
+        /// This ignores the idempotency key, so only `once` keeps a retry from charging again.
+        pub(super) async fn charge(key: &str, _cents: u32) -> super::Result<String> {
+            let db = &mut crate::ledger::connect().await;
+            let insert = sqlx::query("INSERT INTO charges DEFAULT VALUES");
+            insert.execute(db).await.unwrap();
+            Ok(format!("receipt for {key}"))
+        }
+    }
+
+    pub(super) async fn run_checkout(user: i64, key: &str) -> Result<String, super::Failure> {
+        let db = PgPool::connect_lazy(&std::env::var("DATABASE_URL")?)?;
+        let receipt = checkout(State(db), Path(user), key.parse().unwrap(), Json(10)).await;
+        Ok(receipt.map_err(|error| format!("{error:?}"))?)
+    }
 
     pub(super) async fn run_transfer(user: i64, key: &str) -> Result<String, super::Failure> {
         let mut db = crate::ledger::connect().await;

@@ -1,0 +1,176 @@
+//! Which locks a handler gets during a shutdown: with joined calls, an inner `run_to_end`, a second
+//! manager, and `within`.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lockruntime::testing::TestLocks;
+use lockruntime::web::RunToEnd;
+use lockruntime::{LockError, LockManager, distributed_lock};
+use sqlx::PgConnection;
+use tests::timing;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tower_service::Service;
+
+use crate::fleet::create_ledger;
+use crate::serve::idle_server;
+
+const SECOND: Duration = Duration::from_secs(1);
+const BUDGET: Duration = Duration::from_secs(20);
+
+/// Runs a handler behind the taught layer.
+async fn request<T: Send + 'static>(
+    locks: &LockManager,
+    handler: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let (respond, response) = oneshot::channel();
+    let handler = async { drop(respond.send(handler.await)) };
+    let handler = Arc::new(Mutex::new(Some(handler)));
+    let mut app = axum::Router::new()
+        .fallback(move || handler.lock().unwrap().take().unwrap())
+        .layer(RunToEnd::new(locks.clone()).for_every_lock());
+    app.call(axum::http::Request::new(String::new()))
+        .await
+        .unwrap();
+    response.await.unwrap()
+}
+
+/// The locks shut down one second after the handler has started to run.
+async fn request_during_deploy<T: Send + 'static>(
+    locks: &LockManager,
+    handler: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let serving = locks.serve(sleep(SECOND), BUDGET, idle_server);
+    tokio::join!(biased; serving, request(locks, handler)).1
+}
+
+#[distributed_lock(key = "<key>", manager = locks)]
+async fn hold(locks: LockManager, key: &str, seconds: u32) -> Result<(), LockError> {
+    sleep(SECOND * seconds).await;
+    Ok(())
+}
+
+#[distributed_lock(key = "boleto", once = "24h", on_interrupted = "refuse", manager = locks)]
+async fn pay(locks: LockManager) -> Result<(), LockError> {
+    sleep(SECOND * 5).await;
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_were_queued_before_a_joined_one_started_get_their_locks() {
+    let process = TestLocks::new();
+    for key in ["b", "boleto"] {
+        tokio::spawn(hold(process.another_process().manager().clone(), key, 3));
+    }
+    sleep(SECOND / 10).await;
+    let locks = process.manager().clone();
+    let handler = async move {
+        let credits = locks.lock_all(["b", "c"]).run(async {});
+        tokio::join!(biased; credits, pay(locks.clone()), hold(locks.clone(), "a", 0))
+    };
+    let outcomes = request_during_deploy(process.manager(), handler).await;
+    assert!(matches!(outcomes, (Ok(()), Ok(()), Ok(()))), "{outcomes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_started_handler_gets_locks_and_guards_inside_run_to_end_too() {
+    let process = TestLocks::new();
+    let locks = process.manager().clone();
+    let handler = async move {
+        locks.run_to_end(hold(locks.clone(), "a", 2)).await?;
+        locks.run_to_end(hold(locks.clone(), "b", 2)).await?;
+        locks.lock("c").acquire().await?.release().await
+    };
+    request_during_deploy(process.manager(), handler)
+        .await
+        .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_handler_cannot_start_on_a_second_manager_and_leaves_no_mark() {
+    let locks = TestLocks::new().manager().clone();
+    let bank = TestLocks::new().manager().clone();
+    tokio::spawn(hold(bank.clone(), "boleto", 3));
+    sleep(SECOND / 10).await;
+    let outcome = request_during_deploy(&locks, bank.run_to_end(pay(bank.clone()))).await;
+    assert!(matches!(
+        outcome,
+        Err(LockError::ShuttingDown { inner: false, .. })
+    ));
+    pay(bank).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_shutdown_does_not_stop_later_work_of_another_manager() {
+    for has_once in [true, false] {
+        let locks = TestLocks::new().manager().clone();
+        let bank = TestLocks::new().manager().clone();
+        let first = hold(locks.clone(), "cart", 0);
+        let own = bank.clone();
+        let (finish, finished) = oneshot::channel();
+        let handler = async move {
+            first.await.unwrap();
+            finish.send(if has_once {
+                pay(own).await
+            } else {
+                hold(own, "a", 5).await
+            })
+        };
+        timeout(SECOND, request(&locks, handler)).await.unwrap_err();
+        locks.shutdown(SECOND).await;
+        bank.shutdown(BUDGET).await;
+        assert!(matches!(finished.await, Ok(Ok(()))), "{has_once}");
+    }
+}
+
+#[distributed_lock(key = "booking", once = "24h", within = tx, manager = locks)]
+async fn book(locks: &LockManager, tx: &mut PgConnection) -> Result<i64, LockError> {
+    let insert = sqlx::query_scalar("INSERT INTO bookings DEFAULT VALUES RETURNING id");
+    Ok(insert.fetch_one(tx).await.unwrap())
+}
+
+#[tokio::test]
+async fn within_that_gets_its_key_after_the_drain_is_refused_and_leaves_no_claim() {
+    let db = tests_postgres::pool(&create_ledger().await, 3);
+    let locks = LockManager::without_storage("billing", "test").unwrap();
+    let mut holder = db.begin().await.unwrap();
+    assert_eq!(book(&locks, &mut holder).await.unwrap(), 1);
+
+    let mut tx = db.begin().await.unwrap();
+    let own = locks.clone();
+    let handler = async move {
+        let outcome = book(&own, &mut tx).await;
+        // A caller with `or_else` or skip mode commits after a refusal too.
+        tx.commit().await.unwrap();
+        outcome
+    };
+    let waits = timing::until_async("it waits for the key", async || {
+        let waiters = "SELECT count(*) > 0 FROM pg_stat_activity
+                       WHERE datname = current_database() AND wait_event = 'advisory'";
+        sqlx::query_scalar(waiters).fetch_one(&db).await.unwrap()
+    });
+    let deploy = async {
+        locks.serve(waits, BUDGET, idle_server).await.unwrap();
+        holder.rollback().await.unwrap();
+    };
+    let (outcome, ()) = tokio::join!(request(&locks, handler), deploy);
+    assert!(matches!(
+        outcome,
+        Err(LockError::ShuttingDown { inner: false, .. })
+    ));
+    assert_eq!(
+        book(&locks, &mut db.begin().await.unwrap()).await.unwrap(),
+        2
+    );
+}
+
+#[tokio::test]
+async fn a_plain_shutdown_refuses_no_within_call() {
+    let db = tests_postgres::pool(&create_ledger().await, 1);
+    let locks = LockManager::without_storage("billing", "test").unwrap();
+    locks.shutdown(BUDGET).await;
+    let own = locks.clone();
+    let handler = async move { book(&own, &mut db.begin().await.unwrap()).await };
+    assert_eq!(request(&locks, handler).await.unwrap(), 1);
+}

@@ -1,0 +1,12 @@
+//! `LockManager::serve`, and the recipes for background work. Most tests run the pages' code as
+//! processes with scaled durations; `pages/services` has that program.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
+
+mod daily;
+mod fleet;
+mod handlers;
+mod recipes;
+mod requests;
+mod rolling;
+mod serve;

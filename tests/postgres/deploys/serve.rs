@@ -1,0 +1,158 @@
+//! Every way in which `serve` starts and ends, mostly in virtual time.
+
+use std::future::{pending, ready};
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use lockruntime::testing::TestLocks;
+use lockruntime::web::RunToEnd;
+use lockruntime::{LockError, LockManager, ServeStop};
+use tests::timing;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+const BUDGET: Duration = Duration::from_secs(20);
+
+pub(crate) async fn idle_server(stop: ServeStop) -> io::Result<()> {
+    stop.await;
+    Ok(())
+}
+
+async fn stuck_server(_: ServeStop) -> io::Result<()> {
+    pending().await
+}
+
+/// Spawns a locked call of this length. The task returns its outcome, and the seconds until then.
+async fn spawn_call(locks: &LockManager, seconds: u32) -> JoinHandle<(Result<(), LockError>, u64)> {
+    let locks = locks.clone();
+    let start = Instant::now();
+    let call = tokio::spawn(async move {
+        let outcome = locks.lock("key").run(sleep(SECOND * seconds)).await;
+        (outcome, start.elapsed().as_secs())
+    });
+    sleep(SECOND / 10).await;
+    call
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_ends_after_5_s_work_after_19_and_the_server_after_20() {
+    let locks = TestLocks::new().manager().clone();
+    let holder = spawn_call(&locks, 100).await;
+    let waiter = spawn_call(&locks, 0).await;
+    let start = Instant::now();
+    locks.serve(ready(()), BUDGET, stuck_server).await.unwrap();
+    assert_eq!(start.elapsed(), BUDGET);
+    assert!(matches!(
+        waiter.await,
+        Ok((Err(LockError::ShuttingDown { .. }), 5))
+    ));
+    assert!(matches!(
+        holder.await,
+        Ok((Err(LockError::Lost { .. }), 19))
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_fails_or_panics_waits_for_started_work() {
+    for panics in [false, true] {
+        let locks = TestLocks::new().manager().clone();
+        let holder = spawn_call(&locks, 10).await;
+        let start = Instant::now();
+        let server = async |_| {
+            if panics {
+                panic!("a bug")
+            } else {
+                Err("no port")
+            }
+        };
+        let serving = AssertUnwindSafe(locks.serve(pending::<()>(), BUDGET, server));
+        let outcome = serving.catch_unwind().await;
+        assert_eq!(outcome.ok(), (!panics).then_some(Err("no port")));
+        assert_eq!(start.elapsed().as_secs(), 9);
+        assert!(matches!(holder.await, Ok((Ok(()), 10))));
+        assert!(locks.is_shutting_down());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_serve_only_shuts_the_locks_down_after_the_signal() {
+    let locks = TestLocks::new().manager().clone();
+    let holder = spawn_call(&locks, 100).await;
+    let serving = locks.serve(pending::<()>(), BUDGET, stuck_server);
+    timeout(SECOND, serving).await.unwrap_err();
+    assert!(locks.shutdown_requested().now_or_never().is_none());
+
+    let serving = locks.serve(ready(()), BUDGET, stuck_server);
+    timeout(SECOND, serving).await.unwrap_err();
+    assert!(matches!(
+        holder.await,
+        Ok((Err(LockError::Lost { .. }), 20))
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plain_shutdown_wakes_other_tasks_and_stops_the_server() {
+    let locks = TestLocks::new().manager().clone();
+    let task = tokio::spawn(locks.shutdown_requested());
+    let own = locks.clone();
+    let serving =
+        tokio::spawn(async move { own.serve(pending::<()>(), BUDGET, idle_server).await });
+    sleep(SECOND).await;
+    assert!(!task.is_finished() && !serving.is_finished());
+    locks.shutdown(BUDGET).await;
+    sleep(SECOND).await;
+    assert!(task.is_finished() && serving.is_finished());
+    assert!(locks.shutdown_requested().now_or_never().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_server_does_not_end_the_drain_of_another() {
+    let locks = TestLocks::new().manager().clone();
+    let worker = async |mut stop: ServeStop| {
+        (&mut stop).await;
+        assert!(locks.is_shutting_down());
+        sleep(SECOND * 4).await;
+        locks.lock("key").run(stop).await
+    };
+    let outcomes = tokio::join!(
+        locks.serve(sleep(SECOND), BUDGET, idle_server),
+        locks.serve(sleep(SECOND), BUDGET, worker),
+    );
+    assert!(matches!(outcomes, (Ok(()), Ok(()))));
+}
+
+#[test]
+fn any_budget_works_on_a_runtime_without_timers() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    for budget in [Duration::ZERO, Duration::MAX] {
+        let locks = LockManager::without_storage("billing", "test").unwrap();
+        runtime
+            .block_on(locks.serve(ready(()), budget, idle_server))
+            .unwrap();
+        assert!(locks.is_shutting_down());
+    }
+}
+
+#[actix_web::test]
+async fn actix_web_stops_at_a_signal_from_before_its_start_with_and_without_the_layer() {
+    for has_layer in [true, false] {
+        let locks = LockManager::memory();
+        let layer = RunToEnd::new(locks.clone());
+        let app = move || {
+            actix_web::App::new().wrap(actix_web::middleware::Condition::new(
+                has_layer,
+                layer.clone(),
+            ))
+        };
+        let server = actix_web::HttpServer::new(app).bind("127.0.0.1:0").unwrap();
+        let serving = locks.serve(ready(()), Duration::MAX, |stop| {
+            server.shutdown_signal(stop).run()
+        });
+        timing::soon("it stops", serving).await.unwrap();
+    }
+}

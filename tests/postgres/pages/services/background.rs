@@ -1,0 +1,100 @@
+//! The recipes of the guide to background work, with a clock, a broker and work for them.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+
+use crate::steps::{perform, read_millis, record, record_shutdown, seconds};
+
+snippet!("recipes");
+snippet!("worker_main");
+
+pub(crate) const WORKER: fn() -> Result<(), Failure> = main;
+
+/// Runs the recipe that the test has chosen.
+pub(crate) async fn run_recipe(locks: LockManager) {
+    tokio::spawn(record_shutdown(locks.clone()));
+    record("ready");
+    match &*std::env::var("RECIPE").unwrap() {
+        "job" => schedule(locks).await,
+        "consumer" => consume(locks).await,
+        "leader" => campaign(locks).await,
+        other => assert_eq!(other, "none"),
+    }
+}
+
+/// The wall clock, shifted so that each test starts with a new period.
+fn read_clock() -> Result<Duration, Failure> {
+    Ok(UNIX_EPOCH.elapsed()? - read_millis("EPOCH_MS"))
+}
+
+async fn write_report(period: u128) -> Result<(), Failure> {
+    work_in_two_steps(&period.to_string(), "report").await
+}
+
+async fn apply(message: &Message) -> Result<(), Failure> {
+    work_in_two_steps(&message.id, &message.id).await
+}
+
+async fn read_feed(token: lockruntime::FencingToken) -> Result<(), Failure> {
+    work_in_two_steps(&token.to_string(), "feed").await
+}
+
+/// The effect needs a further lock, which a shutdown must still grant.
+async fn work_in_two_steps(name: &str, resource: &str) -> Result<(), Failure> {
+    perform(name, resource, seconds(1) / 2).await?;
+    record_effect(name).await
+}
+
+#[distributed_lock(key = "effect:<name>", lease = seconds(10))]
+async fn record_effect(name: &str) -> Result<(), Failure> {
+    record(&format!("effect {name}"));
+    Ok(())
+}
+
+/// Each file `queue/ID.COPY` is a message. A delivery locks its file, so the kernel redelivers the
+/// messages of a consumer that is killed.
+struct Queue;
+
+struct Message {
+    id: String,
+    path: PathBuf,
+    _delivery: File,
+}
+
+impl Queue {
+    async fn connect() -> Result<Self, Failure> {
+        Ok(Self)
+    }
+
+    async fn receive(&mut self) -> Result<Message, Failure> {
+        loop {
+            for entry in fs::read_dir("queue")? {
+                let path = entry?.path();
+                if let Ok(file) = File::open(&path)
+                    && file.try_lock().is_ok()
+                    && path.exists()
+                {
+                    let id = path.file_stem().unwrap().display().to_string();
+                    record(&format!("deliver {id}"));
+                    return Ok(Message {
+                        id,
+                        path,
+                        _delivery: file,
+                    });
+                }
+            }
+            tests::timing::pass(seconds(1) / 4).await;
+        }
+    }
+}
+
+impl Message {
+    async fn acknowledge(self) -> Result<(), Failure> {
+        // This stands for the round trip, during which no lock is held.
+        tests::timing::pass(seconds(1) / 2).await;
+        fs::remove_file(&self.path)?;
+        record(&format!("acknowledge {}", self.id));
+        Ok(())
+    }
+}
