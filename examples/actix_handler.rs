@@ -125,23 +125,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
         // By default, actix-web keeps a handler running after the client closed the connection, because the client may still read. It would
         // wait in the queue for a client that has gone.
         .h1_allow_half_closed(false)
-        // we shut the locks down first, see below
-        .disable_signals()
         .bind(start.address)?;
     let address = *server
         .addrs()
         .first()
         .ok_or("the server is bound to no address")?;
     println!("listening on http://{address}");
-    let server = server.run();
-    let handle = server.handle();
-    let server = actix_web::rt::spawn(server);
-
-    let ended = start.until_stopped(address).await;
-    // Shut the locks down first: waiting requests get status 503 at once, and running ones can finish. The server would otherwise wait for
-    // the waiting requests.
-    locks.shutdown(examples::budget()).await;
-    handle.stop(true).await;
-    server.await??;
-    ended
+    let mut outcome = Ok(());
+    let signal = async { outcome = start.until_stopped(address).await };
+    let server = |stop| server.shutdown_signal(stop).run();
+    locks.serve(signal, examples::budget(), server).await?;
+    outcome
 }

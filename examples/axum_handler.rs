@@ -13,7 +13,6 @@
 #![expect(clippy::print_stdout, reason = "it is what the example shows")]
 
 use std::error::Error;
-use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -25,7 +24,6 @@ use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, distributed_lock};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
-use tokio::sync::Notify;
 
 #[derive(Serialize)]
 struct Receipt {
@@ -119,23 +117,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let listener = TcpListener::bind(start.address).await?;
     let address = listener.local_addr()?;
     println!("listening on http://{address}");
-    let drain = Arc::new(Notify::new());
-    let drained = Arc::clone(&drain);
-    let server = tokio::spawn(async move {
-        let server = axum::serve(
-            listener,
-            app(Bank::slow(examples::charge_time())).layer(layer),
-        );
-        server
-            .with_graceful_shutdown(async move { drained.notified().await })
-            .await
-    });
-
-    let ended = start.until_stopped(address).await;
-    // Shut the locks down first: waiting requests get status 503 at once, and running ones can finish. The server would otherwise wait for
-    // the waiting requests.
-    locks.shutdown(examples::budget()).await;
-    drain.notify_one();
-    server.await??;
-    ended
+    let app = app(Bank::slow(examples::charge_time())).layer(layer);
+    let mut outcome = Ok(());
+    let signal = async { outcome = start.until_stopped(address).await };
+    let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
+    locks.serve(signal, examples::budget(), server).await?;
+    outcome
 }

@@ -17,7 +17,7 @@ use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tokio::time::{Instant, sleep};
 
-#[distributed_lock(key = "boleto:<boleto>")]
+#[distributed_lock(key = "boleto:<boleto>", wait = "5s")]
 async fn pay(boleto: u64, takes: Duration) -> Result<(), LockError> {
     sleep(takes).await;
     Ok(())

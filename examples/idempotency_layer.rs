@@ -20,7 +20,7 @@ use axum::response::Response;
 use axum::{Extension, Json, Router, routing::post};
 use examples::{Bank, Start};
 use lockruntime::OnInterrupted;
-use lockruntime::web::{IdempotencyKeys, RunToEnd};
+use lockruntime::web::{IdempotencyKeys, RunToEnd, shutdown_signal};
 use serde::Deserialize;
 
 #[derive(Clone)]
@@ -31,7 +31,8 @@ struct Payment {
     cents: u32,
 }
 
-/// The handler needs nothing of this library.
+/// The handler needs nothing of this library. If yours takes a lock after its charge, give the
+/// charge `once`, because the layer lets a retry run after a busy lock.
 async fn pay(
     State(bank): State<Bank>,
     Extension(User(name)): Extension<User>,
@@ -78,11 +79,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let listener = tokio::net::TcpListener::bind(start.address).await?;
     println!("listening on http://{}", listener.local_addr()?);
-    let stop = async move {
-        lockruntime::web::shutdown_signal().await;
-        locks.shutdown(examples::budget()).await;
-    };
-    Ok(axum::serve(listener, app)
-        .with_graceful_shutdown(stop)
+    let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
+    Ok(locks
+        .serve(shutdown_signal(), examples::budget(), server)
         .await?)
 }

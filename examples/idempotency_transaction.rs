@@ -15,7 +15,7 @@ use actix_web::error::{ErrorInternalServerError, ErrorUnauthorized};
 use actix_web::web::{Data, Json};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, post};
 use examples::Start;
-use lockruntime::web::{IdempotencyKey, RunToEnd};
+use lockruntime::web::{IdempotencyKey, RunToEnd, shutdown_signal};
 use lockruntime::{LockManager, distributed_lock};
 use serde::Deserialize;
 use sqlx::PgPool;
@@ -77,14 +77,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .service(order)
             .wrap(layer.clone())
     };
-    // the locks first, because a worker that ends drops the handlers whose clients have left
-    let stop = async move {
-        lockruntime::web::shutdown_signal().await;
-        locks.shutdown(examples::budget()).await;
-    };
-    let server = HttpServer::new(app)
-        .shutdown_signal(stop)
-        .bind(start.address)?;
+    let server = HttpServer::new(app).bind(start.address)?;
     println!("listening on http://{}", start.address);
-    Ok(server.run().await?)
+    let server = |stop| server.shutdown_signal(stop).run();
+    Ok(locks
+        .serve(shutdown_signal(), examples::budget(), server)
+        .await?)
 }

@@ -4,17 +4,19 @@
 //! cargo run -p examples --example leader
 //! ```
 //!
-//! The leader is the process that runs `lead`, a locked function that doesn't end. Anna leads first and loses her network. Bruno takes over, and is
+//! The leader is the process that runs `lead`, until its shutdown. Anna leads first and loses her network. Bruno takes over, and is
 //! shut down for an update. Carla follows at once, since Bruno released the lock.
 
-use std::convert::Infallible;
-use std::error::Error;
-use std::sync::{Mutex, PoisonError};
+mod background;
+
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lockruntime::testing::TestLocks;
-use lockruntime::{LockError, LockManager, distributed_lock};
-use tokio::time::{Instant, sleep, sleep_until};
+use lockruntime::{FencingToken, LockManager, distributed_lock};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::background::{Failure, repeat};
 
 /// Who began or ended to lead, and when.
 struct History {
@@ -40,45 +42,52 @@ impl Drop for Leader<'_> {
     }
 }
 
-/// Followers wait in this call. It returns only with an error.
-#[distributed_lock(key = "leader:<group>", lease = "10s", guard = lock)]
-async fn lead(group: &str, name: &str, history: &History) -> Result<Infallible, LockError> {
-    history.add(format!("{name} leads"));
-    let _leader = Leader(name, history);
-    loop {
-        // the leader's work; each write carries the token, so that the database can reject a former leader
-        let _token = lock.fencing_token();
-        sleep(Duration::from_secs(1)).await;
-    }
+/// One step of the leader's work. Each write carries the token, so that the database can reject a
+/// former leader.
+async fn read_feed(_token: FencingToken) -> Result<(), Failure> {
+    sleep(Duration::from_secs(1)).await;
+    Ok(())
 }
 
-/// One process of the service, until it is shut down. In a real one, `stop` is SIGTERM.
-async fn process(name: &str, locks: &LockManager, stop: Instant, history: &History) {
-    let candidate = async {
-        loop {
-            let Err(error) = lead("reports", name, history).await;
-            say(history.start.elapsed(), &format!("{name} gets: {error}"));
-            sleep(Duration::from_secs(1)).await;
-        }
-    };
-    tokio::select! {
-        () = locks.scope(candidate) => {}
-        // drops the call: the function ends, and then its lock is released
-        () = sleep_until(stop) => {}
+/// Followers wait in this call.
+#[distributed_lock(key = "leader:feed", lease = "10s", endless = true, guard = lock)]
+async fn lead(locks: LockManager, name: &str, history: Arc<History>) -> Result<(), Failure> {
+    history.add(format!("{name} leads"));
+    let _leader = Leader(name, &history);
+    while !locks.is_shutting_down() {
+        // A leader that hangs would otherwise keep its lock forever.
+        timeout(Duration::from_secs(10), read_feed(lock.fencing_token())).await??;
     }
-    // waits until the release is confirmed
-    locks.shutdown(Duration::from_secs(5)).await;
+    Ok(())
+}
+
+/// One process of the service, until it is shut down. In a real one, the signal is SIGTERM.
+async fn process(
+    name: &'static str,
+    locks: &LockManager,
+    signal: Instant,
+    history: &Arc<History>,
+) -> Result<(), Failure> {
+    let worker = async {
+        let attempt = |locks| lead(locks, name, Arc::clone(history));
+        repeat(locks.clone(), Duration::from_secs(1), attempt).await;
+        Ok(())
+    };
+    let budget = Duration::from_secs(20);
+    locks
+        .serve(sleep_until(signal), budget, |_stop| worker)
+        .await
 }
 
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), Failure> {
     let anna = TestLocks::new();
     let (bruno, carla) = (anna.another_process(), anna.another_process());
     let start = Instant::now();
     let lines = Mutex::default();
-    let history = History { start, lines };
+    let history = Arc::new(History { start, lines });
     let at = |seconds| start + Duration::from_secs(seconds);
-    tokio::join!(
+    let outcomes = tokio::join!(
         process("Anna", anna.manager(), at(60), &history),
         process("Bruno", bruno.manager(), at(30), &history),
         process("Carla", carla.manager(), at(45), &history),
@@ -91,7 +100,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
             anna.heal();
         }
     );
-    let lines = history.lines.into_inner()?;
+    outcomes.0.and(outcomes.1).and(outcomes.2)?;
+    let lines = history
+        .lines
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clone();
     let (times, lines): (Vec<_>, Vec<_>) = lines.into_iter().unzip();
     let leaders = ["Anna", "Bruno", "Carla", "Anna"];
     let expected = leaders.map(|name| [format!("{name} leads"), format!("{name} ends")]);

@@ -5,30 +5,28 @@
 //! LOCK_URL=redis://127.0.0.1:6379 cargo run -p examples --example skip_job
 //! ```
 //!
-//! Three replicas start the same job once a second. Their clocks differ by up to 400 ms. With `mode = "skip"`, a call does nothing if the
-//! lock is held, and with `once` it does nothing if the job was done in the last 600 ms. So late replicas don't run it again. If your replicas
-//! run on different machines, set `LOCK_URL`. Without it, this example runs in virtual time.
+//! Three replicas, whose clocks differ by up to 400 ms, try the current period ten times a second.
+//! With `mode = "skip"`, a call does nothing while the lock is held, and with `once` it does
+//! nothing if its period is done. Without `LOCK_URL`, this example runs in virtual time.
 
-use std::error::Error;
-use std::time::Duration;
+mod background;
+
+use std::sync::mpsc::{self, Sender};
+use std::time::{Duration, UNIX_EPOCH};
 
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockManager, distributed_lock};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
-const TICKS: u32 = 3;
-const EVERY: Duration = Duration::from_secs(1);
+use crate::background::{Failure, repeat};
 
-/// Does nothing if another replica runs the job of this tick, or has run it.
-#[distributed_lock(key = "job:<name>", mode = "skip", once = "600ms")]
-async fn report(
-    locks: &LockManager,
-    name: &str,
-    replica: &str,
-    tick: u32,
-    ran: &mut Vec<u32>,
-) -> Result<(), Box<dyn Error>> {
-    say(&format!("tick {tick}: {replica} runs {name}"));
+/// This keeps the example short. A real period must be well above the lease.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The first key remembers that a period is done. The second keeps two periods from overlapping.
+#[distributed_lock(key = "job:report:<period>", mode = "skip", lease = "10s", once = PERIOD * 2)]
+#[distributed_lock(key = "job:report", mode = "skip", lease = "10s", max_hold = PERIOD / 2)]
+async fn report(locks: LockManager, period: u128, finished: Sender<u128>) -> Result<(), Failure> {
     for _page in 0..5 {
         // Stop between two steps, and with an `Err`: `once` would store an `Ok` as a finished job.
         if locks.is_shutting_down() {
@@ -36,27 +34,22 @@ async fn report(
         }
         sleep(Duration::from_millis(10)).await;
     }
-    ran.push(tick);
-    Ok(())
+    say(&format!("the report of period {period} is written"));
+    Ok(finished.send(period)?)
 }
 
-/// The scheduler of one replica. Returns the ticks whose job it ran.
-async fn replica(name: &str, locks: LockManager, midnight: Instant) -> Vec<u32> {
-    let job = async {
-        let mut ran = Vec::new();
-        for tick in 1..=TICKS {
-            sleep_until(midnight + EVERY * tick).await;
-            if let Err(error) = report(&locks, "report", name, tick, &mut ran).await {
-                say(&format!("tick {tick}: {name} failed: {error}"));
-            }
-        }
-        ran
+/// The scheduler of one replica. In a real one, `clock` is `UNIX_EPOCH.elapsed()`.
+async fn schedule(locks: &LockManager, clock: impl Fn() -> Duration, finished: &Sender<u128>) {
+    let pause = (PERIOD / 10).min(Duration::from_secs(60));
+    let attempt = |locks| {
+        let period = clock().as_millis() / PERIOD.as_millis();
+        report(locks, period, finished.clone())
     };
-    locks.scope(job).await
+    repeat(locks.clone(), pause, attempt).await;
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), Failure> {
     let locks = match std::env::var_os("LOCK_URL").filter(|url| !url.is_empty()) {
         Some(_) => LockManager::from_env()?,
         None => {
@@ -64,20 +57,29 @@ async fn main() -> Result<(), Box<dyn Error>> {
             TestLocks::new().manager().clone()
         }
     };
-    let now = Instant::now();
-    let late = |millis| now + Duration::from_millis(millis);
-    let (a, b, c) = tokio::join!(
-        replica("replica A", locks.clone(), late(200)),
-        replica("replica B", locks.clone(), late(0)),
-        replica("replica C", locks.clone(), late(400)),
-    );
-    let mut ran = [a, b, c].concat();
-    ran.sort_unstable();
-    if ran != (1..=TICKS).collect::<Vec<_>>() {
-        return Err(format!("each tick must be run once, but these were: {ran:?}").into());
+    let start = Instant::now();
+    let unix_start = Duration::from_secs(UNIX_EPOCH.elapsed()?.as_secs());
+    let ahead = |millis| move || unix_start + start.elapsed() + Duration::from_millis(millis);
+    let (finished, periods) = mpsc::channel();
+    let replicas = async {
+        tokio::join!(
+            schedule(&locks, ahead(0), &finished),
+            schedule(&locks, ahead(200), &finished),
+            schedule(&locks, ahead(400), &finished),
+        );
+        Ok::<(), Failure>(())
+    };
+    // In a real service, the signal is SIGTERM.
+    let signal = sleep(PERIOD * 7 / 2);
+    locks
+        .serve(signal, Duration::from_secs(20), |_stop| replicas)
+        .await?;
+
+    let periods: Vec<u128> = periods.try_iter().collect();
+    if periods.len() < 3 || !periods.is_sorted_by(|earlier, later| earlier + 1 == *later) {
+        return Err(format!("each period must run once, but these ran: {periods:?}").into());
     }
-    locks.shutdown(Duration::from_secs(2)).await;
-    say("each tick was run once");
+    say("each period ran once");
     Ok(())
 }
 

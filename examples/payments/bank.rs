@@ -1,6 +1,6 @@
 //! The service's work: a payment, a transfer over two keys, and a job. Amounts are in cents.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -111,22 +111,28 @@ async fn balance(tx: &mut PgConnection, name: &str) -> Result<i64, BankError> {
     balance.ok_or(BankError::Refused("there is no such account"))
 }
 
-pub(crate) async fn close_books_every_minute(locks: LockManager, db: PgPool) {
-    let mut timer = tokio::time::interval(Duration::from_secs(60));
-    loop {
-        timer.tick().await;
-        if locks.is_shutting_down() {
-            return;
-        }
-        if let Err(error) = close_books(&db).await {
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// Tries each period many times, so that a deploy, a crash or an outage only delays its closing.
+pub(crate) async fn schedule_closings(locks: LockManager, db: PgPool) {
+    while !locks.is_shutting_down() {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let closing = close_books(locks.clone(), db.clone(), now.as_secs() / PERIOD.as_secs());
+        // The task keeps a panic from ending this loop.
+        if let Ok(Err(error)) = tokio::spawn(locks.scope(closing)).await {
             eprintln!("the books weren't closed: {error}");
         }
+        tokio::time::sleep((PERIOD / 10).min(Duration::from_secs(60))).await;
     }
 }
 
-/// `once` is a little shorter than the timer, so that the next tick isn't skipped.
-#[distributed_lock(key = "job:close-books", mode = "skip", once = "55s", transaction = tx, pool = db)]
-async fn close_books(db: &PgPool) -> Result<(), BankError> {
+/// The first key remembers that a period is done. The second keeps two periods from overlapping.
+#[distributed_lock(key = "job:close-books:<period>", mode = "skip", lease = "10s", once = PERIOD * 2, transaction = tx, pool = db)]
+#[distributed_lock(key = "job:close-books", mode = "skip", lease = "10s", max_hold = PERIOD / 2)]
+async fn close_books(locks: LockManager, db: PgPool, period: u64) -> Result<(), BankError> {
+    if locks.is_shutting_down() {
+        return Err(BankError::Refused("the service is shutting down"));
+    }
     let close = query("INSERT INTO closings (payments) SELECT count(*) FROM payments");
     close.execute(tx).await?;
     Ok(())

@@ -25,14 +25,15 @@ use lockruntime::web::{RunToEnd, shutdown_signal};
 use sqlx::PgPool;
 use tokio::net::TcpListener;
 
-/// How long running payments may take after the signal to stop.
-const BUDGET: Duration = Duration::from_secs(10);
+/// How long a shutdown may take. It must be below your supervisor's limit, which is 10 s by default
+/// in Docker.
+const BUDGET: Duration = Duration::from_secs(20);
 
-/// Serves requests until `stop` completes.
+/// Serves requests until `signal` completes.
 async fn serve(
     listener: TcpListener,
     urls: &demo::Urls,
-    stop: impl Future<Output = ()> + Send + 'static,
+    signal: impl Future,
 ) -> Result<(), Box<dyn Error>> {
     let locks = LockManager::from_url(&urls.locks)?;
     let db = PgPool::connect(&urls.database).await?;
@@ -40,22 +41,15 @@ async fn serve(
     locks.scope(bank::create_tables(&db)).await?;
 
     // every replica has this timer, and one of them runs the job
-    let job = tokio::spawn(locks.scope(bank::close_books_every_minute(locks.clone(), db.clone())));
+    tokio::spawn(bank::schedule_closings(locks.clone(), db.clone()));
 
     // `RunToEnd` lets a payment end even if its client leaves. The payment then loses the task-local values of outer layers, so add all
     // layers but timeouts before it.
     let app = bank::routes(db.clone()).layer(RunToEnd::new(locks.clone()).for_every_lock());
-    let shutdown = tokio::spawn(async move {
-        stop.await;
-        // waiting calls get status 503, and running functions have their time
-        locks.shutdown(BUDGET).await;
-    });
-    let stopped = async move { drop(shutdown.await) };
-    axum::serve(listener, app)
-        .with_graceful_shutdown(stopped)
-        .await?;
-    job.abort();
-    db.close().await;
+    let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
+    locks.serve(signal, BUDGET, server).await?;
+    // A handler that has outlasted the budget may never return its connection.
+    let _closed = tokio::time::timeout(Duration::from_secs(1), db.close()).await;
     Ok(())
 }
 

@@ -9,10 +9,11 @@ use lockruntime::LockManager;
 
 use crate::demo;
 
-/// How long running requests may take after the stop signal: 10 s, or `BUDGET_MS`.
+/// How long a shutdown may take: 20 s, or `BUDGET_MS`. It must be below your supervisor's limit,
+/// which is 10 s by default in Docker.
 #[must_use]
 pub fn budget() -> Duration {
-    millis("BUDGET_MS", 10_000)
+    millis("BUDGET_MS", 20_000)
 }
 
 /// How long a charge takes: 200 ms, or `CHARGE_MS`.
