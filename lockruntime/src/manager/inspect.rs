@@ -44,8 +44,9 @@ impl LockManager {
         }
     }
 
-    /// For a function with `once`, returns the time until the stored result expires. `None` means that no result is stored, so the next
-    /// call runs its function. This method only reads.
+    /// For a function with `once`, returns the time until the stored result expires. `None` means that no result is stored, although a mark
+    /// may still refuse the next call. This method only reads, and doesn't see the results of
+    /// `within` and `transaction` in your database.
     ///
     /// # Cancel safety
     ///
@@ -74,7 +75,7 @@ impl LockManager {
 
     /// Deletes the stored result of a function with `once`, and the mark of an interrupted attempt. The next call then runs its function like
     /// a first call. Returns whether there was a result or a mark. A function that is running now will still store its result, and so
-    /// will one whose [result is late](crate::guide::failures#on-every-storage).
+    /// will one whose [result is late](crate::guide::failures#a-result-that-is-late).
     ///
     /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"`, that is
     /// `&key!("boleto:<id>")`. Results of `within` and `transaction` are in your database, so use

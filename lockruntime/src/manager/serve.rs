@@ -62,7 +62,8 @@ impl LockManager {
     ///    get their locks.
     /// 2. When the requests from before the signal have finished, or after a quarter of the budget,
     ///    [`shutdown`](Self::shutdown) starts with the remaining time. A handler whose protected
-    ///    work has started gets its later locks. Others get [`LockError::ShuttingDown`].
+    ///    work has started gets its later locks. Others get [`LockError::ShuttingDown`], and under
+    ///    `for_every_lock` also from `within`.
     /// 3. `serve` returns when the server and all started work have finished. If the budget runs
     ///    out first, it logs a warning, drops the server and returns `Ok(())`. It never exits the
     ///    process.
@@ -71,7 +72,8 @@ impl LockManager {
     /// to choose a budget, and what a shutdown can't protect.
     ///
     /// If the server returns or panics before the signal, the locks shut down first, and `serve`
-    /// then does the same. A call of `shutdown` elsewhere counts as the signal.
+    /// then does the same. A call of `shutdown` elsewhere also stops the server, but skips the
+    /// drain, and the shorter budget applies.
     ///
     /// # Cancel safety
     ///
