@@ -47,7 +47,7 @@ async fn a_service_can_rename_the_header_and_answer_temporary_errors_with_400() 
         pay("status: 200").await.assert_replay(402, "3");
         site.post("/", "k", &[], "").await.assert_fresh(200);
         let refused = site.request("POST /", &["x-idempotency-key: "]).await;
-        refused.assert_problem(400, "The X-Idempotency-Key is empty");
+        refused.assert_problem(400, "The X-Idempotency-Key header is empty");
     }
 }
 
