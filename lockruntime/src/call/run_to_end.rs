@@ -9,10 +9,11 @@
 //!
 //! 1. The whole future moves, because the function may borrow from it, and needn't be `Send` or
 //!    `'static` itself.
-//! 2. Several managers' shutdowns wait for a started future: those of its protected functions, and
-//!    its own, which is often the only one that a service shuts down. It is only stopped when all
-//!    of the former have stopped their functions, so that a short shutdown doesn't cut off the
-//!    payment of a manager that has more time.
+//! 2. Up to three managers' shutdowns wait for a started future: that of its first protected
+//!    function, that of its first function with `once`, and its own, which is often the only one
+//!    that a service shuts down. It is only stopped when the first two have both stopped their
+//!    functions, so that a short shutdown doesn't cut off the payment of a manager with more time.
+//!    Later managers don't count, because the future itself may await their shutdowns.
 //! 3. Without `serve`, only `once` changes what later calls return, see [`has_begun`]. Released
 //!    handlers may loop until a shutdown refuses their next lock.
 //! 4. With `serve`, a future either starts before the shutdown and [gets its later
@@ -20,14 +21,13 @@
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use futures_util::future::select;
 use tokio::runtime::Handle;
 
 use crate::blocking::block_on;
-use crate::mutex::lock;
 use crate::watchdog::{Watchdog, Work};
 
 /// The work that keeps a future from being dropped.
@@ -43,13 +43,13 @@ struct Progress {
     watchdog: Watchdog,
     /// The manager of the layer that protects every lock, in this future or around it.
     every_lock_layer: OnceLock<Watchdog>,
-    has_once: AtomicBool,
     /// Whether protected work has started in a future around this one.
     has_outer_started: AtomicBool,
     /// Keeps the shutdown of the future's own manager waiting.
     started: OnceLock<Work>,
-    /// The same for each manager of its protected functions.
-    functions: Mutex<Vec<Work>>,
+    /// The same for the other two managers of invariant 2.
+    first_function: OnceLock<Work>,
+    first_once: OnceLock<Work>,
 }
 
 tokio::task_local! {
@@ -61,10 +61,14 @@ impl Progress {
     fn start(&self, watchdog: &Watchdog) {
         self.started
             .get_or_init(|| Work::begin(self.watchdog.clone()));
-        let mut functions = lock(&self.functions);
-        if !functions.iter().any(|work| work.watchdog().is(watchdog)) {
-            functions.push(Work::begin(watchdog.clone()));
-        }
+        self.first_function
+            .get_or_init(|| Work::begin(watchdog.clone()));
+    }
+
+    fn start_once(&self, watchdog: &Watchdog) {
+        self.start(watchdog);
+        self.first_once
+            .get_or_init(|| Work::begin(watchdog.clone()));
     }
 
     fn is_part_of_started_work(&self) -> bool {
@@ -88,21 +92,21 @@ impl Progress {
 
     /// What has started in an inner future has also started in this one.
     fn include(&self, inner: &Self) {
-        self.has_once
-            .fetch_or(inner.has_once.load(Relaxed), Relaxed);
-        for work in lock(&inner.functions).iter() {
+        if let Some(work) = inner.first_function.get() {
             self.start(work.watchdog());
+        }
+        if let Some(work) = inner.first_once.get() {
+            self.start_once(work.watchdog());
         }
     }
 
-    /// Completes when all managers of its functions have stopped them (invariant 2).
+    /// Completes when shutdowns stop this future (invariant 2).
     async fn wait_until_stopped(&self) {
-        // The list can grow while this waits.
-        for index in 0.. {
-            let Some(stopped) = lock(&self.functions).get(index).map(Work::stopped) else {
-                return;
-            };
-            stopped.await;
+        if let Some(work) = self.first_function.get() {
+            work.stopped().await;
+        }
+        if let Some(payment) = self.first_once.get() {
+            payment.stopped().await;
         }
     }
 }
@@ -112,8 +116,7 @@ pub(crate) fn begin(watchdog: impl FnOnce() -> Option<Watchdog>) {
     // an error means that nothing around the function can run on
     let _outside = PROGRESS.try_with(|progress| {
         if let Some(watchdog) = watchdog() {
-            progress.has_once.store(true, Relaxed);
-            progress.start(&watchdog);
+            progress.start_once(&watchdog);
         }
     });
 }
@@ -129,7 +132,7 @@ pub(crate) fn note_lock(watchdog: &Watchdog) {
 
 /// Whether a function with `once` has begun in this future. Its later calls count as inner calls.
 pub(crate) fn has_begun() -> bool {
-    PROGRESS.try_with(|progress| progress.has_once.load(Relaxed)) == Ok(true)
+    PROGRESS.try_with(|progress| progress.first_once.get().is_some()) == Ok(true)
 }
 
 /// Whether the shutdown of this manager admits a call of this future (invariant 4).
@@ -188,10 +191,10 @@ impl<F> RunsToEnd<F> {
                     Protects::Once => OnceLock::new(),
                     Protects::EveryLock => OnceLock::from(watchdog.clone()),
                 },
-                has_once: AtomicBool::new(false),
                 has_outer_started: AtomicBool::new(false),
                 started: OnceLock::new(),
-                functions: Mutex::default(),
+                first_function: OnceLock::new(),
+                first_once: OnceLock::new(),
             }),
         });
         Self { running, spawn }

@@ -171,7 +171,7 @@ impl LockManager {
     /// If you drop the returned future before such a function has begun, `future` is dropped, and its calls leave their queues. If you drop
     /// it later, the whole of `future` runs on in a new task, or in a new thread outside of tokio. Its output is dropped. It keeps this
     /// manager and its tracing span, and loses other task-local values. [`shutdown`](Self::shutdown) waits for it, and stops it together
-    /// with the other functions. If it has used several managers, the last of them stops it.
+    /// with the other functions.
     ///
     /// **Put it around the outermost locked call.** Inside a locked function, it doesn't keep that
     /// function's lock. If that function is dropped, `future` can fail midway, and a retry repeats

@@ -103,25 +103,19 @@ async fn a_late_handler_cannot_start_on_a_second_manager_and_leaves_no_mark() {
 
 #[tokio::test(start_paused = true)]
 async fn a_short_shutdown_does_not_stop_later_work_of_another_manager() {
-    for has_once in [true, false] {
-        let locks = TestLocks::new().manager().clone();
-        let bank = TestLocks::new().manager().clone();
-        let first = hold(locks.clone(), "cart", 0);
-        let own = bank.clone();
-        let (finish, finished) = oneshot::channel();
-        let handler = async move {
-            first.await.unwrap();
-            finish.send(if has_once {
-                pay(own).await
-            } else {
-                hold(own, "a", 5).await
-            })
-        };
-        timeout(SECOND, request(&locks, handler)).await.unwrap_err();
-        locks.shutdown(SECOND).await;
-        bank.shutdown(BUDGET).await;
-        assert!(matches!(finished.await, Ok(Ok(()))), "{has_once}");
-    }
+    let locks = TestLocks::new().manager().clone();
+    let bank = TestLocks::new().manager().clone();
+    let first = hold(locks.clone(), "cart", 0);
+    let own = bank.clone();
+    let (finish, finished) = oneshot::channel();
+    let handler = async move {
+        first.await.unwrap();
+        finish.send(pay(own).await)
+    };
+    timeout(SECOND, request(&locks, handler)).await.unwrap_err();
+    locks.shutdown(SECOND).await;
+    bank.shutdown(BUDGET).await;
+    assert!(matches!(finished.await, Ok(Ok(()))));
 }
 
 #[distributed_lock(key = "booking", once = "24h", within = tx, manager = locks)]
