@@ -1,20 +1,15 @@
-//! What an operator can do: list all locks, check the servers, apply the schema, and release a lock of another process.
+//! Reads the state of locks and servers, for operators.
 
 #[cfg(feature = "cli")]
 use std::collections::BTreeSet;
+#[cfg(feature = "dashboard")]
 use std::time::Duration;
 
-#[cfg(any(feature = "cli", feature = "dashboard"))]
-use crate::backend::Held;
-use crate::backend::{Inventory, Listing, ReleaseRequest, Released, ServerInfo, Snapshot};
+use crate::backend::{Inventory, Listing, ServerInfo, Snapshot};
 use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
 use crate::manager::LockManager;
-use crate::options::{Mode, Sharing};
-use crate::token::OwnerToken;
-
-/// How long an eviction may take.
-const EVICTION: Duration = Duration::from_secs(2);
+use crate::options::Mode;
 
 impl LockManager {
     /// The record of a key.
@@ -44,94 +39,12 @@ impl LockManager {
         }
     }
 
-    /// For a function with `once`, returns the time until the stored result expires. `None` means that no result is stored, although a mark
-    /// may still refuse the next call. This method only reads, and doesn't see the results of
-    /// `within` and `transaction` in your database.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future changes nothing.
-    ///
-    /// # Errors
-    ///
-    /// As [`snapshot`](Self::snapshot).
-    pub async fn stored_result(&self, key: &str) -> Result<Option<Duration>, LockError> {
-        self.result(self.key_by_hand(key)?, false).await
-    }
-
-    /// For a function with `once`, returns the time until the mark of an interrupted attempt expires. `None` means that there is no mark. An
-    /// attempt of a process that has died counts as running until its lease ends. This method only reads.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future changes nothing.
-    ///
-    /// # Errors
-    ///
-    /// As [`snapshot`](Self::snapshot).
-    pub async fn interrupted(&self, key: &str) -> Result<Option<Duration>, LockError> {
-        self.mark(self.key_by_hand(key)?).await
-    }
-
-    /// Deletes the stored result of a function with `once`, and the mark of an interrupted attempt. The next call then runs its function like
-    /// a first call. Returns whether there was a result or a mark. A function that is running now will still store its result, and so
-    /// will one whose [result is late](crate::guide::failures#a-result-that-is-late).
-    ///
-    /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"`, that is
-    /// `&key!("boleto:<id>")`. Results of `within` and `transaction` are in your database, so use
-    /// `forget_result_in` for those.
-    ///
-    /// # Cancel safety
-    ///
-    /// If you drop the future, the result and the mark may still be deleted.
-    ///
-    /// # Errors
-    ///
-    /// As [`snapshot`](Self::snapshot).
-    pub async fn forget_result(&self, key: &str) -> Result<bool, LockError> {
-        let key = self.key_by_hand(key)?;
-        let mark = self.mark(key.clone()).await?;
-        Ok(self.result(key, true).await?.or(mark).is_some())
-    }
-
-    /// The result of a key as lists and logs show it. Never tries a second reading of the text, which could delete another key's result.
-    #[cfg(feature = "cli")]
-    pub(crate) async fn listed_result(
-        &self,
-        key: &str,
-        forget: bool,
-    ) -> Result<Option<Duration>, LockError> {
-        self.result(self.key_as_listed(key)?, forget).await
-    }
-
-    /// The same for the mark of an interrupted attempt.
-    #[cfg(feature = "cli")]
-    pub(crate) async fn listed_mark(&self, key: &str) -> Result<Option<Duration>, LockError> {
-        self.mark(self.key_as_listed(key)?).await
-    }
-
     #[cfg(feature = "cli")]
     pub(crate) fn key_as_listed(&self, key: &str) -> Result<LockKey, LockError> {
         let (key, listed) = self.named(key)?;
         // a longer text isn't from a list, because lists show it shortened
         let listed = listed.filter(|listed| listed.as_str().len() <= self.key_limit());
         Ok(listed.unwrap_or(key))
-    }
-
-    async fn mark(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
-        let record = self.inner.naming.record(&key);
-        self.watchdog()
-            .call(move |backend| backend.mark(&record))
-            .await
-            .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
-    }
-
-    async fn result(&self, key: LockKey, forget: bool) -> Result<Option<Duration>, LockError> {
-        let record = self.inner.naming.record(&key);
-        self.watchdog()
-            .call(move |backend| backend.result(&record, forget))
-            .await
-            .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
     async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
@@ -190,76 +103,6 @@ impl LockManager {
             .await
     }
 
-    /// Applies those of the [migrations](crate::schema) that this manager's PostgreSQL lacks, and returns how many it has applied. It logs
-    /// in as the manager does, with the same credentials and certificates. All replicas of a service can call it when they start: they take
-    /// turns.
-    ///
-    /// On Redis and in memory it does nothing, and returns 0. For `transaction` with locks there, use `transaction::migrate`.
-    ///
-    /// ```
-    /// # async fn start(locks: &lockruntime::LockManager) -> Result<(), lockruntime::BackendError> {
-    /// locks.migrate().await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Cancel safety
-    ///
-    /// If you drop the future, the server still applies all migrations or none.
-    ///
-    /// # Errors
-    ///
-    /// [`BackendError`] if the database can't be reached, or lacks a migration that locks need and the role may not apply it.
-    pub async fn migrate(&self) -> Result<usize, BackendError> {
-        self.watchdog().call(|backend| backend.migrate()).await
-    }
-
-    /// Releases a lock that another process holds. `owner` comes from [`snapshot`](Self::snapshot) or [`list`](Self::list). If the lock has
-    /// another holder by now, nothing happens. If several callers share the lock, take the owner from `snapshot`. The next caller in the
-    /// queue gets the lock, as after any release. Returns [`Released::NotHeld`] if this owner no longer had the lock. The other values say
-    /// whether the lock is free now or went to the next caller.
-    ///
-    /// **The holder isn't stopped at once.** If its process is alive, the holder notices the loss at its next renewal. That takes up to a
-    /// third of the lease: 10 s for a lease of 30 s. With `watchdog = false`, the holder only notices when its lease ends. Until the holder
-    /// notices, two functions may run at the same time, and only fencing tokens protect your data. Dropping the future doesn't undo the
-    /// release.
-    ///
-    /// # Cancel safety
-    ///
-    /// If you drop the future, the lock may still be released.
-    ///
-    /// # Errors
-    ///
-    /// As [`snapshot`](Self::snapshot).
-    pub async fn evict(&self, key: &str, owner: OwnerToken) -> Result<Released, LockError> {
-        let (key, listed) = self.named(key)?;
-        // this token stands for several holders, not for one owner
-        if owner == OwnerToken::ALL {
-            return Ok(Released::NotHeld);
-        }
-        for key in std::iter::once(key).chain(listed) {
-            let release = ReleaseRequest {
-                record: self.inner.naming.record(&key),
-                ticket: owner,
-                // how the owner shares the lock isn't known; a release of a reader's lock also releases an exclusive one, and all next
-                // holders get messages
-                sharing: Sharing::Read,
-                keep: None,
-                result: None,
-                attempt: None,
-                timeout: EVICTION,
-            };
-            let released = self
-                .watchdog()
-                .call(move |backend| backend.release(release))
-                .await
-                .map_err(|source| LockError::from_backend(key, Mode::Queue, source))?;
-            if released != Released::NotHeld {
-                return Ok(released);
-            }
-        }
-        Ok(Released::NotHeld)
-    }
-
     /// `false` for `none://`.
     #[cfg(feature = "cli")]
     pub(crate) fn has_storage(&self) -> bool {
@@ -313,23 +156,6 @@ impl LockManager {
             .collect()
     }
 
-    /// Like [`evict`](Self::evict), but also returns what was known about the holder.
-    #[cfg(any(feature = "cli", feature = "dashboard"))]
-    pub(crate) async fn evict_owner(
-        &self,
-        key: &str,
-        owner: OwnerToken,
-    ) -> Result<(Option<Held>, Released), LockError> {
-        let snapshot = self.snapshot(key).await?;
-        let mut holders = snapshot.held.into_iter().chain(snapshot.other_holders);
-        let held = holders.find(|held| held.owner == owner);
-        let released = match &held {
-            Some(_) => self.evict(key, owner).await?,
-            None => Released::NotHeld,
-        };
-        Ok((held, released))
-    }
-
     /// After this time a lock that is held or waited for counts as stuck.
     #[cfg(feature = "dashboard")]
     pub(crate) fn warn_after(&self) -> Duration {
@@ -338,7 +164,7 @@ impl LockManager {
 
     /// The key for this text as [`lock`](Self::lock) reads it. Also the key that [`list`](Self::list) shows with this text, if that is
     /// another one.
-    fn named(&self, text: &str) -> Result<(LockKey, Option<LockKey>), LockError> {
+    pub(super) fn named(&self, text: &str) -> Result<(LockKey, Option<LockKey>), LockError> {
         let key = self.key_by_hand(text)?;
         let listed = LockKey::as_listed(text).filter(|listed| *listed != key);
         Ok((key, listed))

@@ -2,10 +2,13 @@
 
 mod builder;
 mod current;
+mod evict;
 mod inspect;
 mod lock_request;
+mod migrate;
 mod naming;
 mod once_request;
+mod results;
 mod serve;
 mod specs;
 #[cfg(feature = "sqlx-0_9")]

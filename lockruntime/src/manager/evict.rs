@@ -1,0 +1,80 @@
+//! Releases a lock that another process holds.
+
+use std::time::Duration;
+
+#[cfg(any(feature = "cli", feature = "dashboard"))]
+use crate::backend::Held;
+use crate::backend::{ReleaseRequest, Released};
+use crate::error::LockError;
+use crate::manager::LockManager;
+use crate::options::{Mode, Sharing};
+use crate::token::OwnerToken;
+
+/// How long an eviction may take.
+const EVICTION: Duration = Duration::from_secs(2);
+
+impl LockManager {
+    /// Releases a lock that another process holds. `owner` comes from [`snapshot`](Self::snapshot) or [`list`](Self::list). If the lock has
+    /// another holder by now, nothing happens. If several callers share the lock, take the owner from `snapshot`. The next caller in the
+    /// queue gets the lock, as after any release. Returns [`Released::NotHeld`] if this owner no longer had the lock. The other values say
+    /// whether the lock is free now or went to the next caller.
+    ///
+    /// **The holder isn't stopped at once.** If its process is alive, the holder notices the loss at its next renewal. That takes up to a
+    /// third of the lease: 10 s for a lease of 30 s. With `watchdog = false`, the holder only notices when its lease ends. Until the holder
+    /// notices, two functions may run at the same time, and only fencing tokens protect your data. Dropping the future doesn't undo the
+    /// release.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the lock may still be released.
+    ///
+    /// # Errors
+    ///
+    /// As [`snapshot`](Self::snapshot).
+    pub async fn evict(&self, key: &str, owner: OwnerToken) -> Result<Released, LockError> {
+        let (key, listed) = self.named(key)?;
+        // this token stands for several holders, not for one owner
+        if owner == OwnerToken::ALL {
+            return Ok(Released::NotHeld);
+        }
+        for key in std::iter::once(key).chain(listed) {
+            let release = ReleaseRequest {
+                record: self.inner.naming.record(&key),
+                ticket: owner,
+                // how the owner shares the lock isn't known; a release of a reader's lock also releases an exclusive one, and all next
+                // holders get messages
+                sharing: Sharing::Read,
+                keep: None,
+                result: None,
+                attempt: None,
+                timeout: EVICTION,
+            };
+            let released = self
+                .watchdog()
+                .call(move |backend| backend.release(release))
+                .await
+                .map_err(|source| LockError::from_backend(key, Mode::Queue, source))?;
+            if released != Released::NotHeld {
+                return Ok(released);
+            }
+        }
+        Ok(Released::NotHeld)
+    }
+
+    /// Like [`evict`](Self::evict), but also returns what was known about the holder.
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
+    pub(crate) async fn evict_owner(
+        &self,
+        key: &str,
+        owner: OwnerToken,
+    ) -> Result<(Option<Held>, Released), LockError> {
+        let snapshot = self.snapshot(key).await?;
+        let mut holders = snapshot.held.into_iter().chain(snapshot.other_holders);
+        let held = holders.find(|held| held.owner == owner);
+        let released = match &held {
+            Some(_) => self.evict(key, owner).await?,
+            None => Released::NotHeld,
+        };
+        Ok((held, released))
+    }
+}
