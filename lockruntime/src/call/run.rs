@@ -321,7 +321,7 @@ impl<T, E> AwaitedCall<T, E> {
             outcome = Some(Ok(value));
         }
         let end = self.end.take();
-        let (end, outcome) = end.zip(outcome).expect("polled after its end");
+        let (end, outcome) = end.zip(outcome).expect("future polled after completion");
         Poll::Ready(end(outcome))
     }
 }
@@ -375,7 +375,7 @@ where
         let outcome = ready!(call.locked.poll_to_end(context, function));
         // dropping the guard releases the lock
         call.locked.stage = Stage::Over;
-        let end = call.end.take().expect("polled after its end");
+        let end = call.end.take().expect("future polled after completion");
         Poll::Ready(end(outcome))
     }
 }

@@ -206,7 +206,7 @@ impl<F: Future> Future for RunsToEnd<F> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         // taken out, so that a future that panics isn't polled again
-        let mut running = self.running.take().expect("polled after its end");
+        let mut running = self.running.take().expect("future polled after completion");
         let _outermost = PROGRESS.try_with(|outer| running.progress.inherit(outer));
         let polled = running.poll(context);
         let _outermost = PROGRESS.try_with(|outer| outer.include(&running.progress));

@@ -65,8 +65,10 @@ impl Several {
     /// The error for calls with `once`.
     pub(crate) fn not_once(&self) -> LockError {
         let first = self.specs.first().expect("there is a key");
-        first.not_once("the call has other keys too; keep locking them, and inside that call use `once` with a key \
-             that names the user and the request")
+        first.not_once(
+            "this call locks several keys; keep locking them, and inside that call use `once` \
+             with a key that identifies the user and the request",
+        )
     }
 
     /// The key that is locked first, and how many follow.

@@ -113,10 +113,10 @@ impl LockManager {
     /// If the operating system can't start a thread, or if `LOCK_APP` or `LOCK_ENV` has a character that isn't allowed.
     #[must_use]
     pub fn memory() -> Self {
-        Self::builder()
-            .url("memory://")
-            .build()
-            .expect("a thread can be started, and LOCK_APP and LOCK_ENV can be used")
+        Self::builder().url("memory://").build().expect(
+            "failed to build an in-memory lock manager; check LOCK_APP and LOCK_ENV, and that the \
+             process can start a thread",
+        )
     }
 
     /// A manager for a URL: `memory://`, `redis://user:password@host:port/db`, `rediss://` or `redis+unix:///path?db=0`, or one of the

@@ -132,7 +132,7 @@ impl LockManager {
             CallSpecs::Several(several) => return Err(several.not_once()),
         };
         if !spec.sharing.is_alone() {
-            return Err(spec.not_once("others share it"));
+            return Err(spec.not_once("this call shares the lock with other holders"));
         }
         if call.options.stores_with_lock && !self.inner.capabilities.once {
             return Err(LockError::Unsupported {

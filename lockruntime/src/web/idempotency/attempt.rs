@@ -74,8 +74,8 @@ impl Attempt {
             if crate::call::nesting::current().is_some_and(|lock| lock.was_interrupted()) {
                 tracing::warn!(
                     key = self.key,
-                    "handler runs again after an interrupted request, and may repeat its work; \
-                     protect its writes with `within`, or set `OnInterrupted::Refuse`"
+                    "running the handler again after an interrupted request, which may repeat its \
+                     work; protect its writes with `within`, or set `OnInterrupted::Refuse`"
                 );
             }
             let (response, is_refusal) = unstarted::watch(handler).await.map_err(Err)?;
@@ -105,7 +105,8 @@ impl Attempt {
                 tracing::warn!(
                     key = self.key,
                     largest_response = self.settings.largest_response,
-                    "response is too large to store, or didn't end; a repeated request gets status 500"
+                    "response is too large to store, or its body is incomplete; a retry will get \
+                     status 500"
                 );
             }
             Ok(entry)
@@ -218,7 +219,7 @@ impl Attempt {
         let response = entry.response.ok_or_else(|| LockError::NoResult {
             key: key(),
             mode,
-            reason: "the response was too large to be stored, or didn't end".to_owned(),
+            reason: "the response was too large to store, or its body was incomplete".to_owned(),
             claimed: false,
         })?;
         let replay = Replay::from(response).readable_for(&self.accepted);
