@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql valgrind
       # the benchmarks start servers of their own
       - run: sudo systemctl stop redis-server postgresql || true
@@ -23,11 +23,8 @@ jobs:
         if: ${{ !cancelled() }}
       - run: cargo fetch && tests/compile_cost/run --gate 100
         if: ${{ !cancelled() }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: bench
-          path: |
-            target/bench/lock.json
-            target/bench/lock-light.svg
-            target/bench/lock-dark.svg
+          path: target/bench/lock.json

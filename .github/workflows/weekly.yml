@@ -26,20 +26,20 @@ jobs:
           - tests/run --long
           - tests/mutants/run
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # the releases are taken from the history
           fetch-depth: 0
       - uses: dtolnay/rust-toolchain@stable
         with:
           components: clippy, rustfmt
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       # only ./tests/run installs the servers by itself
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql pgbouncer
       # the tests start servers of their own
       - run: sudo systemctl stop redis-server postgresql pgbouncer || true
       - run: ${{ matrix.command }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure() && matrix.command == 'tests/mutants/run'
         with:
           name: mutants
