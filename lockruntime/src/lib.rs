@@ -138,3 +138,7 @@ pub use telemetry::{Event, Subject};
 #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
 pub use tls::TlsSettings;
 pub use token::{FencingToken, OwnerToken};
+
+#[cfg(all(doctest, feature = "macros"))]
+#[doc = include_str!("../README.md")]
+struct Readme;
