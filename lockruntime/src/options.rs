@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::timing::Timing;
 
-/// What a call does if somebody else holds the lock.
+/// What a call does if another caller holds the lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Mode {
-    /// Wait for the lock. Callers get it in the order of their arrival, across all processes.
+    /// Wait for the lock. Callers get it in FIFO order, across all processes.
     #[default]
     Queue,
-    /// Return [`LockError::Busy`](crate::LockError::Busy) at once.
+    /// Return [`LockError::Busy`](crate::LockError::Busy) immediately.
     Reject,
     /// Don't run the function, and return no error. Use this mode if many processes start a job at the same time, but only one process
     /// should run the job.
@@ -29,31 +29,36 @@ impl fmt::Display for Mode {
     }
 }
 
-/// What a call with `once` does if an earlier attempt was interrupted: its function began, and didn't end.
+/// What a call with `once` does if an earlier attempt was interrupted: its function started but
+/// didn't finish.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnInterrupted {
-    /// Run the function. It can ask [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted), and check what the earlier attempt did.
+    /// Run the function. It can call
+    /// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted), and check what the earlier
+    /// attempt did.
     #[default]
     Run,
-    /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for effects that can't be checked, and must happen at
-    /// most once.
+    /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for effects that
+    /// can't be checked, and must happen at most once.
     ///
     /// A function that returns `Err`, or a response that isn't stored, such as a 502, wasn't
-    /// interrupted, so its retry runs again. For the layer, see `web::IdempotencyKeys::store_if`.
+    /// interrupted, so its retry runs again. For the layer; see `web::IdempotencyKeys::store_if`.
     Refuse,
 }
 
-/// Who may hold a lock at the same time, from the arguments `permits` and `access`. On one key, all calls with `permits` must use the same
-/// number, and you can't mix `permits` with `access = "read"`. A call with neither argument can use the key too. That call waits until all
-/// holders have released the key, and then holds the key alone.
+/// How a lock is shared, as set by the `permits` and `access` arguments.
+///
+/// All calls with `permits` on one key must use the same number, and you can't mix `permits` with
+/// `access = "read"`. A call with neither argument can use the same key: it waits until all holders
+/// have released it, and then holds it exclusively.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Sharing {
-    /// Only one caller. This is the default, without `permits` and `access`.
+    /// Exclusive. This is the default without `permits` or `access`.
     #[default]
     Alone,
-    /// Only one caller, the same as `Alone`: `access = "write"`.
+    /// Exclusive, like `Alone`: `access = "write"`.
     Write,
     /// Any number of readers: `access = "read"`.
     Read,
@@ -62,7 +67,7 @@ pub enum Sharing {
 }
 
 impl Sharing {
-    /// Whether only one caller holds the lock.
+    /// Whether the lock is exclusive.
     #[must_use]
     pub fn is_alone(self) -> bool {
         match self {
@@ -103,13 +108,15 @@ impl fmt::Display for Sharing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnLost {
-    /// The function is dropped at its next `.await`, usually before anybody else gets the lock, and the call returns
-    /// [`LockError::Lost`](crate::LockError::Lost).
+    /// The function is dropped at its next `.await`, usually before another caller gets the lock,
+    /// and the call returns [`LockError::Lost`](crate::LockError::Lost).
     #[default]
     Cancel,
-    /// The function keeps running without the lock, and the call returns the function's value. Somebody else may have the lock by then, so
-    /// have your database compare fencing tokens. Use this if half-done work is worse than work that is done twice. The function can check
-    /// [`HeldLock::is_held`](crate::HeldLock::is_held). `max_hold` and a shutdown of the manager still stop the function.
+    /// The function keeps running without the lock, and the call returns the function's value.
+    /// Another caller may have the lock by then, so have your database compare fencing tokens. Use
+    /// this if unfinished work is worse than duplicate work. The function can check
+    /// [`HeldLock::is_held`](crate::HeldLock::is_held). `max_hold` and a shutdown of the manager
+    /// still cancel the function.
     Continue,
 }
 

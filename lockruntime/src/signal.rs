@@ -1,14 +1,14 @@
 //! Waits for the signals that ask a process to exit.
 
 /// Completes at SIGTERM, which containers and systemd send, or at Ctrl-C. On Windows, it only waits
-/// for Ctrl-C. Call [`LockManager::shutdown`](crate::LockManager::shutdown) next, as
+/// for Ctrl-C. Pass it to [`LockManager::serve`](crate::LockManager::serve), as
 /// [the guide](crate::guide::shutdown) shows.
 ///
-/// From its first poll on, these signals no longer kill the process, even if you drop the future.
+/// Once it has been polled, these signals no longer kill the process, even if you drop the future.
 ///
 /// # Panics
 ///
-/// Outside of a tokio runtime with I/O enabled.
+/// Panics outside a tokio runtime with I/O enabled.
 #[cfg_attr(
     not(any(feature = "actix", feature = "axum")),
     expect(unreachable_pub, reason = "only `web` exports it")

@@ -8,22 +8,23 @@ use crate::key::LockKey;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BackendErrorKind {
-    /// There is no connection, or it broke.
+    /// The connection couldn't be established, or was lost.
     Unreachable,
-    /// There was no reply in time. The request may have been executed.
+    /// The request timed out. It may still have been executed.
     Timeout,
     /// Too few masters of a quorum replied.
     NoQuorum,
     /// Too few replicas confirmed the lock.
     NotReplicated,
-    /// The server is loading its data, runs a long script, has no master or too few replicas, or can't save its data. Or PostgreSQL has
-    /// rolled a transaction back because of another one: a serialization failure, or a deadlock.
+    /// The server is loading its data, is running a long script, has no master or too few replicas,
+    /// or can't persist its data. On PostgreSQL, this also covers serialization failures and
+    /// deadlocks.
     NotReady,
     /// The server is a replica and refuses writes.
     ReadOnly,
     /// The server's memory is full.
     OutOfMemory,
-    /// Wrong user or password, or a missing right.
+    /// Authentication failed, or the user lacks a permission.
     Permission,
     /// The TLS handshake failed. A certificate isn't trusted, isn't for this host, or is missing.
     Tls,
@@ -31,7 +32,8 @@ pub enum BackendErrorKind {
     Foreign,
     /// The server's reply couldn't be understood, or the server refused the request for another reason.
     Protocol,
-    /// The storage doesn't support the request, or the database lacks the library's [schema](crate::schema).
+    /// The backend doesn't support the request, or the database lacks the library's
+    /// [schema](crate::schema).
     Unsupported,
 }
 
@@ -54,7 +56,7 @@ impl BackendErrorKind {
     }
 }
 
-/// An error of the storage. Its message contains the address, and never a password.
+/// An error from the backend. Its message contains the server's address, but never a password.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct BackendError(Box<BackendErrorInner>);
@@ -82,7 +84,8 @@ impl BackendError {
         )
     }
 
-    /// For backends. The message should contain the address, and what to do.
+    /// Creates an error in a custom backend. The message should give the address, and say what to
+    /// do.
     #[must_use]
     pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
         Self(Box::new(BackendErrorInner {
@@ -121,7 +124,7 @@ impl BackendError {
         !self.0.unsent
     }
 
-    /// Adds the error of the client library.
+    /// Attaches the client library's error as the source.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         self.0.source = Some(source.into());

@@ -1,6 +1,6 @@
 //! The error of a manager that can't be built.
 
-/// A URL or setting that can't be used.
+/// An invalid or unsupported URL or setting.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(String);

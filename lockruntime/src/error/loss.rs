@@ -6,17 +6,19 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LossReason {
-    /// The lease ended before a renewal was confirmed. The storage couldn't be reached, or this process was paused.
+    /// The lease expired before a renewal was confirmed, because the backend was unreachable or
+    /// this process was paused.
     LeaseOver,
-    /// A renewal found that the lock is gone or held by somebody else. The lock was deleted or evicted, or the storage lost its data.
+    /// A renewal found that the lock is gone or held by another caller. The lock was deleted or
+    /// evicted, or the backend lost its data.
     Taken,
     /// The manager was shut down, and the function didn't finish in the time that the shutdown allows.
     ShutDown,
-    /// The watchdog, the thread that renews leases, ended unexpectedly. Or this process was forked from the process that has the lock. A
-    /// fork doesn't inherit the watchdog.
+    /// The watchdog thread, which renews leases, exited unexpectedly. A forked process also sees
+    /// this for its parent's locks, because it doesn't inherit the thread.
     WatchdogEnded,
-    /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed. Calls return
-    /// [`LockError::HoldCapReached`](super::LockError::HoldCapReached) then.
+    /// The lock reached `max_hold`, or its lease expired with renewal turned off. Calls report this
+    /// as [`LockError::HoldCapReached`](super::LockError::HoldCapReached).
     CapReached,
     /// The lock wasn't lost. It has already been released.
     Released,

@@ -14,7 +14,7 @@ pub use backend::{BackendError, BackendErrorKind};
 pub use config::ConfigError;
 pub use loss::LossReason;
 
-/// Why a call didn't get its lock, or lost it.
+/// The error returned when a call fails to acquire its lock, or loses it.
 ///
 /// Every variant contains the key and the mode of the call.
 ///
@@ -24,19 +24,40 @@ pub use loss::LossReason;
 /// let guard = locks.lock("boleto:42").acquire().await?;
 /// match locks.lock("boleto:42").try_acquire().await {
 ///     Ok(_second) => unreachable!("the first call holds it"),
-///     Err(error) if error.is_busy() => println!("{error}"), // lock "boleto:42" is busy; its lease has 29999 ms left
+///     Err(error) if error.is_busy() => println!("{error}"),
 ///     Err(error) if error.is_retryable() => println!("try again later: {error}"),
-///     Err(error) => return Err(error), // for example, a right is missing
+///     Err(error) => return Err(error), // for example, a permission is missing
 /// }
 /// # drop(guard);
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
+///
+/// # Methods by task
+///
+/// | Task | Methods |
+/// |---|---|
+/// | Decide whether to retry | [`is_retryable`], [`is_busy`] |
+/// | Check for partly finished work | [`is_lost`], [`is_inner`], [`is_rolled_back`] |
+/// | Identify the call | [`key`], [`mode`] |
+///
+/// [`is_busy`]: Self::is_busy
+/// [`is_inner`]: Self::is_inner
+/// [`is_lost`]: Self::is_lost
+/// [`is_retryable`]: Self::is_retryable
+/// [`is_rolled_back`]: Self::is_rolled_back
+/// [`key`]: Self::key
+/// [`mode`]: Self::mode
+///
+/// [`HoldCapReached`](Self::HoldCapReached), [`CommitUnknown`](Self::CommitUnknown),
+/// [`Interrupted`](Self::Interrupted) and [`NoResult`](Self::NoResult) can also mean that work was
+/// done. The [guide](crate::guide::errors) explains which backend errors are transient.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// The call can't get the lock now, and doesn't wait. With [`Mode::Reject`] or [`Mode::Skip`], somebody holds the lock or waits for it.
-    /// In queue mode, the queue has reached `max_waiters`.
+    /// The lock is unavailable, and the call didn't wait for it. With [`Mode::Reject`] or
+    /// [`Mode::Skip`], the lock is held or has waiters. In queue mode, the queue has reached
+    /// `max_waiters`.
     #[error("lock {key:?} is busy{}", busy_details(*.waiting, *.remaining))]
     #[non_exhaustive]
     Busy {
@@ -44,14 +65,16 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
-        /// How long the holder's lease still lasts, if known. Renewals extend the lease.
+        /// The time left on the holder's lease, if known. Renewals extend the lease.
         remaining: Option<Duration>,
-        /// How many callers wait, if `max_waiters` was reached.
+        /// The number of waiters, if `max_waiters` was reached.
         waiting: Option<u64>,
-        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        /// Whether the call was nested in a locked function that had started; see
+        /// [`LockError::is_inner`].
         inner: bool,
     },
-    /// The call didn't get the lock within its `wait`. With `transaction`, also if `max_hold` ended before the function could begin.
+    /// The call timed out waiting for the lock. With `transaction`, this is also returned if
+    /// `max_hold` ran out before the function could start.
     #[error("timed out after {} ms waiting for lock {key:?}", .waited.as_millis())]
     #[non_exhaustive]
     WaitTimedOut {
@@ -63,11 +86,14 @@ pub enum LockError {
         waited: Duration,
         /// How many callers were in the queue ahead of this call, if known.
         rank: Option<u64>,
-        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        /// Whether the call was nested in a locked function that had started; see
+        /// [`LockError::is_inner`].
         inner: bool,
     },
-    /// The lock was lost while it was held. The function was stopped. The exception is [`blocking_run`](crate::LockRequest::blocking_run):
-    /// it can't stop its function, and returns this error after the function has ended.
+    /// The lock was lost while it was held, and the function was cancelled.
+    ///
+    /// [`blocking_run`](crate::LockRequest::blocking_run) can't cancel its function, so it returns
+    /// this error after the function has finished.
     #[error("lock {key:?} was lost: {reason}")]
     #[non_exhaustive]
     Lost {
@@ -78,11 +104,12 @@ pub enum LockError {
         /// How the loss was noticed.
         reason: LossReason,
     },
-    /// The lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed (`watchdog = false`). The
-    /// function was stopped. [`is_lost`](Self::is_lost) returns `false` for this error.
+    /// The function was cancelled because it reached `max_hold`, or because its lease expired with
+    /// `watchdog = false`. [`is_lost`](Self::is_lost) returns `false` for this error.
     ///
-    /// `blocking_run` can't stop its function, and returns this error after the function has ended. If you use `blocking_run` with
-    /// `watchdog(false)`, the function keeps running even after its lease has ended, so another call may run at the same time.
+    /// `blocking_run` can't cancel its function, so it returns this error after the function has
+    /// finished. With `watchdog(false)`, that function keeps running after its lease has expired,
+    /// so another call may run concurrently.
     #[error("lock {key:?} reached its maximum hold time of {} ms", .cap.as_millis())]
     #[non_exhaustive]
     HoldCapReached {
@@ -93,10 +120,11 @@ pub enum LockError {
         /// The limit that was reached.
         cap: Duration,
     },
-    /// The call is inside a function that already holds the key, and the call can't run under that function's lock. For example, the call
-    /// requests a guard, has `reentrant = false`, or wants to write while the outer function only reads. No request was sent.
+    /// An enclosing function already holds the key, and this call can't share its lock. For
+    /// example, the call requests a guard, has `reentrant = false`, or needs write access inside a
+    /// reader. No request was sent.
     ///
-    /// Also for a transaction inside the function of another one, whatever their keys.
+    /// This is also returned if you nest one `transaction` call in another, whatever their keys.
     #[error("lock {key:?} {}", outer_call(*.held, *.in_transaction))]
     #[non_exhaustive]
     SelfDeadlock {
@@ -106,11 +134,12 @@ pub enum LockError {
         mode: Mode,
         /// How the outer call holds the key. A reader can't become a writer.
         held: Sharing,
-        /// The call has a transaction, and so has an outer call.
+        /// Whether both this call and an enclosing call have `transaction`.
         in_transaction: bool,
     },
-    /// This call wants to share the key in a different way than the key's holders do. All calls with `permits` on one key must use the same
-    /// number. You also can't mix `permits` and `access = "read"` on one key.
+    /// The call's `permits` or `access` conflicts with that of the current holders. All calls with
+    /// `permits` on one key must use the same number, and you can't mix `permits` with
+    /// `access = "read"`.
     #[error(
         "lock {key:?} is held with {present}, but this call uses {requested}; all callers of a \
          key must use the same setting"
@@ -135,8 +164,10 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// The key can't be used, for example because a value in it is empty. The function didn't run. With `misused`, the call itself is
-    /// wrong: a call with `within` has no open transaction, or is inside an unfinished call with `once` and the same key.
+    /// The key is invalid, for example because one of its values is empty. The function didn't run.
+    ///
+    /// If `misused` is set, the call itself is wrong. For example, a `within` call has no open
+    /// transaction, or is nested in an unfinished `once` call with the same key.
     #[error("invalid lock key {template:?}: {reason}")]
     #[non_exhaustive]
     InvalidKey {
@@ -146,7 +177,7 @@ pub enum LockError {
         mode: Mode,
         /// What is wrong, and what to do.
         reason: String,
-        /// The mistake is in the program and not in a value, so no other input would help.
+        /// Whether this is a programming error, which no other input would avoid.
         misused: bool,
     },
     /// You don't need to handle this variant. The library uses it internally when a call with `once` finds a stored value. Your call then
@@ -161,7 +192,8 @@ pub enum LockError {
         /// The stored value.
         value: StoredValue,
     },
-    /// A call with `once`: the function has succeeded before for this key, but with another `fingerprint`. The function didn't run again.
+    /// A `once` call found that its key was already used successfully with a different
+    /// `fingerprint`. The function didn't run again.
     #[error(
         "lock {key:?}: this key was already used with a different fingerprint; use a new key for \
          a different request"
@@ -173,7 +205,8 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// A call with `once`: a result or a claim is stored, so the function didn't run. But there is no value to return.
+    /// A `once` call found a stored result or claim, so its function didn't run, but there is no
+    /// value to return.
     ///
     /// If you delete what is stored, the next call repeats the work, so check first what was done.
     /// Then use `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result). With
@@ -188,10 +221,12 @@ pub enum LockError {
         mode: Mode,
         /// Why the value can't be returned.
         reason: String,
-        /// A call with `within` or `transaction` began, and only its claim has committed. It may have done all of its work, a part or nothing.
+        /// Whether an earlier `within` or `transaction` call committed its claim without a result.
+        /// That call may have done all, some or none of its work.
         claimed: bool,
     },
-    /// The lease, `min_hold`, `once` or the length of an extension is too short or too long. No request was sent.
+    /// The duration given for `lease`, `min_hold`, `once` or `extend` is out of range. No request
+    /// was sent.
     #[error("lock {key:?}: {}", invalid_length(.what, *.lease, *.longest))]
     #[non_exhaustive]
     InvalidLease {
@@ -199,11 +234,12 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
-        /// What is too short or too long: `lease`, `min_hold`, `once`, or `extend`.
+        /// The setting that is out of range: `lease`, `min_hold`, `once`, or `extend`.
         what: &'static str,
         /// The duration that was refused.
         lease: Duration,
-        /// The longest duration that this storage allows: 24 h, or 60 s on a quorum. For `once`, the limit is a year.
+        /// The longest duration that this backend allows: 24 h, or 60 s on a quorum. For `once`,
+        /// the limit is a year.
         longest: Duration,
     },
     /// No lock manager is set for this call.
@@ -214,7 +250,7 @@ pub enum LockError {
         template: String,
         /// The mode of the call.
         mode: Mode,
-        /// The call has `within`, so a manager without a storage is enough.
+        /// Whether the call has `within`, in which case a manager without a backend is enough.
         within: bool,
     },
     /// The lock manager is shutting down.
@@ -225,11 +261,14 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
-        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        /// Whether the call was nested in a locked function that had started; see
+        /// [`LockError::is_inner`].
         inner: bool,
     },
-    /// The storage couldn't be reached, or returned an error. The storage may have granted the lock despite the error. In that case, the
-    /// manager releases the lock in the background. A failed release is [tried again](crate::guide::errors).
+    /// The backend was unreachable, or returned an error.
+    ///
+    /// If it granted the lock despite the error, the manager releases the lock in the background,
+    /// and [retries](crate::guide::errors) if that fails.
     #[error("lock {key:?}: {source}")]
     #[non_exhaustive]
     Backend {
@@ -239,10 +278,11 @@ pub enum LockError {
         mode: Mode,
         /// The error.
         source: BackendError,
-        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        /// Whether the call was nested in a locked function that had started; see
+        /// [`LockError::is_inner`].
         inner: bool,
     },
-    /// The storage refused the user or the password, or the user lacks a right.
+    /// Authentication failed, or the backend user lacks a permission.
     #[error("permission denied for lock {key:?}: {source}")]
     #[non_exhaustive]
     Permission {
@@ -263,7 +303,8 @@ pub enum LockError {
         mode: Mode,
         /// How many masters replied, and why the others failed.
         source: BackendError,
-        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        /// Whether the call was nested in a locked function that had started; see
+        /// [`LockError::is_inner`].
         inner: bool,
     },
     /// Too few replicas confirmed the lock in time (`confirm_replicas`). The manager releases the lock in the background.
@@ -276,10 +317,11 @@ pub enum LockError {
         mode: Mode,
         /// How many replicas confirmed the lock.
         source: BackendError,
-        /// A locked function that had begun made this call, see [`LockError::is_inner`].
+        /// Whether the call was nested in a locked function that had started; see
+        /// [`LockError::is_inner`].
         inner: bool,
     },
-    /// This manager's storage doesn't support an option of the call.
+    /// This manager's backend doesn't support an option of the call.
     #[error("lock {key:?}: this backend doesn't support {what}")]
     #[non_exhaustive]
     Unsupported {
@@ -290,9 +332,11 @@ pub enum LockError {
         /// What isn't supported.
         what: &'static str,
     },
-    /// A call with `once` and `on_interrupted = "refuse"`: an earlier attempt began and didn't end, so the function didn't run. Find out what
-    /// that attempt did. To let the function run, delete the mark with `lockctl forget KEY` or
-    /// [`forget_result`](crate::LockManager::forget_result).
+    /// An earlier `once` attempt was interrupted, and this call has `on_interrupted = "refuse"`, so
+    /// its function didn't run.
+    ///
+    /// Check what that attempt did. To let the function run again, clear the mark with
+    /// `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result).
     #[error(
         "lock {key:?}: the function didn't run, because an earlier attempt was interrupted and \
          may have done its work. Check what that attempt did. To let the function run again, \
@@ -305,8 +349,10 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// The call is on a worker thread of rayon, where a function holds the key already. While that function waits for other jobs, its thread
-    /// runs unrelated ones, so the call may be nested in the function, or not. No request was sent.
+    /// A function on this rayon worker thread already holds the key. No request was sent.
+    ///
+    /// rayon runs unrelated jobs on a thread while its function waits, so the library can't tell
+    /// whether this call is nested in that function.
     #[error(
         "lock {key:?} is already held by a function on this rayon worker thread. While a function \
          waits, rayon runs other jobs on its thread, and those are indistinguishable from nested \
@@ -321,9 +367,14 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// A call with `transaction` couldn't find out whether its writes are committed. Or a function with `transaction` or `within` has
-    /// ended the transaction itself, or a function was stopped while a transaction inside it committed. If the error [is retryable](Self::is_retryable), repeat the call: it
-    /// returns the result if there is one. If it isn't, check the database first.
+    /// The transaction may or may not have committed. This happens if:
+    ///
+    /// * A call with `transaction` couldn't determine the outcome of its commit.
+    /// * A function with `transaction` or `within` ended the transaction itself.
+    /// * A function was cancelled while a transaction inside it was committing.
+    ///
+    /// If the error [is retryable](Self::is_retryable), retry the call, which returns the stored
+    /// result if there is one. Otherwise, check the database first.
     #[error("lock {key:?}: the transaction may or may not have committed: {source}")]
     #[non_exhaustive]
     CommitUnknown {
@@ -333,7 +384,8 @@ pub enum LockError {
         mode: Mode,
         /// Why the commit wasn't confirmed.
         source: BackendError,
-        /// The call has `once`, and its writes can only have committed with their result. So repeating it can't commit a second time.
+        /// Whether the call has `once` and its writes can only have committed together with their
+        /// result, so that a retry can't commit them twice.
         once: bool,
     },
 }
@@ -397,20 +449,24 @@ impl LockError {
         }
     }
 
-    /// Whether the lock is held by somebody else: [`Busy`](Self::Busy) or [`WaitTimedOut`](Self::WaitTimedOut).
+    /// Whether the lock is held by another caller: [`Busy`](Self::Busy) or
+    /// [`WaitTimedOut`](Self::WaitTimedOut).
     #[must_use]
     pub fn is_busy(&self) -> bool {
         matches!(self, Self::Busy { .. } | Self::WaitTimedOut { .. })
     }
 
-    /// Whether the lock was lost while it was held. The function may have done part of its work.
+    /// Whether the lock was lost while it was held. The function may have done some of its work.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         matches!(self, Self::Lost { .. })
     }
 
-    /// Whether this call didn't get its lock for a passing reason, and was made by a locked function that had begun. The outer function may
-    /// have done a part of its work then, so don't tell your client that nothing was done.
+    /// Whether a nested call failed transiently to acquire its lock, after the locked function that
+    /// made it had started.
+    ///
+    /// That function may have done part of its work, so don't tell your client that nothing
+    /// happened.
     #[must_use]
     pub fn is_inner(&self) -> bool {
         matches!(
@@ -436,8 +492,8 @@ impl LockError {
         }
     }
 
-    /// Whether a function with `transaction` or `within` has returned, and its writes can't commit. What it did outside of the
-    /// transaction stays done.
+    /// Whether a function with `transaction` or `within` has returned, but its writes can't commit.
+    /// Its side effects outside the transaction aren't undone.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {
         matches!(self, Self::Backend { source, .. } | Self::Permission { source, .. } if source.is_rolled_back())
@@ -445,8 +501,8 @@ impl LockError {
 
     /// Whether the same call may succeed later, without a change of code or configuration.
     ///
-    /// This method also returns `true` if the lock was lost or `max_hold` was reached. You have to decide whether the half-done work may be
-    /// repeated.
+    /// This method also returns `true` if the lock was lost or `max_hold` was reached. In those
+    /// cases, you must decide whether the partly finished work is safe to repeat.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         if let Self::Backend { source, .. }

@@ -16,11 +16,13 @@ use crate::options::SHORTEST_LEASE;
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::{Watchdog, WeakWatchdog};
 
-/// The lock of a running function, as [`current`](crate::current) returns it. Cheap to clone. A clone doesn't keep the key locked: after
-/// the release, [`is_held`](Self::is_held) returns `false`.
+/// A handle to a running function's lock, returned by [`current`](crate::current).
 ///
-/// If a call locks several keys, one `HeldLock` stands for all the keys. It counts as held while all keys are held, and as lost when any
-/// key is lost. [`each`](Self::each) and [`of`](Self::of) give the lock of one key.
+/// It is cheap to clone. A clone doesn't keep the key locked, so [`is_held`](Self::is_held) returns
+/// `false` after the release.
+///
+/// If a call locks several keys, one `HeldLock` represents all of them, and counts as lost as soon
+/// as any key is lost.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {
@@ -30,7 +32,8 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// let work = async {
 ///     let lock = lockruntime::current().expect("this function runs under a lock");
 ///     if lock.remaining() < Duration::from_secs(60) {
-///         lock.extend(Duration::from_secs(120)).await?; // before a long step that blocks its thread
+///         // before a long step that blocks its thread
+///         lock.extend(Duration::from_secs(120)).await?;
 ///     }
 ///     lock.release().await // the rest needs no lock
 /// };
@@ -38,6 +41,33 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
+///
+/// # Methods by task
+///
+/// | Task | Methods |
+/// |---|---|
+/// | Fence your writes | [`fencing_token`] |
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Run a fenced transaction | [`transaction_in`](Self::transaction_in) |"
+)]
+/// | Detect an interrupted `once` attempt | [`was_interrupted`] |
+/// | Detect a lost lock | [`is_held`], [`remaining`], [`lost`] |
+/// | Extend or release the lock | [`extend`], [`release`] |
+/// | Identify the lock | [`key`], [`owner_token`] |
+/// | Access one of several keys | [`each`], [`of`] |
+///
+/// [`each`]: Self::each
+/// [`extend`]: Self::extend
+/// [`fencing_token`]: Self::fencing_token
+/// [`is_held`]: Self::is_held
+/// [`key`]: Self::key
+/// [`lost`]: Self::lost
+/// [`of`]: Self::of
+/// [`owner_token`]: Self::owner_token
+/// [`release`]: Self::release
+/// [`remaining`]: Self::remaining
+/// [`was_interrupted`]: Self::was_interrupted
 #[derive(Clone)]
 pub struct HeldLock {
     first: KeyHold,
@@ -76,20 +106,21 @@ impl HeldLock {
         Self::new(key.clone(), self.watchdog.clone())
     }
 
-    /// The key, or the first of several.
+    /// Returns the key, or the first one if there are several.
     #[must_use]
     pub fn key(&self) -> &LockKey {
         &self.first.acquisition.spec.key
     }
 
-    /// The lock of each key, in the order in which the call names the keys.
+    /// Returns a handle for each key, in the order that you passed the keys.
     pub fn each(&self) -> impl Iterator<Item = Self> + '_ {
         self.keys().map(|key| self.one(key))
     }
 
-    /// The lock of this key; `None` if the call doesn't lock the key. Pass the key that you would pass to
-    /// [`LockManager::lock`](crate::LockManager::lock), or the text from [`LockKey::as_str`]. If the key was shortened (by default, above
-    /// 512 bytes), you must use the text from `as_str`.
+    /// Returns the handle for one key, or `None` if the call didn't lock it. Pass the key that you
+    /// would pass to [`LockManager::lock`](crate::LockManager::lock), or the text from
+    /// [`LockKey::as_str`]. If the key was shortened (by default, above 512 bytes), you must use
+    /// the text from `as_str`.
     ///
     /// ```
     /// # async fn body() -> Result<(), lockruntime::LockError> {
@@ -110,24 +141,29 @@ impl HeldLock {
         self.keys().find(matches).map(|key| self.one(key))
     }
 
-    /// The fencing token. It is greater than the tokens of all earlier holders of the key. With several keys, this returns the first key's
-    /// token. Each key has its own token, see [`each`](Self::each).
+    /// Returns the fencing token, which is greater than that of any earlier holder of the key.
+    ///
+    /// With several keys, this returns the first key's token. Use [`each`](Self::each) to get the
+    /// others.
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.first.token
     }
 
-    /// The owner in the lock's record, for example for [`LockManager::evict`](crate::LockManager::evict). With several keys, this returns
-    /// the first key's owner.
+    /// Returns the token that identifies this holder, for example to
+    /// [`LockManager::evict`](crate::LockManager::evict). With several keys, this returns the first
+    /// key's token.
     #[must_use]
     pub fn owner_token(&self) -> OwnerToken {
         self.first.acquisition.ticket
     }
 
-    /// Whether an earlier attempt of this function with `once` was interrupted: it began, and didn't end. It may have done its work, or a
-    /// part of it, so check that before you repeat the work. See [`guide::once`](crate::guide::once#after-an-interrupted-attempt).
+    /// Whether an earlier `once` attempt started but didn't finish. It may have done some or all of
+    /// its work, so check before you repeat it. See
+    /// [`guide::once`](crate::guide::once#after-an-interrupted-attempt).
     ///
-    /// Always `false` without `once`, and on a storage without [`marks`](crate::backend::Capabilities::marks).
+    /// Always `false` without `once`, and on a backend without
+    /// [`marks`](crate::backend::Capabilities::marks).
     #[must_use]
     pub fn was_interrupted(&self) -> bool {
         let mut calls = self
@@ -141,8 +177,9 @@ impl HeldLock {
         self.watchdog.upgrade()
     }
 
-    /// The time left until the lease ends or `max_hold` is over, whichever comes first. Renewals extend the lease. Zero once the lock is
-    /// lost or released. With several keys, this returns the shortest of their remaining times.
+    /// Returns the time until the lease expires or `max_hold` is reached, whichever comes first.
+    /// Renewals extend the lease. It is zero once the lock is lost or released. With several keys,
+    /// this returns the shortest of their remaining times.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         let now = clock::now();
@@ -150,35 +187,38 @@ impl HeldLock {
         left.min().unwrap_or_default()
     }
 
-    /// Whether the lock is held now, by this machine's clock. With several keys, `true` only if all keys are held.
+    /// Whether the lock is still held, according to this machine's clock. With several keys, all of
+    /// them must be held.
     #[must_use]
     pub fn is_held(&self) -> bool {
         let now = clock::now();
         self.keys().all(|key| now < key.deadline())
     }
 
-    /// Completes when the lock is lost. With several keys, completes as soon as any key is lost. Completes at once if the lock was
-    /// released.
+    /// Completes when the lock, or any one of its keys, is lost. If the lock was already released,
+    /// it completes immediately.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     pub async fn lost(&self) -> LossReason {
         let lost = self.keys().map(|key| Box::pin(key.lost()));
         futures_util::future::select_all(lost).await.0
     }
 
-    /// Extends the lease to `length`, counted from this call. After `Ok`, you can rely on the lock for `length` minus a margin, because
-    /// clocks run at different speeds. The margin is 1 % plus 2 ms, so 10 s gives you 9.898 s. You keep the lock for that time even if the
-    /// storage can't be reached from then on, or this thread blocks. If the lease already lasts longer than `length`, the lease doesn't
-    /// change.
+    /// Extends the lease to `length` from now. A lease that already lasts longer isn't shortened.
     ///
-    /// Later renewals request `length` or the previous lease, whichever is longer. For example, if you extend a lease of 30 s to 2 minutes,
-    /// each renewal requests 2 minutes. If you pass 10 s instead, renewals still request 30 s. With `watchdog(false)`, the lease is
-    /// extended once and not renewed after that.
+    /// After `Ok`, you can rely on the lock for `length` minus a margin for clock drift, even if
+    /// the backend becomes unreachable or this thread blocks. The margin is 1% plus 2 ms, so 10 s
+    /// gives you 9.898 s.
     ///
-    /// `max_hold` still applies. `extend` waits for the storage's reply. If the storage can't be reached, `extend` waits until the present
-    /// lease ends, and then returns an error. Dropping the future doesn't cancel the extension.
+    /// Later renewals request `length` or the previous lease, whichever is longer. For example, if
+    /// you extend a lease of 30 s to 2 minutes, each renewal requests 2 minutes. If you pass 10 s
+    /// instead, renewals still request 30 s. With `watchdog(false)`, the lease is extended once and
+    /// not renewed after that.
+    ///
+    /// `max_hold` still applies. This method waits for the backend's reply. If the backend is
+    /// unreachable, it returns an error when the current lease expires.
     ///
     /// # Cancel safety
     ///
@@ -186,8 +226,9 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// [`LockError::InvalidLease`] if `length` is less than 100 ms or more than 24 h (on a quorum 60 s); [`LockError::Lost`] or
-    /// [`LockError::HoldCapReached`] if the lock ended before the extension was confirmed.
+    /// [`LockError::InvalidLease`] if `length` is less than 100 ms or more than 24 h (60 s on a
+    /// quorum). [`LockError::Lost`] or [`LockError::HoldCapReached`] if the lock ended before the
+    /// extension was confirmed.
     pub async fn extend(&self, length: Duration) -> Result<(), LockError> {
         let watchdog = self.watchdog.upgrade();
         let longest = watchdog.as_ref().map(Watchdog::longest_lease);
@@ -226,14 +267,16 @@ impl HeldLock {
         Ok(())
     }
 
-    /// Releases the lock early and waits for the storage's reply. The manager's `release_timeout` limits the wait. The function keeps
-    /// running without the lock. Nested calls that run under this lock are stopped. Calling `release` again does nothing.
+    /// Releases the lock early, and waits up to the manager's `release_timeout` for the backend's
+    /// reply.
     ///
-    /// If a nested call runs under the lock of an outer function, `release` does nothing in the nested call. The outer function releases
-    /// that lock.
+    /// The function keeps running without the lock, but nested calls that share the lock are
+    /// cancelled. This method does nothing:
     ///
-    /// In a function with `once`, `release` does nothing either. The lock is held until the result is stored, so that no other call runs
-    /// the function again.
+    /// * If you have already called it.
+    /// * In a nested call that shares its caller's lock, because the caller releases it.
+    /// * In a function with `once`, which holds the lock until its result is stored so that no
+    ///   other call runs it again.
     ///
     /// # Cancel safety
     ///
@@ -241,7 +284,7 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// As [`LockGuard::release`](crate::LockGuard::release).
+    /// Same as [`LockGuard::release`](crate::LockGuard::release).
     pub async fn release(&self) -> Result<(), LockError> {
         if !self.first.is_nested() && self.first.acquisition.spec.once.is_some() {
             return Ok(());

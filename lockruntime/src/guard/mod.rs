@@ -18,14 +18,16 @@ use crate::key::LockKey;
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::Watchdog;
 
-/// A held lock, or several locks that were taken together. The watchdog renews their leases until the guard is dropped.
+/// Holds one or more locks, whose leases are renewed until the guard is dropped.
 ///
-/// Dropping the guard releases the lock in the background. Dropping never blocks, and works during a panic, in an aborted task and outside
-/// of any runtime. [`release`](Self::release) waits for the storage's reply.
+/// Dropping the guard releases the lock in the background. That never blocks, and works during a
+/// panic, in an aborted task and outside any runtime. To wait for the backend's reply, call
+/// [`release`](Self::release).
 ///
-/// A guard can't stop the code around it when the lock is lost, or when `max_hold` is over. Watch [`lost`](Self::lost), or run the work
-/// with [`LockRequest::run`](crate::LockRequest::run) or the attribute. `run` and the attribute do stop the work. A guard that is never
-/// dropped (`mem::forget`, a reference cycle) holds its lock until the process ends.
+/// A guard can't cancel your code when the lock is lost or `max_hold` is reached. Watch
+/// [`lost`](Self::lost), or use [`LockRequest::run`](crate::LockRequest::run) or the attribute,
+/// which do cancel it. A guard that is leaked, by `mem::forget` or a reference cycle, holds its
+/// lock until the process exits.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {
@@ -36,6 +38,32 @@ use crate::watchdog::Watchdog;
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
+///
+/// # Methods by task
+///
+/// | Task | Methods |
+/// |---|---|
+/// | Fence your writes | [`fencing_token`] |
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Run a fenced transaction | [`transaction_in`](Self::transaction_in) |"
+)]
+/// | Detect a lost lock | [`is_held`], [`remaining`], [`lost`] |
+/// | Extend or release the lock | [`extend`], [`release`], [`blocking_release`] |
+/// | Identify the lock | [`key`], [`owner_token`] |
+/// | Get handles to pass around | [`held_lock`], [`each`] |
+///
+/// [`blocking_release`]: Self::blocking_release
+/// [`each`]: Self::each
+/// [`extend`]: Self::extend
+/// [`fencing_token`]: Self::fencing_token
+/// [`held_lock`]: Self::held_lock
+/// [`is_held`]: Self::is_held
+/// [`key`]: Self::key
+/// [`lost`]: Self::lost
+/// [`owner_token`]: Self::owner_token
+/// [`release`]: Self::release
+/// [`remaining`]: Self::remaining
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct LockGuard {
     lock: HeldLock,
@@ -89,42 +117,46 @@ impl LockGuard {
         all.any(|one| one.is_held(now) || one.spec.has_succeeded())
     }
 
-    /// The lock's data, to pass to other functions. The returned `HeldLock` doesn't keep the key locked.
+    /// Returns a handle that you can pass to other functions. It doesn't keep the key locked.
     #[must_use]
     pub fn held_lock(&self) -> HeldLock {
         self.lock.clone()
     }
 
-    /// The key, or the first of several.
+    /// Returns the key, or the first one if there are several.
     #[must_use]
     pub fn key(&self) -> &LockKey {
         self.lock.key()
     }
 
-    /// The lock of each key, in the order in which the call names the keys.
+    /// Returns a handle for each key, in the order that you passed the keys.
     pub fn each(&self) -> impl Iterator<Item = HeldLock> + '_ {
         self.lock.each()
     }
 
-    /// The fencing token. It is greater than the tokens of all earlier holders of the key; see [`HeldLock::fencing_token`].
+    /// Returns the fencing token, which is greater than that of any earlier holder of the key; see
+    /// [`HeldLock::fencing_token`].
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.lock.fencing_token()
     }
 
-    /// The token that identifies this holder in the lock's record, for example for [`LockManager::evict`](crate::LockManager::evict).
+    /// Returns the token that identifies this holder, for example to
+    /// [`LockManager::evict`](crate::LockManager::evict).
     #[must_use]
     pub fn owner_token(&self) -> OwnerToken {
         self.lock.owner_token()
     }
 
-    /// The time left until the lease ends or `max_hold` is over; see [`HeldLock::remaining`]. Zero once the lock is lost.
+    /// Returns the time until the lease expires or `max_hold` is reached; see
+    /// [`HeldLock::remaining`]. It is zero once the lock is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.lock.remaining()
     }
 
-    /// Whether the lock is held now, by this machine's clock. With several keys, `true` only if all keys are held.
+    /// Whether the lock is still held, according to this machine's clock. With several keys, all of
+    /// them must be held.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.lock.is_held()
@@ -134,12 +166,12 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     pub async fn lost(&self) -> LossReason {
         self.lock.lost().await
     }
 
-    /// Extends the lease to `length`, counted from this call; see [`HeldLock::extend`].
+    /// Extends the lease to `length` from now; see [`HeldLock::extend`].
     ///
     /// # Cancel safety
     ///
@@ -147,13 +179,16 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// As [`HeldLock::extend`].
+    /// Same as [`HeldLock::extend`].
     pub async fn extend(&self, length: Duration) -> Result<(), LockError> {
         self.lock.extend(length).await
     }
 
-    /// Releases the lock and waits for the storage's reply. The manager's `release_timeout` (1 s by default) limits the wait. If there is
-    /// no reply by then, the watchdog keeps trying to release the lock in the background, for [as long as that can help](crate::guide::errors).
+    /// Releases the lock, and waits up to the manager's `release_timeout` (1 s by default) for the
+    /// backend's reply.
+    ///
+    /// After a timeout, the watchdog retries in the background for
+    /// [as long as that can help](crate::guide::errors).
     ///
     /// # Cancel safety
     ///
@@ -161,16 +196,18 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// [`LockError::Lost`] if the lock was no longer held. [`LockError::HoldCapReached`] if the lock was held for as long as `max_hold`
-    /// allows. [`LockError::Backend`] (on a quorum, [`LockError::NoQuorum`]) if there was no reply in time. [`LockError::Permission`] if
-    /// the Redis user isn't allowed to release the lock.
+    /// * [`LockError::Lost`] if the lock was no longer held.
+    /// * [`LockError::HoldCapReached`] if it had reached `max_hold`.
+    /// * [`LockError::Backend`], or [`LockError::NoQuorum`] on a quorum, if the release timed out.
+    /// * [`LockError::Permission`] if the backend user isn't allowed to release the lock.
     pub async fn release(mut self) -> Result<(), LockError> {
         let released = self.lock.release_with(&self.watchdog).await;
         self.released = true;
         released
     }
 
-    /// [`release`](Self::release) for code that isn't async: blocks this thread until the storage's reply arrives.
+    /// Releases the lock, and blocks this thread while it waits for the backend's reply. This is
+    /// the synchronous version of [`release`](Self::release).
     ///
     /// ```
     /// # fn main() -> Result<(), lockruntime::LockError> {
@@ -183,11 +220,12 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// As [`release`](Self::release).
+    /// Same as [`release`](Self::release).
     ///
     /// # Panics
     ///
-    /// In async code, where this method would block the runtime. The lock is released in the background then.
+    /// Panics if called from async code, where it would block the runtime. The lock is then
+    /// released in the background.
     #[track_caller]
     pub fn blocking_release(self) -> Result<(), LockError> {
         block_on("release", self.release())

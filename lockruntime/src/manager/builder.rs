@@ -19,7 +19,7 @@ use crate::watchdog::{Settings, Watchdog};
 /// Starts a watchdog.
 type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 
-/// Settings of a [`LockManager`]. Only the backend, or its URL, is required.
+/// Configures and builds a [`LockManager`]. Only the backend or its URL is required.
 ///
 /// ```
 /// use std::time::Duration;
@@ -32,6 +32,58 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 ///     .build()?;
 /// # Ok::<(), lockruntime::ConfigError>(())
 /// ```
+///
+/// # Methods by task
+///
+/// | Task | Methods |
+/// |---|---|
+/// | Choose a backend | [`url`], [`from_env`], [`backend`] |
+#[cfg_attr(
+    feature = "redis",
+    doc = "| Reuse a Redis client's settings | [`client`](Self::client) |"
+)]
+/// | Rotate passwords and tokens | [`credentials`] |
+#[cfg_attr(
+    feature = "sentinel",
+    doc = "| Authenticate to Sentinel | [`sentinel_credentials`](Self::sentinel_credentials) |"
+)]
+#[cfg_attr(
+    any(feature = "postgres-no-provider", feature = "tls-no-provider"),
+    doc = "| Set TLS certificates | [`tls`](Self::tls) |"
+)]
+/// | Wait for replication | [`confirm_replicas`] |
+/// | Namespace and shorten keys | [`app`], [`environment`], [`key_limit`] |
+/// | Set defaults for calls | [`lease`], [`wait`], [`max_waiters`] |
+/// | Tune timeouts | [`heartbeat`], [`presence_timeout`], [`claim_timeout`], [`release_timeout`] |
+/// | Tune Redis connections | [`direct`] |
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Cache prepared statements | [`cache_statements`](Self::cache_statements) |"
+)]
+/// | Monitor locks | [`on_event`], [`warn_after`], [`warn_queue`], [`redact`] |
+/// | Create the manager | [`build`] |
+///
+/// [`app`]: Self::app
+/// [`backend`]: Self::backend
+/// [`build`]: Self::build
+/// [`claim_timeout`]: Self::claim_timeout
+/// [`confirm_replicas`]: Self::confirm_replicas
+/// [`credentials`]: Self::credentials
+/// [`direct`]: Self::direct
+/// [`environment`]: Self::environment
+/// [`from_env`]: Self::from_env
+/// [`heartbeat`]: Self::heartbeat
+/// [`key_limit`]: Self::key_limit
+/// [`lease`]: Self::lease
+/// [`max_waiters`]: Self::max_waiters
+/// [`on_event`]: Self::on_event
+/// [`presence_timeout`]: Self::presence_timeout
+/// [`redact`]: Self::redact
+/// [`release_timeout`]: Self::release_timeout
+/// [`url`]: Self::url
+/// [`wait`]: Self::wait
+/// [`warn_after`]: Self::warn_after
+/// [`warn_queue`]: Self::warn_queue
 #[derive(Default)]
 #[must_use = "a builder does nothing until you call `build`"]
 pub struct LockManagerBuilder {
@@ -45,7 +97,7 @@ pub struct LockManagerBuilder {
 }
 
 impl fmt::Debug for LockManagerBuilder {
-    /// The output leaves out the URL, because the URL may contain a password.
+    /// Omits the URL, because it may contain a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockManagerBuilder")
             .field("backend", &self.storage.backend)
@@ -57,90 +109,109 @@ impl fmt::Debug for LockManagerBuilder {
 }
 
 impl LockManagerBuilder {
-    /// The name of your system. The name is part of every key. All programs that share locks must use the same name. The name can contain
-    /// letters, digits, `.`, `_` and `-`. If you don't set it, the manager uses the URL's parameter `app`, or else `LOCK_APP`. Without
-    /// either, the name is `"app"`.
+    /// Sets the application name, which is part of every key.
+    ///
+    /// All programs that share locks must use the same name. It can contain letters, digits, `.`,
+    /// `_` and `-`. Defaults to the URL's `app` parameter, then `LOCK_APP`, then `"app"`.
     pub fn app(mut self, app: &str) -> Self {
         self.app = set(app);
         self
     }
 
-    /// The environment of your system. The environment is part of every key, and can contain the same characters as [`app`](Self::app). If
-    /// you don't set the environment, the manager uses the URL's parameter `env`, or else `LOCK_ENV`. Without either, the environment is
-    /// `"prod"`.
+    /// Sets the environment name, which is part of every key.
+    ///
+    /// It can contain the same characters as [`app`](Self::app). Defaults to the URL's `env`
+    /// parameter, then `LOCK_ENV`, then `"prod"`.
     pub fn environment(mut self, environment: &str) -> Self {
         self.environment = set(environment);
         self
     }
 
-    /// The lease for calls that don't set their own lease: 100 ms to 24 h, on a quorum at most 60 s. 30 s by default. If a process crashes,
-    /// its locks are free after this time.
+    /// Sets the default lease, which is how long a lock can outlive a crashed process.
+    ///
+    /// It must be between 100 ms and 24 h, or at most 60 s on a quorum. Defaults to 30 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.defaults.lease = lease;
         self
     }
 
-    /// How long calls in queue mode wait if they don't set `wait` themselves. Unlimited by default.
+    /// Sets the timeout for calls in queue mode that have no `wait` of their own. Unlimited by
+    /// default.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.defaults.wait = Some(wait);
         self
     }
 
-    /// A call is refused if this many callers are already waiting for its key. A call's own `max_waiters` overrides this number. Unlimited
-    /// by default. See [`LockRequest::max_waiters`](crate::LockRequest::max_waiters).
+    /// Rejects a call if this many callers are already waiting for its key. Unlimited by default.
+    ///
+    /// A call can override this with its own [`max_waiters`](crate::LockRequest::max_waiters).
     pub fn max_waiters(mut self, most: u32) -> Self {
         self.defaults.max_waiters = Some(most);
         self
     }
 
-    /// The time between two heartbeats: at least 20 ms, 500 ms by default. A heartbeat reports to the storage that this process still waits
-    /// for a key. If a waiting call has a short lease, the manager sends heartbeats more often: the time between them is at most 40 % of
-    /// that lease.
+    /// Sets the heartbeat interval. It must be at least 20 ms, and defaults to 500 ms.
     ///
-    /// When a waiting call gets the lock, the storage sends a message to the call. If the message is lost, the call notices at the next
-    /// heartbeat that it has the lock.
+    /// A heartbeat tells the backend that this process is still waiting for a key. If a waiting
+    /// call has a short lease, the interval is capped at 40% of that lease.
+    ///
+    /// The backend notifies a waiting call when it gets the lock. If that message is lost, the call
+    /// finds out at the next heartbeat.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
         self.defaults.timing.heartbeat = heartbeat;
         self
     }
 
-    /// How long a waiting call keeps its place in the queue without a heartbeat: 100 ms to 60 s, 2 s by default. If you set less than four
-    /// times the [`heartbeat`](Self::heartbeat) interval, the manager raises the timeout to four intervals. If a process dies while its
-    /// calls are in a queue, the callers behind them are delayed by up to this timeout plus one interval. If the server doesn't respond for
-    /// longer than this timeout, calls lose their places and join the queue again.
+    /// Sets how long a waiting call keeps its place in the queue without a heartbeat.
+    ///
+    /// It must be between 100 ms and 60 s, and defaults to 2 s. A value below four
+    /// [`heartbeat`](Self::heartbeat) intervals is raised to four intervals.
+    ///
+    /// If a process dies while its calls are queued, the callers behind them are delayed by up to
+    /// this timeout plus one interval. If the server is unresponsive for longer than this timeout,
+    /// calls lose their places and rejoin the queue.
     pub fn presence_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.presence_timeout = timeout;
         self
     }
 
-    /// When a waiting call gets the lock, the runtime must poll the call within this time: at least 100 ms, 2 s by default. If the runtime
-    /// is blocked for longer than this time, the next caller gets the lock, and the blocked call joins the queue again. This timeout
-    /// doesn't limit how long your function runs.
+    /// Sets how soon a waiting call must be polled after it is granted the lock.
+    ///
+    /// It must be at least 100 ms, and defaults to 2 s. If the runtime is blocked for longer, the
+    /// lock goes to the next caller, and the blocked call rejoins the queue. This doesn't limit how
+    /// long your function runs.
     pub fn claim_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.claim_timeout = timeout;
         self
     }
 
-    /// How long a call waits until its release is confirmed. 1 s by default. On a slow network, the limit is at least four round trips.
+    /// Sets how long a call waits for its release to be confirmed. Defaults to 1 s, and is raised
+    /// to at least four round trips on a slow network.
     ///
-    /// A call with a shorter `wait`, or in reject or skip mode, also waits this long for the storage's first reply, but at least 1 s.
-    /// While large results of `once` keep arriving, it waits for up to a lease longer.
+    /// A call with a shorter `wait`, or in reject or skip mode, also waits this long for the
+    /// backend's first reply, but at least 1 s. While large `once` results keep arriving, it waits
+    /// for up to a lease longer.
     pub fn release_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.release_timeout = timeout;
         self
     }
 
-    /// The longest key in bytes, after escaping: at least 128, 512 by default. Longer keys are shortened to a prefix and a hash. Set the
-    /// same limit in all programs that share locks; otherwise the programs use different locks for a long key.
+    /// Sets the maximum key length in bytes, after escaping. It must be at least 128, and defaults
+    /// to 512.
+    ///
+    /// Longer keys are shortened to a prefix and a hash. All programs that share locks must use the
+    /// same limit, or a long key maps to different locks.
     pub fn key_limit(mut self, limit: usize) -> Self {
         self.defaults.key_limit = limit;
         self
     }
 
-    /// Calls `hook` for each event of this manager's locks, for applications that use neither `tracing` nor `metrics`.
+    /// Calls `hook` for each event of this manager's locks, for applications that use neither
+    /// `tracing` nor `metrics`.
     ///
-    /// The hook runs in the caller's task, or on the thread that renews all locks of this manager. So the hook must be quick and must not
-    /// block. Do longer work on another thread. A panic in the hook doesn't affect locks.
+    /// The hook runs in the caller's task, or on the thread that renews all locks of this manager,
+    /// so it must be quick and must not block. Do longer work on another thread. A panic in the
+    /// hook doesn't affect locks.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -166,30 +237,38 @@ impl LockManagerBuilder {
         self
     }
 
-    /// How much of a key is shown in logs, spans, error messages and HTTP responses. By default, HTTP responses don't show the key. Logs,
-    /// spans and error messages show the whole key.
+    /// Sets how much of a key appears in logs, spans, error messages and HTTP responses.
+    ///
+    /// By default, HTTP responses omit the key, and the others show all of it.
     pub fn redact(mut self, redact: Redact) -> Self {
         self.redact = redact;
         self
     }
 
-    /// Emits an event if a call holds a lock, or waits for a lock, for longer than this time: 5 minutes by default. For each of its keys, a
-    /// call emits at most one event for waiting and one for holding.
+    /// Emits an event when a call has held or waited for a lock for longer than `after`. Defaults
+    /// to 5 minutes.
+    ///
+    /// For each of its keys, a call emits at most one event for waiting and one for holding.
     pub fn warn_after(mut self, after: Duration) -> Self {
         self.defaults.warn_after = after;
         self
     }
 
-    /// Whether a tokio runtime may open its own connection to Redis when the runtime makes many lock calls. `true` by default. With
-    /// `false`, requests go through the watchdog's thread. That path costs two thread switches per call. If the latency to Redis is low,
-    /// these switches take more than half of the time that locking adds to a call. This setting only concerns a single Redis.
-    /// Calls with `once`, `permits` or `access = "read"` always go through the watchdog's thread.
+    /// Sets whether a tokio runtime that makes many lock calls may open its own connection to
+    /// Redis. Defaults to `true`, and only applies to a single Redis.
     ///
-    /// With either setting, the watchdog's thread renews leases, and releases the locks of callers that were dropped.
+    /// With `false`, requests go through the watchdog thread, which costs two thread switches per
+    /// call. When the latency to Redis is low, those make up more than half of the locking
+    /// overhead. Calls with `once`, `permits` or `access = "read"` always go through the watchdog
+    /// thread.
     ///
-    /// A runtime without I/O (`enable_io`) can't open a connection: tokio panics. The panic is caught, and calls go through the watchdog's
-    /// thread, but the panic message appears once on standard error. With `panic = "abort"` the panic would end your program, so the
-    /// default is `false` in those builds. Set `true` if all your runtimes have I/O.
+    /// With either setting, the watchdog thread renews leases and releases the locks of dropped
+    /// calls.
+    ///
+    /// tokio panics if a runtime without `enable_io` opens a connection. The library catches that
+    /// panic and falls back to the watchdog thread, but the message is printed once to standard
+    /// error. With `panic = "abort"` it would abort your program, so those builds default to
+    /// `false`. Set `true` there if all your runtimes have I/O enabled.
     pub fn direct(mut self, direct: bool) -> Self {
         self.direct = Some(direct);
         self
@@ -213,11 +292,11 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Builds the manager. A manager with a storage starts its thread here.
+    /// Builds the manager and, if it has a backend, starts its watchdog thread.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] with the setting that can't be used.
+    /// [`ConfigError`] if a setting is invalid. The message names the setting.
     pub fn build(self) -> Result<LockManager, ConfigError> {
         self.build_with(Watchdog::start)
     }

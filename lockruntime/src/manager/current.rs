@@ -33,7 +33,7 @@ fn default() -> (
     (last, place)
 }
 
-/// The process already has a default lock manager.
+/// The error from [`LockManager::install`] when the process already has a default manager.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "a lock manager is already installed in this process; to use a different one, run the call in \

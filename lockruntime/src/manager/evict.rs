@@ -14,15 +14,17 @@ use crate::token::OwnerToken;
 const EVICTION: Duration = Duration::from_secs(2);
 
 impl LockManager {
-    /// Releases a lock that another process holds. `owner` comes from [`snapshot`](Self::snapshot) or [`list`](Self::list). If the lock has
-    /// another holder by now, nothing happens. If several callers share the lock, take the owner from `snapshot`. The next caller in the
-    /// queue gets the lock, as after any release. Returns [`Released::NotHeld`] if this owner no longer had the lock. The other values say
-    /// whether the lock is free now or went to the next caller.
+    /// Forcibly releases a lock that another process holds.
     ///
-    /// **The holder isn't stopped at once.** If its process is alive, the holder notices the loss at its next renewal. That takes up to a
-    /// third of the lease: 10 s for a lease of 30 s. With `watchdog = false`, the holder only notices when its lease ends. Until the holder
-    /// notices, two functions may run at the same time, and only fencing tokens protect your data. Dropping the future doesn't undo the
-    /// release.
+    /// Get `owner` from [`snapshot`](Self::snapshot) or [`list`](Self::list), or only from
+    /// `snapshot` if the lock is shared. If that owner no longer holds the lock, nothing changes
+    /// and this returns [`Released::NotHeld`]. Otherwise the next waiter gets the lock, as after
+    /// any release, and the return value says whether the lock was freed or handed off.
+    ///
+    /// **The holder isn't cancelled immediately.** If its process is alive, it notices the loss at
+    /// its next renewal, which takes up to a third of the lease: 10 s for a 30 s lease. With
+    /// `watchdog = false`, it only notices when its lease expires. Until then, two functions may
+    /// run concurrently, and only fencing tokens protect your data.
     ///
     /// # Cancel safety
     ///
@@ -30,7 +32,7 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// As [`snapshot`](Self::snapshot).
+    /// Same as [`snapshot`](Self::snapshot).
     pub async fn evict(&self, key: &str, owner: OwnerToken) -> Result<Released, LockError> {
         let (key, listed) = self.named(key)?;
         // this token stands for several holders, not for one owner

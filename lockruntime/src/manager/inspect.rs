@@ -18,16 +18,18 @@ impl LockManager {
         Ok(self.inner.naming.record(&self.key_by_hand(key)?))
     }
 
-    /// Returns who holds a key and who waits for it now. Pass the key that you would pass to [`lock`](Self::lock), or a key from
-    /// [`list`](Self::list). This method only reads.
+    /// Returns the current holders and waiters of a key, without changing anything.
+    ///
+    /// Pass the key that you would pass to [`lock`](Self::lock), or one from [`list`](Self::list).
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// [`LockError::InvalidKey`], [`LockError::Backend`], [`LockError::Permission`], or [`LockError::NoQuorum`] on a quorum.
+    /// [`LockError::InvalidKey`], [`LockError::Backend`], [`LockError::Permission`], or
+    /// [`LockError::NoQuorum`] on a quorum.
     pub async fn snapshot(&self, key: &str) -> Result<Snapshot, LockError> {
         let (key, listed) = self.named(key)?;
         let snapshot = self.read_snapshot(key).await?;
@@ -55,11 +57,14 @@ impl LockManager {
             .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
-    /// Lists the locks that somebody holds or waits for, sorted by key. The list covers this manager's `app` and `environment`. In
-    /// `pattern`, `*` stands for any text and `?` for one character.
+    /// Lists the locks in this manager's `app` and `environment` that are held or have waiters,
+    /// sorted by key.
     ///
-    /// This method only reads, in small steps, so that no other client has to wait. The Redis user needs the right to `SCAN`. If a master
-    /// of a cluster doesn't reply, its locks are missing, and [`gaps`](Inventory::gaps) says so.
+    /// In `pattern`, `*` matches any text and `?` matches one character.
+    ///
+    /// The scan is read-only and incremental, so that it doesn't block other clients. The Redis
+    /// user needs permission to `SCAN`. If a cluster master doesn't reply, its locks are missing
+    /// from the list, and [`gaps`](Inventory::gaps) reports that.
     ///
     /// ```
     /// # async fn list(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
@@ -73,11 +78,12 @@ impl LockManager {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// [`BackendError`] if no server could be read: none replied, or the Redis user lacks the right to `SCAN`.
+    /// [`BackendError`] if no server could be read: none replied, or the Redis user lacks
+    /// permission to `SCAN`.
     pub async fn list(&self, pattern: &str) -> Result<Inventory, BackendError> {
         let listing = Listing::new(self.inner.naming.prefix(), pattern);
         self.watchdog()
@@ -85,17 +91,18 @@ impl LockManager {
             .await
     }
 
-    /// Checks each server of the storage, for operators: version, memory, replicas, clock and more. Like
-    /// [`health`](Self::health), it tries a lock on a key of its own.
+    /// Checks the version, memory, replicas, clock and other properties of each backend server.
+    ///
+    /// Like [`health`](Self::health), it tries to lock a test key.
     ///
     /// # Cancel safety
     ///
-    /// If you drop the future, the checks still run to their end.
+    /// If you drop the future, the checks still run to completion.
     ///
     /// # Errors
     ///
-    /// [`BackendError`] if no server replied. On a quorum this method returns `Ok` even then, and each entry says why its server didn't
-    /// reply.
+    /// [`BackendError`] if no server replied. On a quorum this method returns `Ok` even then, and
+    /// each entry says why its server didn't reply.
     pub async fn server_info(&self) -> Result<Vec<ServerInfo>, BackendError> {
         let listing = Listing::new(self.inner.naming.prefix(), "*");
         self.watchdog()

@@ -14,10 +14,11 @@ use crate::manager::{LockManager, NamedKey};
 use crate::options::{AcquireOptions, Mode, OnLost, Sharing};
 use crate::telemetry::NO_TEMPLATE;
 
-/// A request for one lock or several. [`LockManager::lock`] and [`LockManager::lock_all`] create the request.
+/// A request for one or more locks, created by [`LockManager::lock`] or [`LockManager::lock_all`].
 ///
-/// Nothing happens until you await [`acquire`](Self::acquire), [`run`](Self::run) or one of their variants. All these methods are cancel
-/// safe: if you drop the future, the call leaves the queue in the background, and releases the lock if it was just acquired.
+/// Nothing happens until you await [`acquire`](Self::acquire), [`run`](Self::run) or one of their
+/// variants. If you drop one of these futures, the call leaves the queue in the background, and
+/// releases the lock if it was just acquired.
 ///
 /// ```
 /// use std::time::Duration;
@@ -26,17 +27,62 @@ use crate::telemetry::NO_TEMPLATE;
 /// let locks = lockruntime::LockManager::memory();
 /// let lock = locks.lock("boleto:42").lease(Duration::from_secs(10)).wait(Duration::from_secs(5));
 ///
-/// // if the lock is lost, the work is stopped
+/// // if the lock is lost, the work is cancelled
 /// let receipt = lock.clone().run(async { "paid" }).await?;
 /// assert_eq!(receipt, "paid");
 ///
-/// // the guard holds the lock, but can't stop the code around it
+/// // the guard holds the lock, but can't cancel your code
 /// let guard = lock.clone().acquire().await?;
 /// assert!(lock.try_acquire().await.unwrap_err().is_busy());
 /// guard.release().await?;
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
 /// ```
+///
+/// # Methods by task
+///
+/// | Task | Methods |
+/// |---|---|
+/// | Run code under the lock | [`run`], [`run_or_skip`], [`blocking_run`] |
+/// | Get a guard | [`acquire`], [`try_acquire`], [`acquire_or_skip`], [`blocking_acquire`] |
+/// | Store and replay the result | [`once`] |
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Lock in your own transaction | [`acquire_within`](Self::acquire_within), [`try_acquire_within`](Self::try_acquire_within) |"
+)]
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Run a fenced transaction | [`transaction_in`](Self::transaction_in) |"
+)]
+/// | Limit the wait | [`wait`], [`max_waiters`] |
+/// | Control how long the lock is held | [`lease`], [`max_hold`], [`min_hold`], [`watchdog`] |
+/// | Share the lock | [`permits`], [`read`], [`write`], [`reentrant`] |
+/// | Control how the call finishes | [`on_lost`], [`release_in_background`] |
+/// | Describe the call for monitoring | [`name_of`], [`template`], [`endless`] |
+///
+/// [`acquire`]: Self::acquire
+/// [`acquire_or_skip`]: Self::acquire_or_skip
+/// [`blocking_acquire`]: Self::blocking_acquire
+/// [`blocking_run`]: Self::blocking_run
+/// [`endless`]: Self::endless
+/// [`lease`]: Self::lease
+/// [`max_hold`]: Self::max_hold
+/// [`max_waiters`]: Self::max_waiters
+/// [`min_hold`]: Self::min_hold
+/// [`name_of`]: Self::name_of
+/// [`on_lost`]: Self::on_lost
+/// [`once`]: Self::once
+/// [`permits`]: Self::permits
+/// [`read`]: Self::read
+/// [`reentrant`]: Self::reentrant
+/// [`release_in_background`]: Self::release_in_background
+/// [`run`]: Self::run
+/// [`run_or_skip`]: Self::run_or_skip
+/// [`template`]: Self::template
+/// [`try_acquire`]: Self::try_acquire
+/// [`wait`]: Self::wait
+/// [`watchdog`]: Self::watchdog
+/// [`write`]: Self::write
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until you call `acquire`, `try_acquire` or `run`"]
 pub struct LockRequest<'a> {
@@ -64,94 +110,119 @@ impl<'a> LockRequest<'a> {
         }
     }
 
-    /// How long the lock lasts without a renewal: 100 ms to 24 h, on a quorum at most 60 s. With a length outside this range, the call
-    /// returns [`LockError::InvalidLease`]. The lease is renewed each time a third of it has passed: a lease of 30 s is renewed every 10 s.
+    /// Sets how long the lock lasts without a renewal.
+    ///
+    /// It must be between 100 ms and 24 h, or at most 60 s on a quorum. Otherwise the call returns
+    /// [`LockError::InvalidLease`]. The lease is renewed whenever a third of it has passed, so a
+    /// 30 s lease is renewed every 10 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.options.lease = Some(lease);
         self
     }
 
-    /// How long to wait for the lock. With several keys, the limit applies to all keys together. Zero means one attempt. The default is the
-    /// manager's `wait`, which is unlimited unless you set it. The methods `try_…` and `…_or_skip` never wait.
+    /// Sets how long to wait for the lock, or for all keys together if there are several.
     ///
-    /// Even without a limit, a call doesn't wait forever for a storage that it can't reach. The call tries for the length of its lease, and
-    /// then returns [`LockError::Backend`]. If this process has never reached the storage, the call returns that error at once.
+    /// Zero tries once. Defaults to the manager's `wait`, which is unlimited unless you set it. The
+    /// `try_…` and `…_or_skip` methods never wait.
+    ///
+    /// Even without a timeout, a call doesn't wait forever for an unreachable backend. It retries
+    /// for the length of its lease, and then returns [`LockError::Backend`]. If this process has
+    /// never reached the backend, it returns that error immediately.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.options.wait = Some(wait);
         self
     }
 
-    /// The call returns [`LockError::Busy`] if this many callers are already waiting for the key. Zero means that the call never waits.
-    /// The limit doesn't affect a call that is already in the queue.
+    /// Makes the call return [`LockError::Busy`] if this many callers are already waiting for the
+    /// key.
     ///
-    /// If a process dies, its waiting calls can still count towards this limit for a while. Each new call that finds the queue full checks
-    /// a part of the queue, and removes the calls of dead processes from that part.
+    /// With zero, the call never waits. The limit doesn't affect a call that is already queued.
+    ///
+    /// The waiters of a dead process can still count towards the limit for a while. Each new call
+    /// that finds the queue full scans part of it, and removes the dead waiters that it finds.
     pub fn max_waiters(mut self, most: u32) -> Self {
         self.options.max_waiters = Some(most);
         self
     }
 
-    /// How long the lock may be held at most, from the moment at which all keys are held. After that, [`run`](Self::run) drops your
-    /// function and returns [`LockError::HoldCapReached`]. With a guard, [`lost`](crate::HeldLock::lost) completes, and the lease isn't
-    /// renewed any more. The key stays locked until you drop the guard or the lease ends.
+    /// Limits how long the lock is held, counted from when all keys are acquired.
+    ///
+    /// At the limit, [`run`](Self::run) cancels your function and returns
+    /// [`LockError::HoldCapReached`]. With a guard, [`lost`](crate::HeldLock::lost) completes and
+    /// renewals stop, but the key stays locked until you drop the guard or the lease expires.
     pub fn max_hold(mut self, most: Duration) -> Self {
         self.options.max_hold = Some(most);
         self
     }
 
-    /// Keeps the key locked for at least this time from the start of the work, even if the work is shorter. You can set up to 24 h, on a
-    /// quorum up to 60 s. With a longer time, the call returns [`LockError::InvalidLease`]. Your call doesn't wait for `min_hold` to pass.
-    /// The server frees the key when `min_hold` has passed, even if this process has died. `min_hold` doesn't apply to a lock that was
-    /// lost, or to a function that a shutdown has stopped.
+    /// Keeps the key locked for at least this long after the work starts, even if it finishes
+    /// sooner.
+    ///
+    /// The maximum is 24 h, or 60 s on a quorum. Above that, the call returns
+    /// [`LockError::InvalidLease`].
+    ///
+    /// Your call doesn't wait for `min_hold` to pass: the server frees the key, even if this
+    /// process has died. It doesn't apply if the lock is lost, or if a shutdown cancels the
+    /// function.
     pub fn min_hold(mut self, least: Duration) -> Self {
         self.options.min_hold = Some(least);
         self
     }
 
-    /// With `false` the lease isn't renewed. The end of the lease then limits how long the lock is held, like `max_hold`
-    /// ([`LockError::HoldCapReached`]). After a function with `once` has succeeded, the lease is still renewed until its result is stored.
+    /// Sets whether the lease is renewed. Defaults to `true`.
+    ///
+    /// With `false`, the lease limits the hold as `max_hold` does, and its expiry results in
+    /// [`LockError::HoldCapReached`]. After a function with `once` has succeeded, the lease is
+    /// still renewed until its result is stored.
     pub fn watchdog(mut self, renews: bool) -> Self {
         self.options.watchdog = renews;
         self
     }
 
-    /// What happens to the function in [`run`](Self::run) if the lock is lost. By default the function is stopped.
+    /// Sets what [`run`](Self::run) does with the function if the lock is lost. By default, it
+    /// cancels the function.
     pub fn on_lost(mut self, on_lost: OnLost) -> Self {
         self.options.on_lost = on_lost;
         self
     }
 
-    /// Whether [`run`](Self::run) may be nested in a function that already holds the lock. By default the nested function runs under the
-    /// same lock. With `false` the call returns [`LockError::SelfDeadlock`]. On a worker thread of rayon, a nested blocking call needs
-    /// `true`, see [`blocking_run`](Self::blocking_run).
+    /// Sets whether [`run`](Self::run) may be nested in a function that already holds the lock.
+    ///
+    /// By default, the nested function shares its caller's lock. With `false`, the call returns
+    /// [`LockError::SelfDeadlock`]. On a rayon worker thread, a nested blocking call needs an
+    /// explicit `true`; see [`blocking_run`](Self::blocking_run).
     pub fn reentrant(mut self, reentrant: bool) -> Self {
         self.options.reentrant = Some(reentrant);
         self
     }
 
-    /// Says that it is normal to hold this lock, or to wait for it, without end, as a [leader](crate::guide::background#a-leader) and its followers do.
-    /// The call then never counts as stuck.
+    /// Declares that this call may hold or wait for the lock indefinitely, as a
+    /// [leader](crate::guide::background#a-leader) and its followers do, so it is never reported as
+    /// stuck.
     pub fn endless(mut self) -> Self {
         self.options.endless = true;
         self
     }
 
-    /// [`run`](Self::run) returns as soon as the function ends, and the lock is released in the background.
+    /// Makes [`run`](Self::run) return as soon as the function finishes, and release the lock in
+    /// the background.
     pub fn release_in_background(mut self) -> Self {
         self.options.in_background = true;
         self
     }
 
-    /// Lets up to this many callers hold the lock at the same time, across all processes. A call with neither `permits` nor `read` can lock
-    /// the same key too. That call waits until all holders have released the key.
+    /// Lets up to this many callers hold the lock at the same time, across all processes.
+    ///
+    /// An exclusive call can use the same key, and waits until all holders have released it.
     ///
     /// All calls with `permits` on one key must use the same number. The call returns:
     ///
-    /// * [`LockError::PermitsDiffer`] if the holders use another number, or are readers.
+    /// * [`LockError::PermitsDiffer`] if the holders use a different number, or are readers.
     /// * [`LockError::InvalidPermits`] if `permits` is 0.
     /// * [`LockError::Unsupported`] on a quorum.
     ///
-    /// If you use several of the methods `permits`, [`read`](Self::read) and [`write`](Self::write), only the last one applies.
+    /// If you call more than one of `permits`, [`read`](Self::read) and [`write`](Self::write),
+    /// only the last one applies.
     pub fn permits(mut self, permits: u32) -> Self {
         self.options.sharing = Sharing::Permits(permits);
         self
@@ -164,25 +235,45 @@ impl<'a> LockRequest<'a> {
         self
     }
 
-    /// Excludes readers and all other callers. A lock is also exclusive if you call none of `read`, `write` and `permits`.
+    /// Makes the lock exclusive, which is also the default without `read` or `permits`.
     pub fn write(mut self) -> Self {
         self.options.sharing = Sharing::Write;
         self
     }
 
-    /// A name for the caller. The lock's record shows this name in the field `nameOf`.
+    /// Sets a name for the caller, which appears in the `nameOf` field of the lock's record.
     pub fn name_of(mut self, name: &'a str) -> Self {
         self.name_of = name;
         self
     }
 
-    /// The key without its values, such as `"boleto:<id>"`. Events, spans and metrics use this template to group locks.
+    /// Sets the key's template, such as `"boleto:<id>"`, which events, spans and metrics use to
+    /// group locks.
     pub fn template(mut self, template: &'static str) -> Self {
         self.template = template;
         self
     }
 
-    /// Waits for the lock.
+    /// Waits for the lock, and returns a guard that holds it until it is released or dropped.
+    ///
+    /// A guard can't cancel your code if the lock is lost, so prefer [`run`](Self::run), or send
+    /// the [fencing token](crate::guide::fencing) with every write.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// # async fn save_report(_: lockruntime::FencingToken) -> std::io::Result<()> { Ok(()) }
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let guard = locks.lock("report:42").wait(Duration::from_secs(5)).acquire().await?;
+    /// // The database must reject this write if it has already seen a higher token.
+    /// save_report(guard.fencing_token()).await?;
+    /// // Unlike dropping the guard, this reports a lost lock.
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Cancel safety
     ///
@@ -190,13 +281,15 @@ impl<'a> LockRequest<'a> {
     ///
     /// # Errors
     ///
-    /// [`LockError`] if the lock can't be acquired. With several keys, the call then holds none of them. If the calling function already
-    /// holds the lock, the error is [`LockError::SelfDeadlock`].
+    /// [`LockError`] if the lock can't be acquired. With several keys, the call then holds none of
+    /// them. If the calling function already holds the lock, the error is
+    /// [`LockError::SelfDeadlock`].
     pub async fn acquire(self) -> Result<LockGuard, LockError> {
         self.take(Mode::Queue).await
     }
 
-    /// Acquires the lock if it is free and nobody waits for it. With several keys, acquires all of them or none.
+    /// Acquires the lock if it is free and has no waiters. With several keys, it acquires all or
+    /// none.
     ///
     /// # Cancel safety
     ///
@@ -204,13 +297,14 @@ impl<'a> LockRequest<'a> {
     ///
     /// # Errors
     ///
-    /// [`LockError::Busy`] if somebody holds the lock or waits for it. Another [`LockError`] if the lock can't be acquired for another
-    /// reason.
+    /// [`LockError::Busy`] if the lock is held or has waiters, or another [`LockError`] for any
+    /// other failure.
     pub async fn try_acquire(self) -> Result<LockGuard, LockError> {
         self.take(Mode::Reject).await
     }
 
-    /// Like [`try_acquire`](Self::try_acquire), but returns `None` if somebody holds the lock or waits for it.
+    /// Like [`try_acquire`](Self::try_acquire), but returns `None` if the lock is held or has
+    /// waiters.
     ///
     /// ```
     /// # async fn body() -> Result<(), lockruntime::LockError> {
@@ -233,11 +327,31 @@ impl<'a> LockRequest<'a> {
         unless_busy(self.take(Mode::Skip).await)
     }
 
-    /// Waits for the lock, runs `body`, and releases the lock. Then waits up to the manager's `release_timeout` for the storage to confirm
-    /// the release. Returns the value of `body` even if the release fails. If the lock is lost, `body` is dropped at its next await.
+    /// Waits for the lock, runs `body`, and releases the lock.
     ///
-    /// If the calling function already holds the lock, `body` runs under that lock. The `lease` and `max_hold` of the outer call apply
-    /// then.
+    /// If the lock is lost, `body` is cancelled at its next `.await`. The call waits up to the
+    /// manager's `release_timeout` for the backend to confirm the release, and returns the output
+    /// of `body` even if the release fails.
+    ///
+    /// If the calling function already holds the lock, `body` shares it, and the outer call's
+    /// `lease` and `max_hold` apply.
+    ///
+    /// # Examples
+    ///
+    /// A lock alone doesn't stop a retry from repeating the work. For work that isn't safe to
+    /// repeat; see [how not to pay twice](crate::guide::payments).
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// # async fn rebuild_index() -> std::io::Result<()> { Ok(()) }
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let request = locks.lock("search-index").wait(Duration::from_secs(5));
+    /// // The first `?` handles the lock's error, and the second handles the function's.
+    /// request.run(rebuild_index()).await??;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Cancel safety
     ///
@@ -245,60 +359,73 @@ impl<'a> LockRequest<'a> {
     ///
     /// # Errors
     ///
-    /// [`LockError`] if the lock can't be acquired; `body` hasn't started then. [`LockError::Lost`] or [`LockError::HoldCapReached`] if
-    /// `body` was stopped.
+    /// [`LockError`] if the lock can't be acquired, in which case `body` hasn't started.
+    /// [`LockError::Lost`] or [`LockError::HoldCapReached`] if `body` was cancelled.
     pub async fn run<F: Future>(self, body: F) -> Result<F::Output, LockError> {
         // boxed before acquiring, which keeps this future small
         let body = Box::pin(body);
         self.run_boxed(Mode::Queue, body).await
     }
 
-    /// Like [`run`](Self::run), but if somebody holds the lock or waits for it, returns `None` without running `body`.
+    /// Like [`run`](Self::run), but if the lock is held or has waiters, returns `None` without
+    /// running `body`.
     ///
     /// # Cancel safety
     ///
-    /// As [`run`](Self::run).
+    /// Same as [`run`](Self::run).
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run).
+    /// Same as [`run`](Self::run).
     pub async fn run_or_skip<F: Future>(self, body: F) -> Result<Option<F::Output>, LockError> {
         let body = Box::pin(body);
         unless_busy(self.run_boxed(Mode::Skip, body).await)
     }
 
-    /// [`acquire`](Self::acquire) for code that isn't async: blocks this thread until the lock is held. Works in all code that isn't async,
-    /// also in `tokio::task::spawn_blocking`, and needs no runtime. [`LockGuard::blocking_release`] releases the lock and says whether the
-    /// release succeeded.
+    /// Blocks this thread until the lock is acquired. This is the synchronous version of
+    /// [`acquire`](Self::acquire).
+    ///
+    /// It needs no runtime, and works in any synchronous code, including
+    /// `tokio::task::spawn_blocking`. To find out whether the release succeeds, use
+    /// [`LockGuard::blocking_release`].
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire).
+    /// Same as [`acquire`](Self::acquire).
     ///
     /// # Panics
     ///
-    /// In async code, where this method would block the runtime. Use [`acquire`](Self::acquire) there, or `spawn_blocking`.
+    /// Panics if called from async code, where it would block the runtime. Use
+    /// [`acquire`](Self::acquire) there, or `spawn_blocking`.
     #[track_caller]
     pub fn blocking_acquire(self) -> Result<LockGuard, LockError> {
         block_on("acquire", self.acquire())
     }
 
-    /// [`run`](Self::run) for code that isn't async: waits for the lock, runs `function` on this thread, and releases the lock. You can
-    /// call it wherever you can call [`blocking_acquire`](Self::blocking_acquire). The watchdog renews the lock while `function` blocks.
+    /// Waits for the lock, runs `function` on this thread, and releases the lock. This is the
+    /// synchronous version of [`run`](Self::run).
     ///
-    /// **If the lock is lost, nothing can stop `function`.** The function runs to its end, and somebody else may have the lock meanwhile.
-    /// The call then returns [`LockError::Lost`] and drops the function's value. With [`OnLost::Continue`], the call returns the value.
-    /// Only fencing tokens protect your data in this case: send the token with every write, and have the database reject older tokens, see
-    /// [`fencing`](crate::guide::fencing). In a long function, also check [`HeldLock::is_held`](crate::HeldLock::is_held) between the
-    /// steps.
+    /// You can call it wherever you can call [`blocking_acquire`](Self::blocking_acquire). The
+    /// watchdog renews the lease while `function` blocks.
     ///
-    /// A call that `function` makes for the same key runs under the same lock. The library knows such a call by its thread, so **don't let
-    /// a pool that steals work run other jobs on that thread** while you hold the lock:
+    /// **If the lock is lost, nothing can cancel `function`.** It runs to completion while another
+    /// caller may hold the lock. The call then discards its value and returns [`LockError::Lost`],
+    /// or returns the value with [`OnLost::Continue`]. Only [fencing tokens](crate::guide::fencing)
+    /// protect your data in this case, so send the token with every write, and have the database
+    /// reject older ones. In a long function, also check
+    /// [`HeldLock::is_held`](crate::HeldLock::is_held) between steps.
     ///
-    /// * On a worker of rayon, this happens whenever `function` waits for rayon, for example in `join`, `install` or a parallel iterator.
-    ///   So there a second call for the key returns [`LockError::SharedThread`], unless it has [`reentrant(true)`](Self::reentrant).
-    /// * The library can't recognize other pools. There, a stolen job would run under your lock. Give such calls `reentrant(false)`.
-    /// * A guard doesn't help: a stolen job that waits for the key blocks the thread that has to drop the guard. Give such calls a `wait`.
+    /// A nested call for the same key shares the lock. The library recognizes nested calls by their
+    /// thread, so **don't let a work-stealing pool run other jobs on that thread** while you hold
+    /// the lock:
+    ///
+    /// * A rayon worker does this whenever `function` waits for rayon, for example in `join`,
+    ///   `install` or a parallel iterator. A second call for the key therefore returns
+    ///   [`LockError::SharedThread`] there, unless it sets [`reentrant(true)`](Self::reentrant).
+    /// * The library can't detect other pools, where a stolen job would run under your lock. Set
+    ///   `reentrant(false)` on such calls.
+    /// * A guard doesn't help, because a stolen job that waits for the key blocks the thread that
+    ///   has to drop the guard. Give such calls a `wait`.
     ///
     /// ```
     /// use lockruntime::{FencingToken, LockError, LockManager};
@@ -325,13 +452,15 @@ impl<'a> LockRequest<'a> {
     ///
     /// # Errors
     ///
-    /// [`LockError`] if the lock could not be acquired; `function` hasn't run then. [`LockError::Lost`] or [`LockError::HoldCapReached`] if
-    /// the lock was lost, or held for longer than `max_hold`; `function` has run to its end then. After `max_hold`, the lease is still
-    /// renewed until `function` returns, so no other call starts while `function` runs.
+    /// * [`LockError`] if the lock can't be acquired, in which case `function` hasn't run.
+    /// * [`LockError::Lost`] or [`LockError::HoldCapReached`] if the lock was lost or held beyond
+    ///   `max_hold`, in which case `function` has run to completion. After `max_hold`, the lease is
+    ///   still renewed until `function` returns, so no other call starts in the meantime.
     ///
     /// # Panics
     ///
-    /// In async code, where this method would block the runtime. Use [`run`](Self::run) there, or `spawn_blocking`.
+    /// Panics if called from async code, where it would block the runtime. Use [`run`](Self::run)
+    /// there, or `spawn_blocking`.
     #[track_caller]
     pub fn blocking_run<T>(self, function: impl FnOnce() -> T) -> Result<T, LockError> {
         let function = async {

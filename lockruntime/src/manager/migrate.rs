@@ -4,11 +4,14 @@ use crate::error::BackendError;
 use crate::manager::LockManager;
 
 impl LockManager {
-    /// Applies those of the [migrations](crate::schema) that this manager's PostgreSQL lacks, and returns how many it has applied. It logs
-    /// in as the manager does, with the same credentials and certificates. All replicas of a service can call it when they start: they take
-    /// turns.
+    /// Applies any missing [migrations](crate::schema) to this manager's PostgreSQL, and returns
+    /// how many it applied.
     ///
-    /// On Redis and in memory it does nothing, and returns 0. For `transaction` with locks there, use `transaction::migrate`.
+    /// It connects with the manager's credentials and certificates. All instances of a service can
+    /// call it at startup, because they take turns.
+    ///
+    /// On Redis and in memory it does nothing, and returns 0. If you use `transaction` with those
+    /// backends, call `transaction::migrate`.
     ///
     /// ```
     /// # async fn start(locks: &lockruntime::LockManager) -> Result<(), lockruntime::BackendError> {
@@ -22,7 +25,8 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// [`BackendError`] if the database can't be reached, or lacks a migration that locks need and the role may not apply it.
+    /// [`BackendError`] if the database can't be reached, or if the role isn't allowed to apply a
+    /// missing migration that locks need.
     pub async fn migrate(&self) -> Result<usize, BackendError> {
         self.watchdog().call(|backend| backend.migrate()).await
     }

@@ -54,23 +54,16 @@ use crate::options::Defaults;
 use crate::redact::Redact;
 use crate::watchdog::Watchdog;
 
-/// Acquires locks, renews them, and releases them. A manager has default settings for all calls, and a backend that stores the locks.
+/// Acquires, renews and releases locks on a backend, and holds the default settings for calls.
 ///
-/// Cheap to clone; all clones are the same manager. An annotated function uses the manager of its task ([`scope`](Self::scope)). If the
-/// task has no manager, the function uses the default manager of the process ([`install`](Self::install)).
+/// A manager is cheap to clone, and all clones share their state. An annotated function uses its
+/// task's manager ([`scope`](Self::scope)), or else the process's default
+/// ([`install`](Self::install)).
 ///
-/// A manager with a storage has one thread. The thread ends when the last clone and the last guard are dropped and all locks are released. Before your
-/// process exits, call [`shutdown`](Self::shutdown), or run your server in [`serve`](Self::serve).
-/// Otherwise locks that are still held stay locked until their leases end.
-///
-/// If your program forks, into workers or into the background, build and install the manager after the fork, in each process. A forked
-/// process can't use a manager that it inherited:
-///
-/// * Every call returns an error at once.
-/// * If the process forked inside a locked function, the function is stopped in the new process.
-/// * Dropping the manager or its guards in the new process doesn't affect the original process.
-///
-/// Don't run or drop an inherited tokio runtime either: both processes would use the same sockets.
+/// A manager with a backend runs one background thread, the *watchdog*, which exits after the last
+/// clone and guard are dropped and all locks are released. Run a service in [`serve`](Self::serve),
+/// and call [`shutdown`](Self::shutdown) at the end of a script. Otherwise, locks that are held
+/// when the process exits stay locked until their leases expire.
 ///
 /// ```
 /// use std::time::Duration;
@@ -91,6 +84,67 @@ use crate::watchdog::Watchdog;
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(service()).unwrap();
 /// ```
+///
+/// # Methods by task
+///
+/// | Task | Methods |
+/// |---|---|
+/// | Create a manager | [`from_env`], [`from_url`], [`memory`], [`builder`] |
+#[cfg_attr(
+    feature = "redis",
+    doc = "| Create one from a Redis client | [`from_client`](Self::from_client) |"
+)]
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Create one for `within` only | [`without_storage`](Self::without_storage) |"
+)]
+/// | Provide it to annotated functions | [`install`], [`scope`] |
+/// | Lock without the attribute | [`lock`], [`lock_all`] |
+/// | Let `once` finish if its caller is dropped | [`run_to_end`] |
+/// | Shut down | [`serve`], [`shutdown`], [`is_shutting_down`], [`shutdown_requested`] |
+/// | Set up and check the backend | [`migrate`], [`health`], [`server_info`], [`capabilities`] |
+/// | Inspect and release locks | [`list`], [`snapshot`], [`evict`] |
+/// | Manage stored results | [`stored_result`], [`interrupted`], [`forget_result`] |
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Manage results in your database | [`stored_result_in`](Self::stored_result_in), [`forget_result_in`](Self::forget_result_in) |"
+)]
+///
+/// [`builder`]: Self::builder
+/// [`capabilities`]: Self::capabilities
+/// [`evict`]: Self::evict
+/// [`forget_result`]: Self::forget_result
+/// [`from_env`]: Self::from_env
+/// [`from_url`]: Self::from_url
+/// [`health`]: Self::health
+/// [`install`]: Self::install
+/// [`interrupted`]: Self::interrupted
+/// [`is_shutting_down`]: Self::is_shutting_down
+/// [`list`]: Self::list
+/// [`lock`]: Self::lock
+/// [`lock_all`]: Self::lock_all
+/// [`memory`]: Self::memory
+/// [`migrate`]: Self::migrate
+/// [`run_to_end`]: Self::run_to_end
+/// [`scope`]: Self::scope
+/// [`serve`]: Self::serve
+/// [`server_info`]: Self::server_info
+/// [`shutdown`]: Self::shutdown
+/// [`shutdown_requested`]: Self::shutdown_requested
+/// [`snapshot`]: Self::snapshot
+/// [`stored_result`]: Self::stored_result
+///
+/// # Forking
+///
+/// If your program forks, to start workers or to daemonize, build and install a manager in each
+/// process after the fork. A child process can't use an inherited manager:
+///
+/// * Every call returns an error immediately.
+/// * If the process forked inside a locked function, that function is cancelled in the child.
+/// * Dropping the manager or its guards in the child doesn't affect the parent.
+///
+/// Don't run or drop an inherited tokio runtime either, because both processes would use the same
+/// sockets.
 #[derive(Clone)]
 pub struct LockManager {
     inner: Arc<Inner>,
@@ -106,11 +160,13 @@ struct Inner {
 }
 
 impl LockManager {
-    /// Creates a manager whose locks only work within this process, for tests and single-process programs.
+    /// Creates a manager whose locks only work within this process, for tests and single-process
+    /// programs.
     ///
     /// # Panics
     ///
-    /// If the operating system can't start a thread, or if `LOCK_APP` or `LOCK_ENV` has a character that isn't allowed.
+    /// Panics if the operating system can't start a thread, or if `LOCK_APP` or `LOCK_ENV` contains
+    /// an invalid character.
     #[must_use]
     pub fn memory() -> Self {
         Self::builder().url("memory://").build().expect(
@@ -119,62 +175,92 @@ impl LockManager {
         )
     }
 
-    /// A manager for a URL: `memory://`, `redis://user:password@host:port/db`, `rediss://` or `redis+unix:///path?db=0`, or one of the
-    /// other [URLs](crate::guide::settings#urls). If several systems share a Redis, add `app=` and `env=` to the query. Without these
-    /// parameters, `LOCK_APP` and `LOCK_ENV` apply. The manager connects in the background, so you only notice a wrong address at the first call.
+    /// Creates a manager from a [URL](crate::guide::settings#urls), such as `memory://`,
+    /// `redis://user:password@host:port/db`, `rediss://host` or `redis+unix:///path?db=0`.
+    ///
+    /// If several applications share a backend, add `app=` and `env=` to the query. They default to
+    /// `LOCK_APP` and `LOCK_ENV`. The manager connects in the background, so a wrong address only
+    /// returns an error at the first call.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if the URL can't be used. The message never contains the password.
+    /// [`ConfigError`] if the URL is invalid or unsupported. The message never contains the
+    /// password.
     pub fn from_url(url: &str) -> Result<Self, ConfigError> {
         Self::builder().url(url).build()
     }
 
-    /// A manager for the URL in the environment variable `LOCK_URL`. If the URL has no `app` or `env`, `LOCK_APP` and `LOCK_ENV` are used.
-    /// An empty variable counts as not set.
+    /// Creates a manager from the URL in the `LOCK_URL` environment variable.
+    ///
+    /// If the URL has no `app` or `env`, they default to `LOCK_APP` and `LOCK_ENV`. An empty
+    /// variable counts as unset.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if `LOCK_URL` is missing or can't be used.
+    /// [`ConfigError`] if `LOCK_URL` is missing or is invalid or unsupported.
     pub fn from_env() -> Result<Self, ConfigError> {
         Self::builder().from_env().build()
     }
 
-    /// Builds a manager with your own settings.
+    /// Returns a builder for a manager with custom settings.
     pub fn builder() -> LockManagerBuilder {
         LockManagerBuilder::default()
     }
 
-    /// Makes this manager the default of the process.
+    /// Makes this manager the process-wide default.
     ///
-    /// A manager without a storage can be installed again, also as a new manager with the same names and settings. So each of your tests can
-    /// run your start-up code. The first manager stays the default.
+    /// You can install a manager without a backend repeatedly, even a new one with the same names
+    /// and settings, so each of your tests can run your startup code. The first manager remains the
+    /// default.
     ///
     /// # Errors
     ///
-    /// [`InstallError`] if the process already has another default. The existing default doesn't change.
+    /// [`InstallError`] if the process already has a different default, which stays in place.
     pub fn install(&self) -> Result<(), InstallError> {
         current::install(self.clone())
     }
 
-    /// Runs `future`. Inside `future`, annotated functions use this manager instead of the process's default. Spawned tasks don't inherit
-    /// this manager.
+    /// Runs `future` with this manager, which annotated functions inside it use instead of the
+    /// process's default.
     ///
-    /// A locked function that spawns a task can wrap it in this method. While the function runs, the task then gets its locks in a
-    /// [shutdown](crate::guide::shutdown) too.
+    /// Spawned tasks don't inherit the manager, so wrap them in `scope` too. If a locked function
+    /// does that, its task can still acquire locks during a [shutdown](crate::guide::shutdown), for
+    /// as long as the function runs.
     ///
-    /// Dropping the returned future drops `future`.
+    /// Dropping the returned future drops `future`. To protect a function with `once` from that,
+    /// use [`run_to_end`](Self::run_to_end).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lockruntime::{LockError, distributed_lock};
+    ///
+    /// #[distributed_lock(key = "report:<id>", wait = "5s")]
+    /// async fn refresh_report(id: u64) -> Result<(), LockError> {
+    ///     Ok(())
+    /// }
+    ///
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// locks.scope(refresh_report(1)).await?;
+    ///
+    /// // A spawned task needs its own scope.
+    /// tokio::spawn(locks.scope(refresh_report(2))).await??;
+    /// # Ok(()) }
+    /// ```
     pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         current::scope(self.clone(), future)
     }
 
-    /// Runs `future` like [`scope`](Self::scope), and doesn't let a function with `once` inside it be dropped half-way. For HTTP handlers,
-    /// the layer `web::RunToEnd` does the same.
+    /// Like [`scope`](Self::scope), but lets a started function with `once` finish even if you drop
+    /// the returned future. The `web::RunToEnd` layer does the same for HTTP handlers.
     ///
-    /// If you drop the returned future before such a function has begun, `future` is dropped, and its calls leave their queues. If you drop
-    /// it later, the whole of `future` runs on in a new task, or in a new thread outside of tokio. Its output is dropped. It keeps this
-    /// manager and its tracing span, and loses other task-local values. [`shutdown`](Self::shutdown) waits for it, and stops it together
-    /// with the other functions.
+    /// If you drop the returned future before such a function has started, `future` is dropped, and
+    /// its calls leave their queues. If you drop it later, all of `future` keeps running in a new
+    /// task, or in a new thread outside tokio, and its output is discarded. It keeps this manager
+    /// and its tracing span, but loses other task-local values. A
+    /// [shutdown](crate::guide::shutdown) waits for it, and cancels it at the same deadline as
+    /// other functions.
     ///
     /// **Put it around the outermost locked call.** Inside a locked function, it doesn't keep that
     /// function's lock. If that function is dropped, `future` can fail midway, and a retry repeats
@@ -196,9 +282,10 @@ impl LockManager {
     ///
     /// # #[tokio::main] async fn main() -> Result<(), LockError> {
     /// let locks = LockManager::memory();
-    /// let impatient = tokio::time::timeout(Duration::from_millis(10), locks.run_to_end(pay(42))).await;
+    /// let payment = locks.run_to_end(pay(42));
+    /// let impatient = tokio::time::timeout(Duration::from_millis(10), payment).await;
     /// # drop(impatient);
-    /// // the payment goes on, and this call gets its result
+    /// // the payment continues, and this call gets its result
     /// assert_eq!(locks.run_to_end(pay(42)).await?, 42);
     /// # Ok(()) }
     /// ```
@@ -210,33 +297,68 @@ impl LockManager {
         RunsToEnd::new(future, self.watchdog(), Protects::Once, run_to_end::spawn)
     }
 
-    /// Creates a request for the lock of this key. Use this method instead of the attribute, for example if you need a guard. Nothing is
-    /// locked until you await [`acquire`](LockRequest::acquire), [`run`](LockRequest::run) or one of their variants.
+    /// Creates a request to lock `key` without the attribute, for example to get a guard.
     ///
-    /// For the key of an annotated function, pass `&key!("boleto:<id>")`. `format!` gives another key if a value contains a `:`.
+    /// Nothing is locked until you await [`acquire`](LockRequest::acquire),
+    /// [`run`](LockRequest::run) or one of their variants.
+    ///
+    /// To lock the same key as an annotated function, build it with `key!`. `format!` produces a
+    /// different key if a value contains a `:`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use lockruntime::key;
+    ///
+    /// # async fn refresh_report(_: &str, _: u64) -> std::io::Result<()> { Ok(()) }
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// # let tenant = "acme";
+    /// # let id = 42;
+    /// locks
+    ///     .lock(&key!("report:<tenant>:<id>"))
+    ///     .wait(Duration::from_secs(5))
+    ///     .run(refresh_report(tenant, id))
+    ///     .await??;
+    /// # Ok(()) }
+    /// ```
     pub fn lock<'a>(&'a self, key: &'a str) -> LockRequest<'a> {
         LockRequest::new(self, Keys::One(key))
     }
 
-    /// Creates a request for the locks of several keys: all of them or none. `wait` limits the time for all keys together. The keys are
-    /// locked in the same order in all processes, so two `lock_all` calls can't block each other forever. Nested calls can still deadlock:
-    /// one function holds A and then locks B, while another function holds B and then locks A. Set `wait` in that case.
+    /// Creates a request to lock several keys, either all or none.
     ///
-    /// Each key has its own fencing token, see [`HeldLock::each`](crate::HeldLock::each). A key that is given twice is locked once. Without
-    /// any key, or with more than 10,000, the call returns [`LockError::InvalidKey`] at once.
+    /// The keys are acquired one at a time, so the call holds the earlier keys while it waits for a
+    /// later one. `wait` limits the total time.
     ///
-    /// The keys are locked one after the other. While the call waits for a key, it already holds the earlier keys.
+    /// Every process acquires keys in the same order, so two `lock_all` calls can't deadlock each
+    /// other. Nested calls still can, if one function holds A and then locks B while another holds
+    /// B and then locks A. Set `wait` in that case.
+    ///
+    /// Each key has its own fencing token; see [`HeldLock::each`](crate::HeldLock::each). Duplicate
+    /// keys are locked once. With no keys, or more than 10,000, the call returns
+    /// [`LockError::InvalidKey`] immediately.
+    ///
+    /// # Examples
     ///
     /// ```
-    /// # async fn body() -> Result<(), lockruntime::LockError> {
-    /// let locks = lockruntime::LockManager::memory();
-    /// let guard = locks.lock_all(["account:7", "account:3"]).acquire().await?;
-    /// for lock in guard.each() {
-    ///     println!("{} with token {}", lock.key(), lock.fencing_token());
-    /// }
-    /// guard.release().await?;
+    /// use std::time::Duration;
+    ///
+    /// use lockruntime::key;
+    ///
+    /// # async fn refresh_reports(_: &[u64]) -> std::io::Result<()> { Ok(()) }
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let ids = [7, 3];
+    /// let keys: Vec<String> = ids.iter().map(|id| key!("report:<id>")).collect();
+    /// locks
+    ///     .lock_all(keys.iter().map(String::as_str))
+    ///     .wait(Duration::from_secs(5))
+    ///     .run(refresh_reports(&ids))
+    ///     .await??;
     /// # Ok(()) }
-    /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
     /// ```
     pub fn lock_all<'a>(&'a self, keys: impl IntoIterator<Item = &'a str>) -> LockRequest<'a> {
         LockRequest::new(
@@ -245,8 +367,10 @@ impl LockManager {
         )
     }
 
-    /// Checks whether the storage can hold locks, and whether it will keep them. It acquires, renews and releases a lock on a key of its own.
-    /// When the manager first connects, it runs the checks that only read, and logs each finding once.
+    /// Checks whether the backend can grant locks, and whether it will keep them.
+    ///
+    /// This acquires, renews and releases a lock on a test key. The manager also runs the read-only
+    /// checks when it first connects, and logs each finding once.
     ///
     /// A readiness probe should only fail for [fatal](crate::Finding::is_fatal) findings. Locks
     /// still work with the others, such as an eviction policy, so alert on those instead.
@@ -267,38 +391,40 @@ impl LockManager {
     ///
     /// # Cancel safety
     ///
-    /// If you drop the future, the check still runs to its end.
+    /// If you drop the future, the check still runs to completion.
     ///
     /// # Errors
     ///
-    /// [`BackendError`] if the storage can't be reached, or refuses the user or password.
+    /// [`BackendError`] if the backend is unreachable, or authentication fails.
     pub async fn health(&self) -> Result<Health, BackendError> {
         self.inner.watchdog.call(|backend| backend.health()).await
     }
 
-    /// What this manager's backend can do.
+    /// Returns the features that this manager's backend supports.
     #[must_use]
     pub fn capabilities(&self) -> Capabilities {
         self.inner.capabilities
     }
 
-    /// Ends this manager's work within `budget`. In a service, use [`serve`](Self::serve), which
+    /// Shuts this manager down within `budget`. In a service, use [`serve`](Self::serve), which
     /// drains the server's requests first and then calls this.
     ///
-    /// * New calls are refused, and waiting calls end at once. All these calls return [`LockError::ShuttingDown`]. A running function
-    ///   can still take the other locks that it needs, and so can the rest of a future in [`run_to_end`](Self::run_to_end).
-    ///   A batch job therefore has to check [`is_shutting_down`](Self::is_shutting_down) itself.
-    /// * Functions that hold a lock can run until one second of the budget is left. If the budget is less than 5 s, the functions get 80 %
-    ///   of the budget. Then the functions are stopped, and their calls return [`LockError::Lost`].
-    /// * The locks of all these functions are released. A [`LockGuard`] can't be stopped: its [`lost`](LockGuard::lost) completes, and its
-    ///   key stays locked until you drop the guard or the lease ends. A function that isn't async can't be stopped either. Its key stays
-    ///   locked until the function returns or the lease ends.
+    /// * New and waiting calls return [`LockError::ShuttingDown`] immediately. A running function
+    ///   can still acquire the other locks that it needs, and so can the rest of a future in
+    ///   [`run_to_end`](Self::run_to_end). A batch job therefore has to check
+    ///   [`is_shutting_down`](Self::is_shutting_down) itself.
+    /// * Functions that hold a lock can run until one second of the budget is left, or for 80% of a
+    ///   budget below 5 s. Then they are cancelled, their locks are released, and their calls
+    ///   return [`LockError::Lost`].
+    /// * A [`LockGuard`] can't be cancelled. Its [`lost`](LockGuard::lost) completes, and its key
+    ///   stays locked until you drop it or the lease expires. Likewise, a synchronous function
+    ///   keeps its key until it returns or the lease expires.
     ///
-    /// `shutdown` returns when the manager has no work left. It returns at the latest when the budget is over, even if the storage doesn't
-    /// reply.
+    /// This returns when the manager has no work left or the budget runs out, even if the backend
+    /// doesn't reply.
     ///
-    /// You can call `shutdown` more than once. Each call waits for at most its own `budget`.
-    /// Each also sets a deadline for running functions, and the earliest deadline applies.
+    /// You can call it more than once. Each call waits for at most its own `budget`, and the
+    /// earliest deadline applies to running functions.
     ///
     /// # Cancel safety
     ///

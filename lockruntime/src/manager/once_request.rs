@@ -11,7 +11,7 @@ use crate::error::LockError;
 use crate::options::{Mode, OnInterrupted};
 use crate::stored::{OnceCall, OnceOptions};
 
-/// A request to run a function once per key. [`LockRequest::once`] creates the request.
+/// A request to run a function once per key, created by [`LockRequest::once`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -28,6 +28,27 @@ use crate::stored::{OnceCall, OnceOptions};
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
 /// ```
+///
+/// # Methods by task
+///
+/// | Task | Methods |
+/// |---|---|
+/// | Run the function, or replay its result | [`run`], [`try_run`] |
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Store the result in your own transaction | [`claim_within`](Self::claim_within), [`try_claim_within`](Self::try_claim_within) |"
+)]
+#[cfg_attr(
+    feature = "transaction",
+    doc = "| Run a fenced transaction | [`transaction_in`](Self::transaction_in), [`try_transaction_in`](Self::try_transaction_in) |"
+)]
+/// | Reject a reused key with different data | [`fingerprint`] |
+/// | Handle an interrupted attempt | [`on_interrupted`] |
+///
+/// [`fingerprint`]: Self::fingerprint
+/// [`on_interrupted`]: Self::on_interrupted
+/// [`run`]: Self::run
+/// [`try_run`]: Self::try_run
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until you call `run` or `try_run`"]
 pub struct OnceRequest<'a> {
@@ -36,7 +57,7 @@ pub struct OnceRequest<'a> {
     pub(super) fingerprint: Option<&'a str>,
 }
 
-/// The value of a function that runs once.
+/// The result of an [`OnceRequest`], and whether it was replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Done<T> {
     /// The value.
@@ -46,15 +67,23 @@ pub struct Done<T> {
 }
 
 impl<'a> LockRequest<'a> {
-    /// Stores the function's value for this time: 1 ms to a year, counted from the moment at which the lock was acquired. With a time
-    /// outside this range, the call returns [`LockError::InvalidLease`]. While the value is stored, every `once` call for this key returns
-    /// the value without running its function, in all processes. See [`guide::once`](crate::guide::once) for what happens after a failure.
+    /// Stores the function's result with the TTL `keep`, and replays it to later calls.
     ///
-    /// The value can have up to 256 KiB as JSON. If the value exceeds this limit, the first call still returns the value, but later calls
-    /// return [`LockError::NoResult`]. The call must lock exactly one key, without [`permits`](Self::permits) or [`read`](Self::read). No
-    /// outer function may hold that key. If the call has several keys, shares its key, or uses an outer function's key, the call returns
-    /// [`LockError::InvalidKey`]. On a quorum, the call returns [`LockError::Unsupported`]. [`on_lost`](Self::on_lost) has no effect: a
-    /// function that loses its lock is always stopped.
+    /// While the result is stored, every `once` call for this key returns it without running its
+    /// function, in all processes. See [`guide::once`](crate::guide::once) for what happens after a
+    /// failure.
+    ///
+    /// * The TTL counts from when the lock was acquired. It must be between 1 ms and a year, or the
+    ///   call returns [`LockError::InvalidLease`].
+    /// * The value can be up to 256 KiB of JSON. The first call still returns a larger value, but
+    ///   later calls return [`LockError::NoResult`].
+    /// * The call must lock exactly one key, without [`permits`](Self::permits) or
+    ///   [`read`](Self::read), and no enclosing function may hold that key. Otherwise it returns
+    ///   [`LockError::InvalidKey`].
+    /// * On a quorum, the call returns [`LockError::Unsupported`], unless a transaction stores the
+    ///   result.
+    /// * [`on_lost`](Self::on_lost) has no effect: a function that loses its lock is always
+    ///   cancelled.
     pub fn once(self, keep: Duration) -> OnceRequest<'a> {
         OnceRequest {
             request: self,
@@ -65,16 +94,18 @@ impl<'a> LockRequest<'a> {
 }
 
 impl<'a> OnceRequest<'a> {
-    /// A text that is the same when a client repeats its request, and different for another request with the same key. For example, use the
-    /// amount and the payee. If a result with another fingerprint is stored, the call returns [`LockError::OtherRequest`]. Only a hash of
-    /// the text is stored.
+    /// Sets the data that a retry must not change, such as the amount and the payee.
+    ///
+    /// If the stored result has a different fingerprint, the call returns
+    /// [`LockError::OtherRequest`]. Only a hash of `text` is stored.
     pub fn fingerprint(mut self, text: &'a str) -> Self {
         self.fingerprint = Some(text);
         self
     }
 
-    /// What the call does if an earlier attempt was interrupted. By default the function runs, and can ask
-    /// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) on the lock from [`current`](crate::current).
+    /// Sets what the call does if an earlier attempt was interrupted. By default the function runs,
+    /// and can check [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) on the lock
+    /// from [`current`](crate::current).
     pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> Self {
         self.options.on_interrupted = on_interrupted;
         self
@@ -94,20 +125,26 @@ impl<'a> OnceRequest<'a> {
         self
     }
 
-    /// Waits for the lock and runs `function`. Then the call stores the value and releases the lock, in one step. If a value is already
-    /// stored, the call returns that value and drops `function` without running it. The same happens if another call stores a value while
-    /// this call waits.
+    /// Waits for the lock and runs `function`, then atomically stores its value and releases the
+    /// lock.
+    ///
+    /// If a value is already stored, or another call stores one while this call waits, this returns
+    /// that value and drops `function` without running it.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops `function` and releases the lock. If `function` had begun and not ended, the attempt leaves a mark, and
-    /// **the next call runs the function again**. Inside of [`run_to_end`](crate::LockManager::run_to_end), a function that has
-    /// begun isn't dropped.
+    /// Dropping the future drops `function` and releases the lock. If `function` had started but
+    /// not finished, the attempt leaves a mark, and **the next call runs the function again**.
+    /// Inside [`run_to_end`](crate::LockManager::run_to_end), a function that has started isn't
+    /// dropped.
     ///
     /// # Errors
     ///
-    /// As [`LockRequest::run`]. Also [`LockError::OtherRequest`], [`LockError::Interrupted`], and [`LockError::NoResult`] if the stored value can't be read. An error
-    /// of `function` is the inner `Err`. That error isn't stored, so the next call runs its function.
+    /// Same as [`LockRequest::run`]. Also [`LockError::OtherRequest`], [`LockError::Interrupted`],
+    /// and [`LockError::NoResult`] if the stored value can't be read.
+    ///
+    /// The inner `Err` is the error from `function`. It isn't stored, so the next call runs its
+    /// function.
     pub async fn run<T: Storable, E, F>(self, function: F) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,
@@ -115,15 +152,15 @@ impl<'a> OnceRequest<'a> {
         self.run_in(Mode::Queue, function).await
     }
 
-    /// Like [`run`](Self::run), but returns [`LockError::Busy`] if somebody holds the lock or waits for it.
+    /// Like [`run`](Self::run), but returns [`LockError::Busy`] if the lock is held or has waiters.
     ///
     /// # Cancel safety
     ///
-    /// As [`run`](Self::run).
+    /// Same as [`run`](Self::run).
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run), and [`LockError::Busy`].
+    /// Same as [`run`](Self::run), and [`LockError::Busy`].
     pub async fn try_run<T: Storable, E, F>(
         self,
         function: F,

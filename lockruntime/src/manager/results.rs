@@ -8,42 +8,49 @@ use crate::manager::LockManager;
 use crate::options::Mode;
 
 impl LockManager {
-    /// For a function with `once`, returns the time until the stored result expires. `None` means that no result is stored, although a mark
-    /// may still refuse the next call. This method only reads, and doesn't see the results of
-    /// `within` and `transaction` in your database.
+    /// Returns the remaining TTL of the result that `once` has stored for this key.
+    ///
+    /// `None` means that no result is stored, although a mark may still refuse the next call. This
+    /// method is read-only. It doesn't see the results of `within` and `transaction`, which are in
+    /// your database, so use `stored_result_in` for those.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`snapshot`](Self::snapshot).
+    /// Same as [`snapshot`](Self::snapshot).
     pub async fn stored_result(&self, key: &str) -> Result<Option<Duration>, LockError> {
         self.result(self.key_by_hand(key)?, false).await
     }
 
-    /// For a function with `once`, returns the time until the mark of an interrupted attempt expires. `None` means that there is no mark. An
-    /// attempt of a process that has died counts as running until its lease ends. This method only reads.
+    /// Returns the remaining TTL of the [mark](crate::guide::once#after-an-interrupted-attempt)
+    /// that an interrupted `once` attempt has left, or `None` if there is no mark.
+    ///
+    /// An attempt whose process has died counts as running until its lease expires. This method is
+    /// read-only.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`snapshot`](Self::snapshot).
+    /// Same as [`snapshot`](Self::snapshot).
     pub async fn interrupted(&self, key: &str) -> Result<Option<Duration>, LockError> {
         self.mark(self.key_by_hand(key)?).await
     }
 
-    /// Deletes the stored result of a function with `once`, and the mark of an interrupted attempt. The next call then runs its function like
-    /// a first call. Returns whether there was a result or a mark. A function that is running now will still store its result, and so
-    /// will one whose [result is late](crate::guide::failures#a-result-that-is-late).
+    /// Deletes a key's stored `once` result and any mark of an interrupted attempt, so the next
+    /// call runs as if it were the first. Returns whether there was a result or a mark.
     ///
-    /// Pass the key that you would pass to [`lock`](Self::lock). For a function with `key = "boleto:<id>"`, that is
-    /// `&key!("boleto:<id>")`. Results of `within` and `transaction` are in your database, so use
-    /// `forget_result_in` for those.
+    /// A function that is currently running will still store its result, and so will one whose
+    /// [result is late](crate::guide::failures#a-result-that-is-late).
+    ///
+    /// Pass the key that you would pass to [`lock`](Self::lock). For a function with
+    /// `key = "boleto:<id>"`, that is `&key!("boleto:<id>")`. Results of `within` and `transaction`
+    /// are in your database, so use `forget_result_in` for those.
     ///
     /// # Cancel safety
     ///
@@ -51,7 +58,7 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// As [`snapshot`](Self::snapshot).
+    /// Same as [`snapshot`](Self::snapshot).
     pub async fn forget_result(&self, key: &str) -> Result<bool, LockError> {
         let key = self.key_by_hand(key)?;
         let mark = self.mark(key.clone()).await?;

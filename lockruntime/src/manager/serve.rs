@@ -144,7 +144,7 @@ impl LockManager {
     }
 
     /// Completes at the signal of [`serve`](Self::serve), or when [`shutdown`](Self::shutdown)
-    /// starts. If that has already happened, it completes at once.
+    /// starts. If that has already happened, it completes immediately.
     ///
     /// Use it to end a wait, such as for a timer or the next message. Don't race it against a
     /// locked call, because that cancels the function midway. The guide to
@@ -152,7 +152,7 @@ impl LockManager {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     pub fn shutdown_requested(&self) -> impl Future<Output = ()> + Send + use<> {
         let watchdog = self.watchdog().clone();
         async move { watchdog.drain().wait_for_start().await }

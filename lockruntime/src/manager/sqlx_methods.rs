@@ -13,7 +13,7 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// As that method.
+    /// Same as [`transaction_in`](Self::transaction_in).
     pub async fn transaction<T, E>(
         &self,
         pool: &impl AsDatabase,
@@ -28,7 +28,7 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// As that method.
+    /// Same as [`transaction_in`](Self::transaction_in).
     pub async fn transaction<T, E>(
         &self,
         pool: &impl AsDatabase,
@@ -43,7 +43,7 @@ impl LockRequest<'_> {
     ///
     /// # Errors
     ///
-    /// As that method.
+    /// Same as [`transaction_in`](Self::transaction_in).
     pub async fn transaction<T, E>(
         self,
         pool: &impl AsDatabase,
@@ -58,7 +58,7 @@ impl OnceRequest<'_> {
     ///
     /// # Errors
     ///
-    /// As that method.
+    /// Same as [`transaction_in`](Self::transaction_in).
     pub async fn transaction<T: Storable, E>(
         self,
         pool: &impl AsDatabase,
@@ -71,7 +71,7 @@ impl OnceRequest<'_> {
     ///
     /// # Errors
     ///
-    /// As that method.
+    /// Same as [`try_transaction_in`](Self::try_transaction_in).
     pub async fn try_transaction<T: Storable, E>(
         self,
         pool: &impl AsDatabase,

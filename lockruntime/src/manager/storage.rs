@@ -37,14 +37,16 @@ const OTHER_FORMS: [(&str, &str); 2] = [
     ),
 ];
 
-/// Returns the backend of a URL, as [`LockManager::from_url`](crate::LockManager::from_url) would use it. Use this to wrap a backend of
-/// this crate in your own. Give the backend to one manager only.
+/// Creates the backend that [`LockManager::from_url`](crate::LockManager::from_url) would use for
+/// this URL.
+///
+/// Use this to wrap a built-in backend in your own. Give each backend to only one manager.
 ///
 /// A backend doesn't know the URL's `app` and `env`, so set them on the manager's builder.
 ///
 /// # Errors
 ///
-/// [`ConfigError`] if the URL can't be used.
+/// [`ConfigError`] if the URL is invalid or unsupported.
 pub fn backend_from_url(url: &str) -> Result<Arc<dyn Backend>, ConfigError> {
     Storage::default().backend_of(&read(url)?)
 }

@@ -12,7 +12,7 @@ use crate::error::ConfigError;
 use crate::tls::TlsSettings;
 
 impl LockManagerBuilder {
-    /// Stores locks in this backend. Don't set a URL too.
+    /// Stores locks in this backend. You can't combine this with a URL.
     pub fn backend(mut self, backend: impl Backend) -> Self {
         self.storage.backend = Some(Arc::new(backend));
         #[cfg(feature = "redis")]
@@ -22,19 +22,23 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Uses the Redis server that your `redis::Client` connects to, as in [`LockManager::from_client`](crate::LockManager::from_client). Don't set a URL too.
+    /// Uses the Redis server that your `redis::Client` connects to, as in
+    /// [`LockManager::from_client`](crate::LockManager::from_client). You can't combine this with a
+    /// URL.
     #[cfg(feature = "redis")]
     pub fn client(mut self, client: &redis::Client) -> Self {
         self.storage.client = Some(client.clone());
         self
     }
 
-    /// Logs in with what `supply` returns, for passwords that are rotated and tokens that expire. Leave the password out of the URL.
+    /// Authenticates with the credentials that `supply` returns, for rotating passwords and
+    /// expiring tokens. Leave the password out of the URL.
     ///
-    /// The manager calls `supply` for its first connection, when half of the time of [`Credentials::valid_for`] has passed, and when a
-    /// server refuses the credentials. Without `valid_for`, it calls `supply` for each new connection, at most once a second. All servers
-    /// get the same credentials. Held locks aren't affected when the credentials change: open connections to Redis log in again, and
-    /// those to PostgreSQL stay logged in.
+    /// The manager calls `supply` for its first connection, when half of [`Credentials::valid_for`]
+    /// has passed, and when a server rejects the credentials. Without `valid_for`, it calls
+    /// `supply` for each new connection, at most once a second. All servers get the same
+    /// credentials. Held locks aren't affected when the credentials change: open connections to
+    /// Redis reauthenticate, and those to PostgreSQL stay authenticated.
     ///
     /// ```
     /// use std::time::Duration;
@@ -52,15 +56,19 @@ impl LockManagerBuilder {
     /// # Ok::<(), lockruntime::ConfigError>(())
     /// ```
     ///
-    /// - Each call runs on a thread and a tokio runtime of its own, so it can't delay renewals. Tasks that it spawns end with it. To use
-    ///   your own runtime, spawn on its `Handle` and await the result.
-    /// - If `supply` fails, panics or hangs, the manager tries again, and uses the last credentials while they last. Calls that find no
-    ///   connection get a temporary error with the function's name and the text of its error. Don't put secrets into that text.
-    /// - If a call takes longer than 3 s, the next one begins beside it. A call is dropped after 20 s. One that blocks its thread can't
-    ///   be dropped, and at most 8 run at once, so give blocking work a timeout.
+    /// - Each call runs on its own thread and tokio runtime, so it can't delay renewals. Tasks that
+    ///   it spawns end with it. To use your own runtime, spawn on its `Handle` and await the
+    ///   result.
+    /// - If `supply` fails, panics or hangs, the manager retries, and uses the last credentials
+    ///   while they are valid. Lock calls that have no connection get a transient error with the
+    ///   function's name and its error message, so keep secrets out of that message.
+    /// - If a call takes longer than 3 s, the next one starts concurrently. A call is dropped after
+    ///   20 s. One that blocks its thread can't be dropped, and at most 8 run at once, so give
+    ///   blocking work a timeout.
     /// - With `memory://`, `supply` is never called.
     ///
-    /// For a password in a file you need no function: write `?password_file=/run/secrets/redis` in the URL.
+    /// To read the password from a file instead, add `?password_file=/run/secrets/redis` to the
+    /// URL.
     pub fn credentials<E: fmt::Display>(
         mut self,
         supply: impl AsyncFn() -> Result<Credentials, E> + Send + Sync + 'static,
@@ -80,21 +88,26 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Certificates for a `rediss://` or `postgres://` URL, instead of the files that the URL can name.
+    /// Sets the certificates for a `rediss://` or `postgres://` URL, as an alternative to naming
+    /// files in the URL.
     #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
     pub fn tls(mut self, tls: TlsSettings) -> Self {
         self.storage.tls = Some(tls);
         self
     }
 
-    /// Stores locks on the servers of this URL, as in [`LockManager::from_url`](crate::LockManager::from_url). Don't set a backend too. An empty string counts as not
-    /// set. This rule also applies to the other strings of this builder, and to the variables `LOCK_URL`, `LOCK_APP` and `LOCK_ENV`.
+    /// Sets the backend's URL, as in [`LockManager::from_url`](crate::LockManager::from_url). You
+    /// can't combine this with [`backend`](Self::backend).
+    ///
+    /// An empty string counts as unset, here, in this builder's other methods, and in `LOCK_URL`,
+    /// `LOCK_APP` and `LOCK_ENV`.
     pub fn url(mut self, url: &str) -> Self {
         self.storage.url = set(url).map(Ok);
         self
     }
 
-    /// Takes the URL from the environment variable `LOCK_URL`, as in [`LockManager::from_env`](crate::LockManager::from_env). If the variable isn't set,
+    /// Reads the URL from the `LOCK_URL` environment variable, as in
+    /// [`LockManager::from_env`](crate::LockManager::from_env). If the variable isn't set,
     /// [`build`](Self::build) returns an error.
     ///
     /// ```no_run
@@ -127,12 +140,15 @@ impl LockManagerBuilder {
         self.url(url)
     }
 
-    /// Acquires a lock only if at least this many replicas have stored it. Otherwise the lock is released, and the call returns
-    /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the same way: if too few replicas store the
-    /// renewals, the lock is lost when its lease ends. In a URL, write `?confirm_replicas=1`.
+    /// Acquires a lock only if at least this many replicas have stored it. Otherwise the lock is
+    /// released, and the call returns
+    /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the
+    /// same way: if too few replicas store the renewals, the lock is lost when its lease expires.
+    /// In a URL, write `?confirm_replicas=1`.
     ///
-    /// This setting works with a single Redis that has replicas, with Sentinel and with Cluster. A failover can still lose the lock if the
-    /// promoted replica hasn't stored the lock. To rule that out, pass the total number of replicas.
+    /// This setting works with a single Redis that has replicas, with Sentinel and with Cluster. A
+    /// failover can still lose the lock if the promoted replica hasn't stored the lock. To rule
+    /// that out, pass the total number of replicas.
     pub fn confirm_replicas(mut self, replicas: usize) -> Self {
         self.storage.confirm_replicas = Some(replicas);
         self
@@ -140,11 +156,15 @@ impl LockManagerBuilder {
 }
 
 impl super::LockManager {
-    /// A manager for the server of your `redis::Client` (crate `redis`, version 1). The manager copies the client's address, user,
-    /// database, protocol and TLS settings, and opens its own connections. `LOCK_APP` and `LOCK_ENV` work as in
+    /// Creates a manager for the server that your `redis::Client` (version 1 of the `redis` crate)
+    /// connects to.
+    ///
+    /// The manager copies the client's address, user, database, protocol and TLS settings, and
+    /// opens its own connections. `LOCK_APP` and `LOCK_ENV` work as in
     /// [`from_env`](Self::from_env).
     ///
-    /// If the client uses TLS, install a process-wide crypto provider of rustls. Without a provider, every call returns an error.
+    /// If the client uses TLS, you must install a process-wide rustls crypto provider, or every
+    /// call returns an error.
     ///
     /// # Errors
     ///

@@ -34,7 +34,8 @@ impl LockRequest<'_> {
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run) and [`HeldLock::transaction_in`](crate::HeldLock::transaction_in).
+    /// Same as [`run`](Self::run) and
+    /// [`HeldLock::transaction_in`](crate::HeldLock::transaction_in).
     pub async fn transaction_in<D: Driver, T, E>(
         self,
         pool: &impl AsDatabase<D>,
@@ -51,17 +52,19 @@ impl LockRequest<'_> {
 }
 
 impl OnceRequest<'_> {
-    /// Like [`run`](Self::run), but `function` runs in a transaction, and its value is stored by the same commit. So its writes happen
-    /// exactly once, whatever happens to this process or to the lock. This also works on a quorum. See the
-    /// [guide](crate::guide::transaction).
+    /// Like [`run`](Self::run), but runs `function` in a transaction that also commits its result,
+    /// so its writes happen exactly once, whatever happens to this process or to the lock. This
+    /// also works on a quorum. See the [guide](crate::guide::transaction).
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future rolls back, unless `COMMIT` was already sent. Otherwise as [`run`](Self::run).
+    /// Dropping the future rolls back, unless `COMMIT` was already sent. Otherwise it behaves like
+    /// [`run`](Self::run).
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run) and [`HeldLock::transaction_in`](crate::HeldLock::transaction_in).
+    /// Same as [`run`](Self::run) and
+    /// [`HeldLock::transaction_in`](crate::HeldLock::transaction_in).
     pub async fn transaction_in<D: Driver, T: Storable, E>(
         self,
         pool: &impl AsDatabase<D>,
@@ -70,15 +73,16 @@ impl OnceRequest<'_> {
         (self.transact(Mode::Queue, pool.database(), function)).await
     }
 
-    /// Like [`transaction_in`](Self::transaction_in), but returns [`LockError::Busy`] if somebody holds the lock or waits for it.
+    /// Like [`transaction_in`](Self::transaction_in), but returns [`LockError::Busy`] if the lock
+    /// is held or has waiters.
     ///
     /// # Cancel safety
     ///
-    /// As [`transaction_in`](Self::transaction_in).
+    /// Same as [`transaction_in`](Self::transaction_in).
     ///
     /// # Errors
     ///
-    /// As [`transaction_in`](Self::transaction_in), and [`LockError::Busy`].
+    /// Same as [`transaction_in`](Self::transaction_in), and [`LockError::Busy`].
     pub async fn try_transaction_in<D: Driver, T: Storable, E>(
         self,
         pool: &impl AsDatabase<D>,
@@ -115,15 +119,16 @@ impl OnceRequest<'_> {
 }
 
 impl LockManager {
-    /// Like [`stored_result`](Self::stored_result), for a function with `once` and `transaction`. It also looks into this database.
+    /// Like [`stored_result`](Self::stored_result), but also looks in this database, for a function
+    /// with `once` and either `within` or `transaction`.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// As [`snapshot`](Self::snapshot), also for the database.
+    /// Same as [`snapshot`](Self::snapshot), including errors from the database.
     pub async fn stored_result_in<D: Driver>(
         &self,
         pool: &impl AsDatabase<D>,
@@ -135,16 +140,17 @@ impl LockManager {
     }
 
     /// Like [`forget_result`](Self::forget_result), for a function with `once` and either `within`
-    /// or `transaction`. It also deletes the result or the claim in this database.
-    /// Earlier holders of the key stay fenced.
+    /// or `transaction`. It also deletes the result or the claim in this database. Earlier holders
+    /// of the key stay fenced.
     ///
     /// # Cancel safety
     ///
-    /// If you drop the future, the result may be deleted in the database, in both places, or in neither.
+    /// If you drop the future, the result may be deleted in the database, in both places, or in
+    /// neither.
     ///
     /// # Errors
     ///
-    /// As [`snapshot`](Self::snapshot), also for the database.
+    /// Same as [`snapshot`](Self::snapshot), including errors from the database.
     pub async fn forget_result_in<D: Driver>(
         &self,
         pool: &impl AsDatabase<D>,

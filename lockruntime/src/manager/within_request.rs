@@ -12,28 +12,32 @@ use crate::options::{AcquireOptions, Mode, OnInterrupted};
 use crate::stored::OnceCall;
 use crate::within::{Caller, Ending, ErrorRoute, TransactionClient, WithinCall};
 
-/// What [`OnceRequest::claim_within`] has found.
+/// The outcome of [`OnceRequest::claim_within`].
 #[derive(Debug)]
 #[must_use = "store a value in the claim, or remove it"]
 pub enum Claimed<T> {
-    /// The work is done already, and this is its value.
+    /// The work has already been done, and this is its stored result.
     Stored(T),
-    /// The work is yours.
+    /// No result is stored, so you should do the work.
     New(Claim<T>),
 }
 
-/// The right to do a key's work. If your transaction commits before you call one of the two methods, the key counts as done without a value,
-/// and later calls return [`LockError::NoResult`].
+/// A reservation of a key's work in your transaction.
+///
+/// Finish it with [`store`](Self::store) or [`try_remove`](Self::try_remove). If your transaction
+/// commits before that, the key counts as done without a value, and later calls return
+/// [`LockError::NoResult`].
 #[must_use = "store a value in the claim, or remove it"]
 pub struct Claim<T>(Box<WithinCall>, PhantomData<fn(&T)>);
 
 impl<T: Storable> Claim<T> {
-    /// Stores the value of the work. It commits with your transaction, which must be the one of the claim.
+    /// Stores the result, which commits with `tx`. That must be the transaction that made the
+    /// claim.
     ///
     /// # Errors
     ///
-    /// [`LockError::CommitUnknown`] if the claim was rolled back, or belongs to another transaction. Otherwise [`LockError::Backend`]. Roll
-    /// back in both cases.
+    /// [`LockError::CommitUnknown`] if the claim was rolled back, or belongs to another
+    /// transaction. Otherwise [`LockError::Backend`]. Roll back in both cases.
     pub fn store<M, C: TransactionClient<M>>(
         self,
         tx: C,
@@ -43,14 +47,17 @@ impl<T: Storable> Claim<T> {
         self.0.end(Ending::Succeeded(json), tx)
     }
 
-    /// Gives the claim up, so that the next call does the work. You only need this if you commit after a failure. It undoes none of your writes.
+    /// Removes the claim, so that the next call does the work. You only need this if you commit
+    /// after a failure. It doesn't undo your writes.
     ///
     /// # Errors
     ///
-    /// [`LockError::CommitUnknown`] if the claim's transaction has ended. Your writes may then have committed one by one, so this blocks
-    /// the key. After a rollback of your own, just drop the claim.
+    /// [`LockError::CommitUnknown`] if the claim's transaction has ended. Your writes may then have
+    /// committed one by one, so this blocks the key. If you have rolled back yourself, just drop
+    /// the claim.
     ///
-    /// Otherwise [`LockError::Backend`]. Roll back in both cases. It is no error if a statement of yours has aborted the transaction before.
+    /// Otherwise [`LockError::Backend`]. Roll back in both cases. It isn't an error if one of your
+    /// own statements has already aborted the transaction.
     pub fn try_remove<M, C: TransactionClient<M>>(
         self,
         tx: C,
@@ -58,12 +65,13 @@ impl<T: Storable> Claim<T> {
         self.0.give_up(tx)
     }
 
-    /// Like [`try_remove`](Self::try_remove), but it can only log its error. The claim then stays, and blocks the key if you commit. If the
-    /// claim's transaction has ended, the key stays free.
+    /// Like [`try_remove`](Self::try_remove), but it can only log its error. The claim then stays,
+    /// and blocks the key if you commit. If the claim's transaction has ended, the key stays free.
     ///
     /// # Panics
     ///
-    /// If it receives the error of a query that you have dropped, and that query has aborted the transaction.
+    /// Panics if it receives the error of a query that you have dropped, and that query has aborted
+    /// the transaction.
     #[deprecated(
         since = "0.1.3",
         note = "use `try_remove`, which returns an error if it fails"
@@ -82,18 +90,20 @@ impl<T> fmt::Debug for Claim<T> {
 }
 
 impl LockRequest<'_> {
-    /// Waits for the lock inside your transaction. PostgreSQL releases it when that transaction ends. See the [guide](crate::guide::within).
+    /// Waits for the lock inside your transaction. PostgreSQL releases it when that transaction
+    /// ends. See the [guide](crate::guide::within).
     ///
     /// # Cancel safety
     ///
-    /// If you drop the future, its statement still waits on the server, and so does the next one on this connection. Use
-    /// [`wait`](Self::wait) instead of a timeout.
+    /// If you drop the future, its statement still waits on the server, and so does the next one on
+    /// this connection. Use [`wait`](Self::wait) instead of a timeout.
     ///
     /// # Errors
     ///
     /// - [`LockError::WaitTimedOut`]. Your transaction is still usable.
     /// - [`LockError::Backend`] or [`LockError::Permission`] if a statement has failed. Roll back.
-    /// - [`LockError::InvalidKey`] if no transaction is open, or the request has an option that needs a storage, such as a lease.
+    /// - [`LockError::InvalidKey`] if no transaction is open, or the request has an option that
+    ///   needs a backend, such as a lease.
     pub async fn acquire_within<M>(self, tx: impl TransactionClient<M>) -> Result<(), LockError> {
         self.within(Mode::Queue, None)?.enter(tx).await
     }
@@ -102,7 +112,8 @@ impl LockRequest<'_> {
     ///
     /// # Errors
     ///
-    /// As `acquire_within`, and [`LockError::Busy`], after which your transaction is still usable.
+    /// Same as `acquire_within`, and [`LockError::Busy`], after which your transaction is still
+    /// usable.
     pub async fn try_acquire_within<M>(
         self,
         tx: impl TransactionClient<M>,
@@ -144,16 +155,19 @@ fn needs_storage(options: &AcquireOptions) -> Option<&'static str> {
 }
 
 impl OnceRequest<'_> {
-    /// Waits for the lock inside your transaction, like [`LockRequest::acquire_within`]. Then it returns the stored value, or else a [`Claim`],
-    /// in which you store the value of your work. See the [guide](crate::guide::within#without-the-attribute).
+    /// Waits for the lock inside your transaction, like [`LockRequest::acquire_within`]. Then it
+    /// returns the stored value, or else a [`Claim`], in which you store the value of your work.
+    /// See the [guide](crate::guide::within#without-the-attribute).
     ///
     /// # Cancel safety
     ///
-    /// As `acquire_within`. Roll back after you have dropped the future, because it may have written a claim.
+    /// Same as `acquire_within`. Roll back after you have dropped the future, because it may have
+    /// written a claim.
     ///
     /// # Errors
     ///
-    /// As `acquire_within`. Also [`LockError::OtherRequest`], and [`LockError::NoResult`] if the stored value can't be read.
+    /// Same as `acquire_within`. Also [`LockError::OtherRequest`], and [`LockError::NoResult`] if
+    /// the stored value can't be read.
     pub async fn claim_within<T: Storable, M>(
         self,
         tx: impl TransactionClient<M>,
@@ -165,7 +179,8 @@ impl OnceRequest<'_> {
     ///
     /// # Errors
     ///
-    /// As `claim_within`, and [`LockError::Busy`], after which your transaction is still usable.
+    /// Same as `claim_within`, and [`LockError::Busy`], after which your transaction is still
+    /// usable.
     pub async fn try_claim_within<T: Storable, M>(
         self,
         tx: impl TransactionClient<M>,
@@ -195,15 +210,19 @@ impl OnceRequest<'_> {
 }
 
 impl LockManager {
-    /// A manager for a service that only uses [`within`](crate::guide::within). Other calls return an error. `app` and `environment`
-    /// separate its keys from those of other services in the database. The URL `none://?app=…&env=…` gives the same.
+    /// Creates a manager without a backend, for a service that only uses
+    /// [`within`](crate::guide::within). Other calls return an error.
     ///
-    /// It opens nothing and needs no runtime, so you can keep it in a `static`. It only starts a thread if a call needs one, for example to
-    /// limit its wait for another call in the same transaction.
+    /// `app` and `environment` separate its keys from those of other services in the database. This
+    /// is equivalent to the URL `none://?app=…&env=…`.
+    ///
+    /// The manager opens no connections and needs no runtime, so you can keep it in a `static`. It
+    /// only starts a thread if a call needs one, for example to time out while waiting for another
+    /// call in the same transaction.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a name has other characters than letters, digits, `.`, `_` and `-`.
+    /// [`ConfigError`] if a name contains anything but letters, digits, `.`, `_` and `-`.
     pub fn without_storage(app: &str, environment: &str) -> Result<Self, ConfigError> {
         let builder = Self::builder().url("none://");
         builder.app(app).environment(environment).build()

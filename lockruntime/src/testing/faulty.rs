@@ -67,8 +67,9 @@ impl From<ReplyFault> for BackendError {
     }
 }
 
-/// Wraps the backend of one manager, and puts faults between the manager and its storage. Clones share their faults, so give one clone to
-/// the manager and keep another.
+/// Wraps one manager's backend to inject faults.
+///
+/// Clones share their faults, so give one clone to the manager and keep another to control them.
 ///
 /// ```
 /// use lockruntime::LockManager;
@@ -87,7 +88,7 @@ pub struct FaultyBackend {
 }
 
 impl FaultyBackend {
-    /// Wraps `backend`, without faults.
+    /// Wraps `backend`, with no faults enabled.
     pub fn new(backend: impl Backend) -> Self {
         Self {
             inner: Arc::new(backend),
@@ -95,27 +96,28 @@ impl FaultyBackend {
         }
     }
 
-    /// From now on, no request reaches the storage. Each request times out and isn't executed.
+    /// Simulates a network partition: every request times out without being executed.
     pub fn cut(&self) {
         lock(&self.faults.now).cut = true;
     }
 
-    /// From now on, requests are executed, but their replies are lost. Each request times out.
+    /// Drops all replies, so every request is executed but times out.
     pub fn lose_replies(&self) {
         lock(&self.faults.now).loses_replies = true;
     }
 
-    /// From now on, each request takes this much longer. If `time` is longer than a request's timeout, the request isn't executed.
+    /// Delays every request by `time`. If that reaches a request's timeout, the request isn't
+    /// executed.
     pub fn slow_down(&self, time: Duration) {
         lock(&self.faults.now).slow = time;
     }
 
-    /// From now on, handoff messages are lost.
+    /// Drops the handoff messages that tell a waiting call that it has the lock.
     pub fn lose_handoffs(&self) {
         lock(&self.faults.now).loses_handoffs = true;
     }
 
-    /// Ends all faults, and tells the manager that it has reconnected.
+    /// Clears all faults, and tells the manager that it has reconnected.
     pub fn heal(&self) {
         *lock(&self.faults.now) = Faulty::default();
         if let Some(notifier) = &*lock(&self.faults.notifier) {

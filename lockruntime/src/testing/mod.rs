@@ -14,10 +14,37 @@ use crate::error::ConfigError;
 use crate::manager::{LockManager, LockManagerBuilder};
 pub use faulty::FaultyBackend;
 
-/// A simulated process in a test. Its manager keeps locks in memory, and uses the test's runtime and time. You can switch on faults for
-/// this process. See the module's page for an example.
+/// A simulated process for tests, with fault injection.
 ///
-/// Dropping a `TestLocks` drops its manager. Clones of the manager and existing guards continue to work.
+/// Its manager keeps locks in memory, and uses the test's runtime and clock. The
+/// [module documentation](crate::testing) has an example.
+///
+/// Dropping a `TestLocks` drops its manager, but clones of the manager and existing guards keep
+/// working.
+///
+/// # Methods by task
+///
+/// | Task | Methods |
+/// |---|---|
+/// | Create a process | [`new`], [`with`] |
+/// | Add a process on the same backend | [`another_process`], [`another_process_with`] |
+/// | Get its manager | [`manager`] |
+/// | Inject network faults | [`cut`], [`slow_down`], [`lose_replies`], [`lose_handoffs`] |
+/// | Clear those faults | [`heal`] |
+/// | Simulate data loss | [`forget`], [`forget_all`] |
+///
+/// [`another_process`]: Self::another_process
+/// [`another_process_with`]: Self::another_process_with
+/// [`cut`]: Self::cut
+/// [`forget`]: Self::forget
+/// [`forget_all`]: Self::forget_all
+/// [`heal`]: Self::heal
+/// [`lose_handoffs`]: Self::lose_handoffs
+/// [`lose_replies`]: Self::lose_replies
+/// [`manager`]: Self::manager
+/// [`new`]: Self::new
+/// [`slow_down`]: Self::slow_down
+/// [`with`]: Self::with
 #[derive(Clone, Debug)]
 pub struct TestLocks {
     manager: LockManager,
@@ -26,12 +53,12 @@ pub struct TestLocks {
 }
 
 impl TestLocks {
-    /// A process with its own storage and default settings.
+    /// Creates a process with its own backend and default settings.
     ///
     /// # Panics
     ///
-    /// If you call `new` outside a single-threaded tokio runtime. Virtual time only works in that kind of runtime, which you get with
-    /// `#[tokio::test(start_paused = true)]`.
+    /// Panics if you call `new` outside a single-threaded tokio runtime. Virtual time only works in
+    /// that kind of runtime, which you get with `#[tokio::test(start_paused = true)]`.
     #[must_use]
     pub fn new() -> Self {
         Self::with(|builder| builder).expect("the default settings can be used")
@@ -39,23 +66,23 @@ impl TestLocks {
 
     /// Like [`new`](Self::new), with your own settings.
     ///
-    /// If you set a backend, the manager uses that backend in the test's runtime and time. The faults of this type then have no effect, so
-    /// wrap your backend in a [`FaultyBackend`].
+    /// If you set a backend, the manager uses that backend with the test's runtime and clock. The
+    /// faults of this type then have no effect, so wrap your backend in a [`FaultyBackend`].
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] with the setting that can't be used.
+    /// [`ConfigError`] if a setting is invalid. The message names the setting.
     ///
     /// # Panics
     ///
-    /// As [`new`](Self::new).
+    /// Same as [`new`](Self::new).
     pub fn with(
         settings: impl FnOnce(LockManagerBuilder) -> LockManagerBuilder,
     ) -> Result<Self, ConfigError> {
         Self::on(MemoryBackend::new(), settings)
     }
 
-    /// Another process that uses the same storage. The new process has default settings and its own faults.
+    /// Creates another process on the same backend, with default settings and its own faults.
     #[must_use]
     pub fn another_process(&self) -> Self {
         self.another_process_with(|builder| builder)
@@ -66,7 +93,7 @@ impl TestLocks {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] with the setting that can't be used.
+    /// [`ConfigError`] if a setting is invalid. The message names the setting.
     pub fn another_process_with(
         &self,
         settings: impl FnOnce(LockManagerBuilder) -> LockManagerBuilder,
@@ -94,50 +121,53 @@ impl TestLocks {
         })
     }
 
-    /// The manager, for [`scope`](LockManager::scope), the argument `manager`, or [`lock`](LockManager::lock).
+    /// Returns the manager, for use with [`scope`](LockManager::scope), the `manager` argument, or
+    /// [`lock`](LockManager::lock).
     #[must_use]
     pub fn manager(&self) -> &LockManager {
         &self.manager
     }
 
-    /// From now on, no request of this process reaches the storage. Each request times out and isn't executed.
+    /// Cuts this process off from the backend: every request times out without being executed.
     pub fn cut(&self) {
         self.faults.cut();
     }
 
-    /// From now on, requests of this process are executed, but their replies are lost. Each request times out.
+    /// Drops the replies to this process, so every request is executed but times out.
     pub fn lose_replies(&self) {
         self.faults.lose_replies();
     }
 
-    /// From now on, each request of this process takes this long. If `time` is longer than a request's timeout, the request isn't executed.
+    /// Delays this process's requests by `time`. If that reaches a request's timeout, the request
+    /// isn't executed.
     pub fn slow_down(&self, time: Duration) {
         self.faults.slow_down(time);
     }
 
-    /// From now on, messages about handoffs don't reach this process. A waiting call only notices at the next heartbeat that it has got the
-    /// lock.
+    /// Drops handoff messages to this process, so a waiting call only finds out at the next
+    /// heartbeat that it has the lock.
     pub fn lose_handoffs(&self) {
         self.faults.lose_handoffs();
     }
 
-    /// Ends all faults of this process. The process reconnects, and checks its held locks at once.
+    /// Clears this process's faults. It reconnects, and checks its held locks immediately.
     pub fn heal(&self) {
         self.faults.heal();
     }
 
-    /// The storage loses this lock with its holders and its queue, for all processes. The holder notices the loss at its next renewal.
+    /// Makes the backend lose this lock, including its holders and its queue, for all processes.
+    /// The holder notices the loss at its next renewal.
     ///
     /// # Panics
     ///
-    /// If the key isn't valid, for example if it is empty.
+    /// Panics if the key isn't valid, for example if it is empty.
     pub fn forget(&self, key: &str) {
         let record = self.manager.record(key);
         let record = record.unwrap_or_else(|error| panic!("{error}"));
         self.storage.forget(Some(&record));
     }
 
-    /// The storage loses all locks, like a server that restarts without its data.
+    /// Makes the backend lose all locks, like a server that restarts without its data.
     pub fn forget_all(&self) {
         self.storage.forget(None);
     }

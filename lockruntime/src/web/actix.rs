@@ -49,7 +49,8 @@ impl From<FencingToken> for header::HeaderValue {
     }
 }
 
-/// The response contains the error for middleware such as actix-web's `Logger`, see `HttpResponse::error`.
+/// The response contains the error for middleware such as actix-web's `Logger`; see
+/// `HttpResponse::error`.
 impl From<LockError> for HttpResponse {
     fn from(error: LockError) -> Self {
         Self::from_error(error)

@@ -1,12 +1,14 @@
-//! [`LockError`] as an HTTP response, for axum 0.8 (feature `axum`) and actix-web 4 (feature `actix`).
+//! Error responses and middleware for axum 0.8 (the `axum` feature) and actix-web 4 (the `actix`
+//! feature).
 //!
-//! You can annotate handlers as they are. [`LockError`] is a response in both frameworks, so a handler can return `Result<T, LockError>`,
-//! or any error type with `From<LockError>`. If a handler returns a plain response, such as `Response` or `HttpResponse`, the error is
-//! converted to that type.
+//! You can annotate handlers as they are. [`LockError`] is a response in both frameworks, so a
+//! handler can return `Result<T, LockError>`, or any error type with `From<LockError>`. If a
+//! handler returns a plain response, such as `Response` or `HttpResponse`, the error is converted
+//! to that type.
 //!
 //! | Return type | axum | actix-web |
 //! |---|---|---|
-//! | `Result<T, LockError>`, also if `T` is an `impl Trait` | yes | yes |
+//! | `Result<T, LockError>`, even if `T` is an `impl Trait` | yes | yes |
 //! | `Result<T, E>`, `E: From<LockError>` | yes, for example `StatusCode`, `(StatusCode, String)`, `Response` and `ErrorResponse` | yes, for example `actix_web::Error` |
 //! | a response | `Response`, `StatusCode`, `(StatusCode, String)` | `HttpResponse` |
 //! | `impl` of the framework's trait | `impl IntoResponse` | `impl Responder` |
@@ -14,19 +16,19 @@
 //!
 //! | Layer | What it does |
 //! |---|---|
-//! | [`RunToEnd`] | gives handlers their manager, and lets a function with `once` end even if its client leaves |
+//! | [`RunToEnd`] | gives handlers their manager, and lets a function with `once` finish even if its client disconnects |
 //! | [`WithManager`] | only gives handlers their manager. Without one of the two, handlers use the process's default manager |
-//! | [`IdempotencyKeys`] | replays the first response if a request with the header `Idempotency-Key` is repeated |
+//! | [`IdempotencyKeys`] | replays the first response if a request with the `Idempotency-Key` header is retried |
 //!
 //! Their [order](crate::guide::idempotency#the-order-of-layers) matters. To read the
 //! `Idempotency-Key` header in a handler, use [`IdempotencyKey`] or [`OptionalIdempotencyKey`].
 //!
 //! | Error | Status | The locked function |
 //! |---|---|---|
-//! | [`Busy`](LockError::Busy) | 409, with `Retry-After` if the rest of the holder's lease is known | didn't run |
+//! | [`Busy`](LockError::Busy) | 409, with `Retry-After` if the time left on the holder's lease is known | didn't run |
 //! | [`WaitTimedOut`](LockError::WaitTimedOut), [`ShuttingDown`](LockError::ShuttingDown), [`Backend`](LockError::Backend), [`NoQuorum`](LockError::NoQuorum), [`NotReplicated`](LockError::NotReplicated) | 503 | didn't run |
-//! | [`Lost`](LockError::Lost) | 503 | was stopped half-way: check what it did before you repeat the request |
-//! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was stopped half-way: check what it did before you repeat the request |
+//! | [`Lost`](LockError::Lost) | 503 | was cancelled midway: check what it did before you retry |
+//! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was cancelled midway: check what it did before you retry |
 //! | an error with [`is_rolled_back`](LockError::is_rolled_back) | 503, or 500 if it isn't retryable | ran, and its transaction was rolled back |
 //! | [`CommitUnknown`](LockError::CommitUnknown) | 503, or 500 if it isn't retryable | ran, and its transaction may have committed |
 //! | [`InvalidKey`](LockError::InvalidKey), [`OtherRequest`](LockError::OtherRequest) | 422, or 500 if your code has misused the call | didn't run |
@@ -34,21 +36,28 @@
 //! | [`NoResult`](LockError::NoResult) | 500 | ran for an earlier request, or left only a claim, and didn't run again |
 //! | everything else: permission, configuration | 500 | didn't run |
 //!
-//! A locked function may call another one, and return its error. The status is then that of the inner error, but the outer function has
-//! begun, and may have done a part of its work. For the errors of the first two rows, the response says so with the `type`
-//! `urn:problem-type:lock-half-way`, see [`LockError::is_inner`]. No response says what your handler did outside of its locks.
+//! A locked function may call another one, and return its error. The status is then that of the
+//! inner error, but the outer function has started, and may have done part of its work. For the
+//! errors in the first two rows, the response says so with the `type`
+//! `urn:problem-type:lock-half-way`; see [`LockError::is_inner`]. No response says what your
+//! handler did outside its locks.
 //!
-//! The response body follows RFC 9457 (`application/problem+json`), with a different `type` for each error. The body contains nothing about
-//! the storage. It contains the key only if you use [`Redact::in_problems`](crate::Redact::in_problems). Your middleware finds the error
-//! itself in the response: in axum as an `Arc<LockError>` in the response's extensions, in actix-web with `HttpResponse::error`.
+//! The response body follows RFC 9457 (`application/problem+json`), with a different `type` for
+//! each error. The body contains nothing about the backend. It contains the key only if you use
+//! [`Redact::in_problems`](crate::Redact::in_problems). Your middleware finds the error itself in
+//! the response: in axum as an `Arc<LockError>` in the response's extensions, in actix-web with
+//! `HttpResponse::error`.
 //!
 //! # When the client disconnects
 //!
-//! A handler that is dropped leaves the queue, or releases its lock, at once. axum drops the handler when the client closes the connection.
-//! **actix-web keeps the handler running**, because the client may still read the response. The handler then waits for a lock, or holds it,
-//! even if the client has gone. To have actix-web drop the handler, use `HttpServer::new(…).h1_allow_half_closed(false)`.
+//! A handler that is dropped leaves the queue, or releases its lock, immediately. axum drops the
+//! handler when the client closes the connection. **actix-web keeps the handler running**, because
+//! the client may still read the response. The handler then waits for a lock, or holds it, even if
+//! the client has gone. To have actix-web drop the handler, use
+//! `HttpServer::new(…).h1_allow_half_closed(false)`.
 //!
-//! A call with `within` is an exception: its statement stays in PostgreSQL's queue, and keeps its connection, until its `wait` is over.
+//! A call with `within` is an exception: its statement stays in PostgreSQL's queue, and keeps its
+//! connection, until its `wait` runs out.
 //!
 //! A dropped function may have charged the bank already, or have a write in flight. To let it
 //! finish, add [`RunToEnd`] with [`for_every_lock`](RunToEnd::for_every_lock).

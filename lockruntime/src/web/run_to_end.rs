@@ -10,16 +10,17 @@ use crate::call::run_to_end::{Protects, RunsToEnd};
 use crate::manager::{self, LockManager};
 use crate::telemetry::in_current_span;
 
-/// Keeps a function with `once` from being dropped half-way when its client leaves: a layer for axum, a middleware for actix-web. It also
-/// gives handlers their manager, as [`WithManager`](super::WithManager) does.
+/// An axum layer and actix-web middleware that lets a function with `once` finish when its client
+/// disconnects. It also gives handlers their manager, as [`WithManager`](super::WithManager) does.
 ///
-/// A client that gives up closes its connection, and the server drops the handler. If the handler has already charged the bank, nothing is
-/// stored, and the client's retry charges again. With this layer:
+/// A client that gives up closes its connection, and the server drops the handler. If the handler
+/// has already charged the bank, nothing is stored, and the client's retry charges again. With this
+/// layer:
 ///
-/// | When the client leaves | The handler |
+/// | When the client disconnects | The handler |
 /// |---|---|
-/// | no function with `once` has begun | is dropped, and its calls leave their queues |
-/// | one has begun, at any depth of calls, or [`IdempotencyKeys`](super::IdempotencyKeys) has read a request with a key | runs to its end in a new task, so the retry gets the stored result |
+/// | no function with `once` has started | is dropped, and its calls leave their queues |
+/// | one has started, however deeply nested, or [`IdempotencyKeys`](super::IdempotencyKeys) has read a request with a key | runs to completion in a new task, so the retry gets the stored result |
 ///
 /// [`for_every_lock`](Self::for_every_lock) extends this to functions without `once`.
 ///
@@ -27,14 +28,15 @@ use crate::telemetry::in_current_span;
 /// shutdown doesn't wait for a handler without a client, but `serve` does, even if the function
 /// names another manager. With actix-web, wrap the whole `App`, because `serve` only knows the
 /// requests that pass this layer. `max_hold`, a lost lock and the end of its own manager's
-/// [shutdown](crate::guide::shutdown) still stop a function.
+/// [shutdown](crate::guide::shutdown) still cancel a function.
 ///
-/// **Put this layer outside of all others but timeouts**, see [the order of layers](crate::guide::idempotency#the-order-of-layers). In its new
-/// task, the handler keeps its manager and its tracing span, but loses the task-local values of outer layers.
+/// **Put this layer outside all others but timeouts**, see
+/// [the order of layers](crate::guide::idempotency#the-order-of-layers). In its new task, the
+/// handler keeps its manager and its tracing span, but loses the task-local values of outer layers.
 ///
 /// A timeout, `select!` or `try_join` inside the layer still drops the function, so await
-/// concurrent calls with `join!` or `join_all`.
-/// The layer doesn't reach into tasks that a handler spawns: see [`LockManager::run_to_end`] for those.
+/// concurrent calls with `join!` or `join_all`. The layer doesn't reach into tasks that a handler
+/// spawns: see [`LockManager::run_to_end`] for those.
 #[cfg_attr(feature = "axum", doc = "```")]
 #[cfg_attr(not(feature = "axum"), doc = "```ignore")]
 /// use axum::{Router, extract::Path, routing::post};
@@ -48,7 +50,9 @@ use crate::telemetry::in_current_span;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = LockManager::from_url("memory://")?;
-/// let router: Router = Router::new().route("/boletos/{id}/pay", post(pay)).layer(RunToEnd::new(locks).for_every_lock());
+/// let router: Router = Router::new()
+///     .route("/boletos/{id}/pay", post(pay))
+///     .layer(RunToEnd::new(locks).for_every_lock());
 /// # Ok(()) }
 /// ```
 #[cfg_attr(feature = "actix", doc = "```")]
@@ -107,7 +111,7 @@ impl RunToEnd {
     }
 }
 
-/// A service whose handlers run to their end, see [`RunToEnd`].
+/// The service that [`RunToEnd`] wraps handlers in.
 #[derive(Clone, Debug)]
 pub struct RunToEndService<S> {
     inner: S,

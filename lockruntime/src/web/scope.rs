@@ -2,10 +2,11 @@
 
 use crate::manager::LockManager;
 
-/// Gives the handlers of an application their lock manager: a layer for axum, a middleware for actix-web.
+/// An axum layer and actix-web middleware that gives handlers their lock manager.
 ///
-/// When a handler calls an annotated function, the function uses this manager, as in [`LockManager::scope`]. The manager doesn't apply to
-/// tasks that a handler spawns, or to a response that is streamed after the handler has returned.
+/// When a handler calls an annotated function, the function uses this manager, as in
+/// [`LockManager::scope`]. The manager doesn't apply to tasks that a handler spawns, or to a
+/// response that is streamed after the handler has returned.
 #[cfg_attr(feature = "axum", doc = "```")]
 #[cfg_attr(not(feature = "axum"), doc = "```ignore")]
 /// use axum::{Router, routing::post};
@@ -51,7 +52,7 @@ impl WithManager {
     }
 }
 
-/// A service with a manager, see [`WithManager`].
+/// The service that [`WithManager`] wraps handlers in.
 #[derive(Clone, Debug)]
 pub struct ScopedService<S> {
     pub(super) inner: S,

@@ -31,12 +31,13 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 
 /// A live web page that shows who holds locks and who waits, with problems first.
 ///
-/// The page has no login and shows whole keys, so protect it like your other pages for operators. The page only reads, unless you call
-/// [`allow_release`](Self::allow_release). While the page is open, your HTTP server reads the storage once a second, no matter how many
-/// browsers show the page.
+/// The page has no login and shows whole keys, so protect it like your other admin pages. It is
+/// read-only unless you call [`allow_release`](Self::allow_release). While the page is open, your
+/// HTTP server reads the backend once a second, no matter how many browsers show the page.
 ///
-/// Have your HTTP server check the `Host` header, as `lockctl serve` does. Otherwise another website could resolve its own name to your
-/// address, and read this page through a visitor's browser.
+/// Have your HTTP server check the `Host` header, as `lockctl serve` does. Otherwise another
+/// website could resolve its own name to your address, and read this page through a visitor's
+/// browser.
 ///
 /// ```
 /// # fn router(locks: lockruntime::LockManager) -> axum::Router {
@@ -69,13 +70,14 @@ impl Dashboard {
         }
     }
 
-    /// Lets everybody who can open the page take locks from their holders, as [`LockManager::evict`] does.
+    /// Lets anyone who can open the page forcibly release locks, as [`LockManager::evict`] does.
     pub fn allow_release(mut self) -> Self {
         self.may_release = true;
         self
     }
 
-    /// The router, with the page at `/`. You can serve this router directly, or nest it in another router.
+    /// Returns the router, with the page at `/`. You can serve this router directly, or nest it in
+    /// another router.
     pub fn into_router(self) -> Router {
         let Self { locks, may_release } = self;
         let shared = Arc::new(DashboardState {

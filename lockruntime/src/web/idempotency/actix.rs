@@ -21,7 +21,7 @@ use super::{IdempotencyKeys, Settings};
 use crate::call::nesting;
 use crate::web::response::Accepted;
 
-/// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
+/// A service that replays the response to a retry; see [`IdempotencyKeys`].
 #[derive(Debug)]
 pub struct IdempotencyMiddleware<S, U> {
     inner: Rc<S>,

@@ -22,7 +22,7 @@ use super::{IdempotencyKeys, Settings};
 use crate::call::nesting;
 use crate::web::response::Accepted;
 
-/// A service that replays the response to a repeated request, see [`IdempotencyKeys`].
+/// A service that replays the response to a retry; see [`IdempotencyKeys`].
 #[derive(Clone, Debug)]
 pub struct IdempotencyService<S, U> {
     inner: S,

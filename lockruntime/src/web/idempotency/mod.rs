@@ -35,23 +35,26 @@ const HEADER: &str = "Idempotency-Key";
 /// A byte takes up to six bytes in the storage, and Redis by default closes a subscriber's connection when 32 MiB wait to be sent.
 const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 
-/// Replays the first response if a request is repeated: a layer for axum, a middleware for actix-web. The layer recognizes repeated requests
-/// by their header `Idempotency-Key`, and follows the IETF draft *The Idempotency-Key HTTP Header Field*. The
-/// [guide](crate::guide::idempotency) has [the order of layers](crate::guide::idempotency#the-order-of-layers), which matters.
+/// An axum layer and actix-web middleware that replays the first response when a request is
+/// retried.
 ///
-/// A client that gets no response sends its request again with the same idempotency key. The handler runs once. The layer stores the
-/// status, headers and body of the handler's response for the time that you set.
+/// It recognizes retries by their `Idempotency-Key` header, following the IETF draft *The
+/// Idempotency-Key HTTP Header Field*. The [guide](crate::guide::idempotency) has
+/// [the order of layers](crate::guide::idempotency#the-order-of-layers), which matters.
+///
+/// A client that gets no response retries with the same key. The handler runs once, and the layer
+/// stores the status, headers and body of its response with the TTL that you set.
 ///
 /// | Request | Response |
 /// |---|---|
 /// | the first request with this key | from the handler |
-/// | the same request again, also a multipart form with a new boundary | the first response, with the header `Idempotency-Replayed: true` |
-/// | the same request while the handler still runs, or its response is recorded | 409, with `Retry-After: 1`, unless you set [`wait`](Self::wait) |
-/// | the same key with another body, method, path or query | 422 |
+/// | a retry, even of a multipart form with a new boundary | the first response, with the `Idempotency-Replayed: true` header |
+/// | a retry while the handler is running, or its response is being recorded | 409, with `Retry-After: 1`, unless you set [`wait`](Self::wait) |
+/// | the same key with a different body, method, path or query | 422 |
 /// | with a key, and a body above [`largest_request`](Self::largest_request) | 413 |
 /// | without a key | from the handler, or 400 if you have called [`required`](Self::required) |
 /// | with an invalid [key](IdempotencyKey) | 400, which says what is wrong |
-/// | with a key, but no user | 403, see [`per_user`](Self::per_user) |
+/// | with a key, but no user | 403; see [`per_user`](Self::per_user) |
 /// | a method other than `POST` or `PATCH`, unless you set [`methods`](Self::methods) | from the handler, whatever its key |
 ///
 /// You can put the layer on a whole application, a nested router, a scope or a single route. If a
@@ -59,14 +62,40 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// answers duplicates first. Give both a clone of the same manager: with two managers for one
 /// backend, the inner layer always finds its key busy.
 ///
-/// **Responses are stored in clear text, with all their headers, `Set-Cookie` too.** Whoever can read the storage can read them, and a
-/// replay sets the same cookies again. So add the layer that sets session cookies after this layer.
+/// **Responses are stored in clear text, with all their headers, including `Set-Cookie`.** Anyone
+/// who can read the backend can read them, and a replay sets the same cookies again. So add the
+/// layer that sets session cookies after this layer.
 ///
-/// # When the client leaves
+/// # Methods by task
 ///
-/// A handler runs to its end, even if its client closes the connection. So the client gets the response when it sends the request again.
-/// The handler then moves to a new task, and keeps its lock manager. It only keeps the task-local values of outer layers if
-/// [`RunToEnd`](super::RunToEnd) is outside of those. A timeout inside this layer stops the handler half-way.
+/// | Task | Methods |
+/// |---|---|
+/// | Create the layer | [`per_user`], [`new`] |
+/// | Choose which requests it covers | [`methods`], [`header`], [`required`], [`allow_anonymous`] |
+/// | Choose which responses it stores | [`store_if`] |
+/// | Let duplicates wait | [`wait`] |
+/// | Recover from a crash | [`lease`], [`on_interrupted`] |
+/// | Limit body sizes | [`largest_request`], [`largest_response`] |
+///
+/// [`allow_anonymous`]: Self::allow_anonymous
+/// [`header`]: Self::header
+/// [`largest_request`]: Self::largest_request
+/// [`largest_response`]: Self::largest_response
+/// [`lease`]: Self::lease
+/// [`methods`]: Self::methods
+/// [`new`]: Self::new
+/// [`on_interrupted`]: Self::on_interrupted
+/// [`per_user`]: Self::per_user
+/// [`required`]: Self::required
+/// [`store_if`]: Self::store_if
+/// [`wait`]: Self::wait
+///
+/// # When the client disconnects
+///
+/// A handler runs to completion even if its client disconnects, so that a retry gets its response.
+/// After a disconnect, the handler moves to a new task, and keeps its lock manager. It only keeps
+/// the task-local values of outer layers if [`RunToEnd`](super::RunToEnd) is outside those. A
+/// timeout inside this layer cancels the handler midway.
 ///
 /// Your server's graceful shutdown doesn't wait for a handler whose client has disconnected, so add
 /// `RunToEnd` and run the server in [`LockManager::serve`]. The whole handler counts as started
@@ -74,33 +103,37 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// # Locks inside the handler
 ///
-/// The layer can't see how far a handler has come. So in a shutdown, a handler that waits for a lock keeps waiting, and counts as interrupted
-/// if the time runs out. If a handler returns a lock's refusal, such as 409, its retry runs from the beginning. Take locks before the work.
+/// The layer can't see a handler's progress. So during a shutdown, a handler that waits for a lock
+/// keeps waiting, and counts as interrupted if the time runs out. If a handler returns a lock
+/// error, such as a 409, its retry runs from the beginning, so acquire locks before you do any
+/// work.
 ///
 /// # When a handler is interrupted
 ///
-/// A crash, a panic, a lost lock or the end of a shutdown can stop a handler half-way. That leaves a mark on its key. When the client repeats
-/// its request, the layer logs a warning and the handler runs again. It can ask
-/// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) in order to check first
-/// what was done. The handler gets the key's lock in one of two ways:
+/// A crash, a panic, a lost lock or a shutdown deadline can interrupt a handler, which leaves a
+/// mark on its key. When the client retries, the layer logs a warning and the handler runs again.
+/// It can call [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) to find out whether
+/// it must check for earlier work. The handler gets the key's lock in one of two ways:
 ///
-/// * From the request's extensions: `Option<Extension<HeldLock>>` in axum, `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a
-///   request without a key.
+/// * From the request's extensions: `Option<Extension<HeldLock>>` in axum,
+///   `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a request without a key.
 /// * From [`current`](crate::current), unless the handler has a lock of its own.
 ///
-/// **Catch panics outside of this layer.** Inside, a panic becomes a response with status 500, which leaves no mark.
+/// **Catch panics outside this layer.** Inside, a panic becomes a response with status 500, which
+/// leaves no mark.
 ///
-/// If the handler can't check, set [`on_interrupted`](Self::on_interrupted) to [`OnInterrupted::Refuse`]. The repeated request then gets
-/// status 409 with the type `lock-interrupted` and without `Retry-After`, until the time `keep` is over or you call `lockctl forget`.
+/// If the handler can't check, set [`on_interrupted`](Self::on_interrupted) to
+/// [`OnInterrupted::Refuse`]. The retry then gets status 409 with the type `lock-interrupted` and
+/// without `Retry-After`, until the TTL expires or you run `lockctl forget`.
 ///
 /// # Responses that let the handler run again
 ///
-/// These responses ask the client to send its request again, so they aren't stored unless you set
+/// These responses ask the client to retry, so they aren't stored unless you set
 /// [`store_if`](Self::store_if). All others are, including 400, 403 and 404.
 ///
 /// | The client should try | Response |
 /// |---|---|
-/// | later | 408, 409, 423, 425, 429, 5xx, and any other 4xx with the header `Retry-After` |
+/// | later | 408, 409, 423, 425, 429, 5xx, and any other 4xx with the `Retry-After` header |
 /// | at another address, or over another connection | 307, 308, 421, 426. To redirect after the work is done, use 303 |
 /// | with credentials | 401, 407 |
 /// | in another form | 405, 406, 411 to 415, 417, 428, 431 |
@@ -108,15 +141,19 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// # Streams, large responses and compression
 ///
-/// The layer records a body while the client gets it. In these cases the request counts as done, but there is no response to replay. The
-/// handler doesn't run again, and a repeated request gets status 500 with the type `lock-no-result`:
+/// The layer records a body while it streams to the client. In these cases the request counts as
+/// done, but there is no response to replay. The handler doesn't run again, and a retry gets status
+/// 500 with the type `lock-no-result`:
 ///
-/// * The body is larger than [`largest_response`](Self::largest_response). The first client still gets all of it.
-/// * The body breaks with an error or a panic.
-/// * The body hasn't ended 30 s after its client has left, or when a shutdown stops its recording.
+/// * The body is larger than [`largest_response`](Self::largest_response). The first client still
+///   gets all of it.
+/// * The body fails with an error or a panic.
+/// * The body hasn't finished 30 s after its client disconnected, or when a shutdown stops its
+///   recording.
 ///
-/// Add a compression layer after this layer, so that it compresses each response for its client. If it is inside this layer, it is only
-/// offered `gzip` and `deflate`, and a replay is decompressed for a client that doesn't accept the stored encoding.
+/// Add a compression layer after this layer, so that it compresses each response for its client. If
+/// it is inside this layer, it is only offered `gzip` and `deflate`, and a replay is decompressed
+/// for a client that doesn't accept the stored encoding.
 ///
 /// # Examples
 #[cfg_attr(feature = "axum", doc = "```")]
@@ -208,10 +245,11 @@ impl IdempotencyKeys<()> {
     ///
     /// If `user` returns `None` or an empty name, a request with a key gets 403, and the first one
     /// logs a warning. Add your authentication layer after this one, so that it runs first. For
-    /// public routes, see [`allow_anonymous`](Self::allow_anonymous).
+    /// public routes; see [`allow_anonymous`](Self::allow_anonymous).
     ///
     /// Requests with a key get 500 unless `keep` is between 1 ms and a year, and on a quorum, which
-    /// can't store results. If the backend is unreachable, they get 503 and the handler doesn't run.
+    /// can't store results. If the backend is unreachable, they get 503 and the handler doesn't
+    /// run.
     #[must_use]
     pub fn per_user<R>(
         locks: LockManager,
@@ -278,7 +316,7 @@ impl<U> IdempotencyKeys<U> {
     ///
     /// # Panics
     ///
-    /// If `name` isn't a valid header name.
+    /// Panics if `name` isn't a valid header name.
     #[must_use]
     #[track_caller]
     pub fn header(mut self, name: impl AsRef<str>) -> Self {
@@ -297,7 +335,7 @@ impl<U> IdempotencyKeys<U> {
     ///
     /// # Panics
     ///
-    /// If the list is empty, or has anything but `POST`, `PUT`, `PATCH` and `DELETE`.
+    /// Panics if the list is empty, or has anything but `POST`, `PUT`, `PATCH` and `DELETE`.
     #[must_use]
     #[track_caller]
     pub fn methods(mut self, methods: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
@@ -342,15 +380,15 @@ impl<U> IdempotencyKeys<U> {
     /// * An `Err` of inner middleware, which isn't a response yet.
     /// * The 409 or 503 of a [`LockError`](crate::LockError) whose function didn't start and can be
     ///   retried. The layer can't recognize one that you map to a status yourself, or that a
-    ///   spawned task has reduced to its status. Once a handler has converted such an error, its own
-    ///   response with the same status isn't stored either.
+    ///   spawned task has reduced to its status. Once a handler has converted such an error, its
+    ///   own response with the same status isn't stored either.
     ///
     /// So if your handler charges and then takes a lock, **give the charge its own `once`**.
     /// Otherwise each retry after a busy lock charges again.
     ///
     /// # Panics
     ///
-    /// If `rule` stores no 2xx status, because each retry of a success would then run again.
+    /// Panics if `rule` stores no 2xx status, because each retry of a success would then run again.
     #[must_use]
     #[track_caller]
     pub fn store_if(mut self, rule: impl Fn(u16, bool) -> bool + Send + Sync + 'static) -> Self {
@@ -364,7 +402,7 @@ impl<U> IdempotencyKeys<U> {
         self
     }
 
-    /// How long a duplicate waits for the first response. By default it gets 409 at once.
+    /// How long a duplicate waits for the first response. By default it gets 409 immediately.
     ///
     /// A duplicate that has waited never runs the handler. It gets the replay, or 409 if the time
     /// runs out, the first response isn't stored, the backend fails or the manager shuts down.
@@ -376,17 +414,19 @@ impl<U> IdempotencyKeys<U> {
         self
     }
 
-    /// The lease of a key's lock; by default that of the manager. If a process dies while a handler runs, repeated requests get status 409
-    /// for up to this time. The lease is renewed, so it doesn't limit how long a handler runs. With a lease that
-    /// [`LockRequest::lease`](crate::LockRequest::lease) doesn't allow, requests with a key get status 500.
+    /// Sets the lease of each key's lock. Defaults to the manager's lease.
+    ///
+    /// If a process dies while a handler is running, retries get a 409 for up to this long. The
+    /// lease is renewed, so it doesn't limit how long a handler runs. If it is outside the range of
+    /// [`LockRequest::lease`](crate::LockRequest::lease), requests with a key get a 500.
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.settings.lease = Some(lease);
         self
     }
 
-    /// What a request does if an earlier handler for its key [was interrupted](Self#when-a-handler-is-interrupted). By default the handler
-    /// runs again.
+    /// Sets what a request does if an earlier handler for its key
+    /// [was interrupted](Self#when-a-handler-is-interrupted). By default the handler runs again.
     ///
     /// A handler that responds wasn't interrupted. So even with [`OnInterrupted::Refuse`], **a
     /// response that isn't stored, such as a 502, lets the retry run again**. If your handler can
@@ -398,19 +438,23 @@ impl<U> IdempotencyKeys<U> {
         self
     }
 
-    /// The largest body of a request with a key, in bytes; 1 MiB by default. The layer reads the body into memory before the handler starts.
+    /// Sets the maximum body size of a request with a key, in bytes. Defaults to 1 MiB.
+    ///
+    /// The layer reads the body into memory before the handler starts.
     #[must_use]
     pub fn largest_request(mut self, bytes: usize) -> Self {
         self.settings.largest_request = bytes;
         self
     }
 
-    /// The largest body of a response that is stored, in bytes; 256 KiB by default. The layer keeps no more than this of a body in memory
-    /// while it records. In the storage, a byte of ASCII text takes about one byte, and a binary one up to six.
+    /// Sets the maximum body size of a stored response, in bytes. Defaults to 256 KiB.
+    ///
+    /// The layer buffers at most this much of a body while recording it. In the backend, each byte
+    /// of ASCII text takes about one byte, and each byte of binary data up to six.
     ///
     /// # Panics
     ///
-    /// If `bytes` is more than 4 MiB.
+    /// Panics if `bytes` is more than 4 MiB.
     #[must_use]
     #[track_caller]
     pub fn largest_response(mut self, bytes: usize) -> Self {
