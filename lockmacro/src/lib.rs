@@ -1,5 +1,5 @@
-//! The attribute macro of [`lockruntime`](https://docs.rs/lockruntime). Don't depend on this crate directly: `lockruntime` exports and
-//! documents the macro.
+//! The attribute macro of [`lockruntime`](https://docs.rs/lockruntime). Don't depend on this crate
+//! directly: `lockruntime` exports and documents the macro.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -10,11 +10,11 @@
 //! | `signature`, `boxed` | parse the function |
 //! | `parameter`, `pattern` | move the function's arguments into its new body |
 //! | `key`, `computed` | connect the key's placeholders with the function's arguments, and with expressions |
-//! | `key_macro` | fills a template outside of the attribute |
+//! | `key_macro` | fills a template outside the attribute |
 //! | `validate` | checks that the arguments fit the function |
 //! | `generate`, `call`, `output`, `response` | generate the new function |
 //! | `within`, `lending` | generate a call with `within`, and its check after the body |
-//! | `warnings` | warns of arguments that are probably a mistake |
+//! | `warnings` | warns about arguments that are probably a mistake |
 #![forbid(unsafe_code)]
 #![expect(
     clippy::wildcard_enum_match_arm,

@@ -40,7 +40,7 @@ pub use crate::within::ErrorRoute;
 #[cfg(feature = "macros")]
 pub use lockmacro::fill_key;
 
-/// The value of a placeholder in a key: anything with [`Display`].
+/// The value of a placeholder in a key: any type that implements [`Display`].
 ///
 /// The trait only exists so that the compiler can show a helpful error that names the value.
 #[diagnostic::on_unimplemented(
@@ -72,7 +72,7 @@ impl<V: Display + ?Sized> KeyValue for V {
     }
 }
 
-/// The value of `fingerprint = expression`: anything with `Serialize`.
+/// The value of `fingerprint = expression`: any type that implements `Serialize`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be a fingerprint because it doesn't implement `serde::Serialize`",
     label = "this has type `{Self}`",

@@ -8,10 +8,11 @@ use std::fmt::{self, Display};
 
 use serde::ser::{self, Serialize, Serializer};
 
-/// The text that `fingerprint = value` compares in the attribute, for [`OnceRequest::fingerprint`](crate::OnceRequest::fingerprint).
+/// Returns the string that `fingerprint = value` compares in the attribute, for
+/// [`OnceRequest::fingerprint`](crate::OnceRequest::fingerprint).
 ///
-/// The order of a struct's fields and of a map's entries doesn't matter. The order of a list does. serde treats a `HashSet` as a list, so
-/// use a `BTreeSet`.
+/// The order of a struct's fields and of a map's entries doesn't matter. The order of a list does.
+/// serde treats a `HashSet` as a list, so use a `BTreeSet`.
 ///
 /// ```
 /// use lockruntime::fingerprint;
@@ -23,7 +24,7 @@ use serde::ser::{self, Serialize, Serializer};
 ///
 /// # Errors
 ///
-/// If the value's own `Serialize` returns an error.
+/// Fails if the value's own `Serialize` returns an error.
 pub fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<String, fmt::Error> {
     value.serialize(Text)
 }

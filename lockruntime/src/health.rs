@@ -8,12 +8,12 @@ use std::fmt;
 pub struct Health {
     /// The server's name and version, such as `Redis 7.0.15`, if the Redis user may read them.
     pub server: Option<String>,
-    /// The problems that were found, and the checks that couldn't run.
+    /// The problems that were found, and the checks that couldn't be run.
     pub findings: Vec<Finding>,
 }
 
 impl Health {
-    /// For backends: a result without findings.
+    /// Creates a result with no findings, for custom backends.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -35,7 +35,8 @@ impl Health {
         self.findings.iter().all(Finding::is_warning)
     }
 
-    /// Whether there are no problems. A check that couldn't run doesn't count as a problem, see [`is_complete`](Self::is_complete).
+    /// Whether there are no problems. A check that couldn't run doesn't count as a problem; see
+    /// [`is_complete`](Self::is_complete).
     #[must_use]
     pub fn is_sound(&self) -> bool {
         !self.findings.iter().any(Finding::is_warning)
@@ -46,7 +47,7 @@ impl Health {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Finding {
-    /// If its memory is full, the server removes keys, including locks.
+    /// The server evicts keys, including locks, when its memory is full.
     #[non_exhaustive]
     Evicts {
         /// The server's `maxmemory-policy`.
@@ -60,10 +61,10 @@ pub enum Finding {
     },
     /// The server is a replica and refuses writes, so locks don't work.
     Replica,
-    /// The Redis user lacks rights that every lock needs, so locks don't work.
+    /// The Redis user lacks permissions that every lock needs, so locks don't work.
     #[non_exhaustive]
     MissingRights {
-        /// The missing rights as in an ACL rule, such as `+hset`.
+        /// The missing permissions in ACL syntax, such as `+hset`.
         rights: Vec<String>,
     },
     /// The server lacks commands that every lock needs, so locks don't work.
@@ -72,10 +73,11 @@ pub enum Finding {
         /// The names of the missing commands. These commands are disabled or renamed, or a proxy doesn't support them.
         commands: Vec<String>,
     },
-    /// Handoff messages can't be sent or received. So a waiting call only notices at the next heartbeat that it has got the lock.
+    /// Handoff messages can't be sent or received, so a waiting call only notices at the next
+    /// heartbeat that it has acquired the lock.
     #[non_exhaustive]
     NoHandoffMessages {
-        /// The missing rights as in an ACL rule.
+        /// The missing permissions in ACL syntax.
         rights: Vec<String>,
     },
     /// Some slots of a cluster have no master, so locks in these slots don't work.
@@ -87,10 +89,11 @@ pub enum Finding {
     /// The Redis user isn't allowed to read the server's version, role and memory policy.
     #[non_exhaustive]
     Unchecked {
-        /// The missing right as in an ACL rule.
+        /// The missing permission in ACL syntax.
         right: String,
     },
-    /// A check couldn't run for another reason than a right. For example, the service hides its memory policy.
+    /// A check couldn't run for a reason other than permissions. For example, a managed service
+    /// hides its memory policy.
     #[non_exhaustive]
     NotChecked {
         /// What wasn't checked.
@@ -98,32 +101,33 @@ pub enum Finding {
         /// Why not.
         reason: String,
     },
-    /// The health check tried a lock on a key of its own, and that failed. So locks don't work at the moment.
+    /// The health check failed to lock its test key, so locks currently don't work.
     #[non_exhaustive]
     LockFails {
         /// The error.
         reason: String,
     },
-    /// One master of a quorum fails. Locks work while a majority does.
+    /// One master of a quorum is failing. Locks work as long as a majority is healthy.
     #[non_exhaustive]
     MasterFails {
         /// The error, with the master's address.
         reason: String,
     },
-    /// The server has `min-replicas-to-write`, but its version ignores that setting in scripts. So an old master still gives out locks
-    /// after a failover.
+    /// The server has `min-replicas-to-write`, but its version ignores that setting in scripts, so
+    /// an old master still grants locks after a failover.
     #[non_exhaustive]
     IgnoresMinReplicas {
         /// The server's version.
         version: String,
     },
-    /// The manager gets no new credentials, or the server refuses them. Open connections work until their login expires.
+    /// The manager can't refresh its credentials, or the server rejects the new ones. Open
+    /// connections keep working until their authentication expires.
     #[non_exhaustive]
     CredentialsNotRenewed {
         /// What failed, with the name of the function or file.
         reason: String,
     },
-    /// A problem that only this kind of storage can have. Locks work, but may be lost or slow.
+    /// A backend-specific problem. Locks work, but may be lost or slow.
     #[non_exhaustive]
     Other {
         /// What is wrong, and what to do.
@@ -132,21 +136,21 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// For backends: [`Other`](Self::Other).
+    /// Creates an [`Other`](Self::Other) finding, for custom backends.
     #[must_use]
     pub fn other(problem: impl Into<String>) -> Self {
         let problem = problem.into();
         Self::Other { problem }
     }
 
-    /// For backends: [`LockFails`](Self::LockFails).
+    /// Creates a [`LockFails`](Self::LockFails) finding, for custom backends.
     #[must_use]
     pub fn lock_fails(reason: impl Into<String>) -> Self {
         let reason = reason.into();
         Self::LockFails { reason }
     }
 
-    /// For backends: [`NotChecked`](Self::NotChecked).
+    /// Creates a [`NotChecked`](Self::NotChecked) finding, for custom backends.
     #[must_use]
     pub fn not_checked(what: impl Into<String>, reason: impl Into<String>) -> Self {
         let (what, reason) = (what.into(), reason.into());

@@ -26,13 +26,15 @@ const FAILED_VALUE: char = '}';
 
 /// The name of one lock within an application and environment, for example `boleto:42`.
 ///
-/// Braces, `%` and control characters are escaped as in a URL (`%7B`). In the value of a placeholder, `:` is escaped too, so (`"a:b"`,
-/// `"c"`) and (`"a"`, `"b:c"`) are two keys. A key of more than 512 bytes is shortened to a prefix and the SHA-256 of the whole key.
+/// Braces, `%` and control characters are percent-encoded (`%7B`). In the value of a placeholder,
+/// `:` is escaped too, so (`"a:b"`, `"c"`) and (`"a"`, `"b:c"`) are different keys. A key of more
+/// than 512 bytes (by default) is shortened to a prefix and the SHA-256 of the whole key.
 ///
-/// Keys are compared byte by byte. Two spellings of one UUID, or an accent as one character and as two, are two keys. So bring such values
-/// into one form first.
+/// Keys are compared byte by byte, so normalize values that have several spellings, such as the
+/// case of a UUID or a decomposed accent.
 ///
-/// `Display` writes the key. `Debug` writes only what [`Redact`](crate::Redact) allows. Error messages use `Debug`.
+/// `Display` writes the key. `Debug` writes only what [`Redact`](crate::Redact) allows. Error
+/// messages use `Debug`.
 #[derive(Clone)]
 pub struct LockKey {
     key: Arc<str>,

@@ -18,6 +18,7 @@
 //! let locks = LockManager::from_url("memory://")?;
 //! locks.install()?;
 //! assert_eq!(pay(42).await?, "boleto 42 is paid");
+//! // a service runs its server in `locks.serve(…)` instead, which drains requests first
 //! locks.shutdown(std::time::Duration::from_secs(5)).await;
 //! # Ok(()) })
 //! # }

@@ -43,7 +43,7 @@ pub enum OnInterrupted {
     /// can't be checked, and must happen at most once.
     ///
     /// A function that returns `Err`, or a response that isn't stored, such as a 502, wasn't
-    /// interrupted, so its retry runs again. For the layer; see `web::IdempotencyKeys::store_if`.
+    /// interrupted, so its retry runs again. For the layer, see `web::IdempotencyKeys::store_if`.
     Refuse,
 }
 

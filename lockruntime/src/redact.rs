@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-/// Controls which part of a key appears in logs, spans, error messages and HTTP responses. Keys can contain personal data, such as a tax
-/// number.
+/// Controls which part of a key appears in logs, spans, error messages and HTTP responses. Keys can
+/// contain personal data, such as a tax number.
 ///
-/// The whole key is always visible in the storage, in `lockctl`, in the dashboard, in [`LockError::key`] and in the `Display` of a
-/// [`LockKey`](crate::LockKey).
+/// The whole key is always visible in the backend, in `lockctl`, in the dashboard, in
+/// [`LockError::key`] and in the `Display` of a [`LockKey`](crate::LockKey).
 ///
 /// [`LockError::key`]: crate::LockError::key
 ///

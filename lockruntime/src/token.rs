@@ -14,13 +14,13 @@ use crate::identity;
 pub struct ProcessId(u64);
 
 impl ProcessId {
-    /// For the tests of a backend: the id of a new manager.
+    /// Generates a new manager ID, for backend tests.
     #[must_use]
     pub fn random() -> Self {
         Self(identity::random())
     }
 
-    /// Reads the 16 hexadecimal digits that `Display` writes.
+    /// Parses the 16 hexadecimal digits that `Display` writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         (text.len() == 16 && text.bytes().all(|b| b.is_ascii_hexdigit()))
@@ -41,10 +41,11 @@ impl fmt::Debug for ProcessId {
     }
 }
 
-/// Identifies the holder of a lock. The token has 32 hexadecimal digits, and the first 16 identify the lock manager. Each acquisition gets
-/// a new token.
+/// Identifies the holder of a lock. The token has 32 hexadecimal digits, and the first 16 identify
+/// the lock manager. Each acquisition gets a new token.
 ///
-/// The server checks the token for each renewal and release, so nobody can release somebody else's lock.
+/// The server checks the token for each renewal and release, so one caller can't release another's
+/// lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 // without the padding that an alignment of 16 adds to each timer and table entry
 #[repr(Rust, packed(8))]
@@ -80,7 +81,7 @@ impl Hasher for SecondHalf {
 }
 
 impl OwnerToken {
-    /// For the tests of a backend: a new token for an acquisition of this manager.
+    /// Generates a new token for this manager, for backend tests.
     #[must_use]
     pub fn new(process: ProcessId) -> Self {
         Self(u128::from(process.0) << 64 | u128::from(identity::random()))
@@ -93,7 +94,7 @@ impl OwnerToken {
         Self(u128::from(process.0) << 64 | u128::from(mixed))
     }
 
-    /// For backends: the owner in an entry of a list that stands for all holders of a shared lock.
+    /// The placeholder owner that a backend lists for all holders of a shared lock.
     pub const ALL: Self = Self(0);
 
     /// The lock manager that this token belongs to.
@@ -112,7 +113,7 @@ impl OwnerToken {
         f64::from((self.0 & 0xff) as u8) / 256.0
     }
 
-    /// Reads the 32 hexadecimal digits that `Display` writes.
+    /// Parses the 32 hexadecimal digits that `Display` writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         (text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit()))
@@ -133,11 +134,14 @@ impl fmt::Debug for OwnerToken {
     }
 }
 
-/// A number that grows with each new holder of a key. The number keeps growing even after the server has lost its data, unless the server's
-/// clock was set back, or a new master's clock is behind the old master's clock.
+/// A number that increases with each new holder of a key.
 ///
-/// Store the token next to the data that the lock protects, and reject writes with a token that is smaller than the stored token. Then a
-/// holder that lost its lock can't overwrite the data of a later holder. The [guide](crate::guide::fencing) shows how.
+/// It keeps increasing even after the server has lost its data, unless the server's clock was set
+/// back, or a new master's clock is behind the old master's clock.
+///
+/// Store the token next to the data that the lock protects, and reject writes with a token that is
+/// smaller than the stored token. Then a holder that lost its lock can't overwrite the data of a
+/// later holder. The [guide](crate::guide::fencing) shows how.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {
@@ -149,8 +153,8 @@ impl fmt::Debug for OwnerToken {
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
 ///
-/// The token converts to `u64` and `i64` for a database column, to a number in JSON (feature `serde`), and to a `HeaderValue` (features
-/// `axum` and `actix`).
+/// The token converts to `u64` and `i64` for a database column, to a number in JSON (feature
+/// `serde`), and to a `HeaderValue` (features `axum` and `actix`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(
     feature = "serde",
@@ -160,20 +164,21 @@ impl fmt::Debug for OwnerToken {
 pub struct FencingToken(u64);
 
 impl FencingToken {
-    /// For backends.
+    /// Creates a token, for custom backends.
     #[must_use]
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The number. It is roughly the server's time in microseconds, so it fits into a signed 64-bit column.
+    /// Returns the number. It is roughly the server's time in microseconds, so it fits into a
+    /// signed 64-bit column.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The number for a signed column. A number that doesn't fit becomes `i64::MAX`. The backends of this crate never return a number that
-    /// large.
+    /// Returns the number for a signed column. A number that doesn't fit becomes `i64::MAX`. The
+    /// built-in backends never return a number that large.
     #[must_use]
     pub const fn as_i64(self) -> i64 {
         if self.0 > i64::MAX as u64 {

@@ -11,7 +11,8 @@ use lockruntime::within::{LockStatement, Reply, TransactionClient};
 
 use crate::errors::failed;
 
-/// The marker of the [`TransactionClient`] for an `AsyncPgConnection`. The compiler infers it.
+/// The marker type of the [`TransactionClient`] implementation for `AsyncPgConnection`. The
+/// compiler infers it.
 #[derive(Debug)]
 pub enum DieselAsync {}
 

@@ -1,11 +1,14 @@
-//! lockruntime's `within` and `transaction` for diesel-async 0.10. `within` takes an `AsyncPgConnection`. For `transaction`, enable the
-//! feature of your pool, `deadpool` or `bb8`; `tx` is then a `&mut AsyncPgConnection`. Name this crate once, so that the compiler sees it:
+//! diesel-async 0.10 support for lockruntime's `within` and `transaction`.
+//!
+//! `within` takes an `AsyncPgConnection`. For `transaction`, enable your pool's feature, `deadpool`
+//! or `bb8`, and `tx` will be a `&mut AsyncPgConnection`. Import this crate once, so that the
+//! compiler finds its implementations:
 //!
 //! ```
 //! use lockruntime_diesel_async as _;
 //! ```
 //!
-//! This crate's minor version is that of diesel-async.
+//! This crate's minor version matches diesel-async's.
 #![forbid(unsafe_code)]
 
 mod client;

@@ -69,7 +69,7 @@ pub(crate) mod deadpool {
     use diesel_async::pooled_connection::deadpool::{Object, Pool, PoolError};
 
     driver! {
-        /// The driver of a `diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>`.
+        /// The driver for a `diesel_async::pooled_connection::deadpool::Pool<AsyncPgConnection>`.
         Deadpool, Object<AsyncPgConnection>
     }
 
@@ -107,7 +107,7 @@ pub(crate) mod bb8 {
     use diesel_async::{AnsiTransactionManager, TransactionManager};
 
     driver! {
-        /// The driver of a `diesel_async::pooled_connection::bb8::Pool<AsyncPgConnection>`.
+        /// The driver for a `diesel_async::pooled_connection::bb8::Pool<AsyncPgConnection>`.
         Bb8, PooledConnection<'static, AsyncPgConnection>
     }
 

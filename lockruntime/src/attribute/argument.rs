@@ -6,7 +6,8 @@ use super::Call;
 use crate::error::LockError;
 use crate::manager::LockManager;
 
-/// The value of the argument `manager`: a [`LockManager`], or a reference, an `Arc` or a `LazyLock` of one.
+/// A value for the `manager` argument: a [`LockManager`], which can be behind a reference, an `Arc`
+/// or a `LazyLock`.
 #[diagnostic::on_unimplemented(
     message = "`manager` must be a `LockManager`, found `{Self}`",
     label = "not a lock manager",
@@ -44,7 +45,8 @@ impl<M: AsManager, F: FnOnce() -> M> AsManager for LazyLock<M, F> {
     }
 }
 
-/// The value of the argument `or_else`: a function that converts a [`LockError`] to the return type `R`.
+/// The value of the `or_else` argument: a function that converts a [`LockError`] to the return type
+/// `R`.
 #[diagnostic::on_unimplemented(
     message = "`or_else` must be a function from `LockError` to the annotated function's return \
                type",

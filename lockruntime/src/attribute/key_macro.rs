@@ -1,9 +1,11 @@
 //! The macro `key!`.
 
-/// Builds the attribute's key at run time, for every method that takes a key. It returns a `String`, as `format!` does.
+/// Builds the same key as the attribute, as a `String` that you can pass to any method that takes a
+/// key.
 ///
-/// `format!("boleto:{id}")` gives another key if `id` contains a `:`, because the attribute escapes its values. So use this macro to lock,
-/// inspect or forget the key of an annotated function. Placeholders name variables, and named values can follow the template.
+/// `format!("boleto:{id}")` produces a different key if `id` contains a `:`, because the attribute
+/// escapes its values. So use this macro to lock, inspect or forget the key of an annotated
+/// function. Placeholders name variables, and named values can follow the template.
 ///
 /// ```
 /// use lockruntime::{LockError, LockManager, distributed_lock, key};
@@ -24,8 +26,9 @@
 /// # Ok(()) }
 /// ```
 ///
-/// Pass the text on as it is, and don't add to it. If a value has a `:` or is empty, the text begins with a marker for the library. With an
-/// empty value, the method that gets the text returns [`LockError::InvalidKey`](crate::LockError::InvalidKey), as the attribute does.
+/// Pass the string on unchanged, without adding to it, because it starts with an internal marker if
+/// a value contains a `:` or is empty. If a value is empty, the method that receives the string
+/// returns [`LockError::InvalidKey`](crate::LockError::InvalidKey), as the attribute does.
 #[macro_export]
 macro_rules! key {
     ($($input:tt)*) => {

@@ -3,8 +3,8 @@
 use crate::error::LockError;
 use crate::telemetry;
 
-/// A type that an annotated function can return. The type must be able to hold a [`LockError`]. An example is `Result<T, E>` where
-/// `E: From<LockError>`.
+/// A return type of an annotated function that can represent a [`LockError`], such as
+/// `Result<T, E>` where `E: From<LockError>`.
 #[diagnostic::on_unimplemented(
     message = "a locked function must be able to return a `LockError`, but `{Self}` can't hold one",
     label = "can't hold a `LockError`",
@@ -21,8 +21,9 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
     }
 }
 
-/// The error type of an annotated function. The type must implement `From<LockError>`. The trait only exists so that the compiler can show
-/// a helpful error.
+/// The error type of an annotated function, which must implement `From<LockError>`.
+///
+/// This trait only exists so that the compiler can show a helpful error.
 #[diagnostic::on_unimplemented(
     message = "the error type of a locked function must implement `From<LockError>`, but `{Self}` \
                doesn't",
@@ -42,13 +43,15 @@ impl<E: From<LockError>> FromRefusal for E {
     }
 }
 
-/// A type that an annotated function with `mode = "skip"` can return. The type must have a value for calls that don't run.
+/// A type that an annotated function with `mode = "skip"` can return. The type must have a value
+/// for calls that don't run.
 ///
-/// These types are `()`, `Option<T>`, `Result<(), E>` and `Result<Option<T>, E>` where `E: From<LockError>`. If the lock is held, the call
-/// returns `()`, `None`, `Ok(())` or `Ok(None)`.
+/// These types are `()`, `Option<T>`, `Result<(), E>` and `Result<Option<T>, E>` where
+/// `E: From<LockError>`. If the lock is held, the call returns `()`, `None`, `Ok(())` or
+/// `Ok(None)`.
 ///
-/// The call can also fail, for example if Redis is down. If the return type is a `Result`, the call then returns `Err`. The types `()` and
-/// `Option<T>` can't hold an error. For these two types, the error is logged as a warning.
+/// The call can also fail, for example if Redis is down. A `Result` then returns `Err`. `()` and
+/// `Option<T>` can't hold an error, so it is logged as a warning instead.
 #[diagnostic::on_unimplemented(
     message = "`mode = \"skip\"` requires a return type that can represent a skipped call, found \
                `{Self}`",
@@ -56,7 +59,7 @@ impl<E: From<LockError>> FromRefusal for E {
     note = "return `()`, `Option<T>`, `Result<(), E>` or `Result<Option<T>, E>`, or convert the error with `or_else`"
 )]
 pub trait FromSkipped {
-    /// The type has no room for an error.
+    /// Whether the type is unable to hold an error.
     const IS_MUTE: bool = true;
 
     /// Converts the error to a return value.

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use crate::options::LONGEST_LEASE;
 
-/// What a backend can do.
+/// The features that a backend supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
     /// Excludes other processes, not only other tasks.
     pub across_processes: bool,
-    /// Gives the lock to waiting calls in the order of their arrival.
+    /// Grants the lock to waiting calls in FIFO order.
     pub fifo: bool,
-    /// Sends handoff messages. Otherwise a waiting call only notices at the next heartbeat that it has got the lock.
+    /// Sends handoff messages. Otherwise a waiting call only notices at the next heartbeat that it
+    /// has acquired the lock.
     pub handoff_messages: bool,
     /// Supports permits and readers: several holders of one key at the same time.
     pub shares: bool,
@@ -25,7 +26,8 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// For backends: creates capabilities with all flags `false`. They describe a backend whose locks only work within this process.
+    /// Creates capabilities with every flag set to `false`, which describes a backend whose locks
+    /// only work within this process.
     #[must_use]
     pub const fn new() -> Self {
         Self {

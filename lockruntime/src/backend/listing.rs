@@ -16,7 +16,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// For the tests of a backend.
+    /// Creates a listing, for backend tests.
     #[must_use]
     pub fn new(prefix: &str, pattern: &str) -> Self {
         Self {
@@ -86,14 +86,14 @@ pub struct Listed {
     pub key: String,
     /// Who holds the lock.
     pub state: LockState,
-    /// How many tickets wait, including dead tickets.
+    /// The number of waiting tickets, including dead ones.
     pub waiting: u64,
     /// How long each of the first fifty tickets has waited, with the longest wait first.
     pub waits: Vec<Duration>,
 }
 
 impl Listed {
-    /// For backends: a lock for which nobody waits. Set `waiting` and `waits` if tickets wait.
+    /// Creates an entry without waiters. Set `waiting` and `waits` if the lock has any.
     #[must_use]
     pub fn new(key: impl Into<String>, state: LockState) -> Self {
         Self {
@@ -109,21 +109,22 @@ impl Listed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockState {
-    /// Somebody holds the lock. A newer version of this crate may have written the record, see [`Held::version`](super::Held::version).
+    /// The lock is held. A newer version of this crate may have written the record; see
+    /// [`Held::version`](super::Held::version).
     Held(Held),
-    /// Nobody holds the lock at the moment, but tickets wait.
+    /// The lock is currently free, but has waiters.
     Free,
-    /// The lock's key contains an unreadable record, a record without an expiry, or data that isn't a record. This crate never deletes that
-    /// key.
+    /// The lock's key contains an unreadable record, a record without a TTL, or data that isn't a
+    /// record. This crate never deletes that key.
     Broken {
         /// A description of the content.
         what: String,
-        /// When the key expires; `None` means never.
+        /// The key's remaining TTL, or `None` if it never expires.
         left: Option<Duration>,
     },
 }
 
-/// The checks of one server.
+/// The results of checking one server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerInfo {
@@ -139,14 +140,14 @@ pub struct ServerInfo {
 pub struct Check {
     /// What was checked.
     pub topic: &'static str,
-    /// The result in one word.
+    /// The severity of the result.
     pub state: CheckState,
     /// The result, and what to do.
     pub result: String,
 }
 
 impl Check {
-    /// For backends.
+    /// Creates a check result.
     #[must_use]
     pub fn new(topic: &'static str, state: CheckState, result: impl Into<String>) -> Self {
         Self {
@@ -157,7 +158,7 @@ impl Check {
     }
 }
 
-/// The result of a [`Check`] in one word.
+/// The severity of a [`Check`]'s result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CheckState {
@@ -167,12 +168,12 @@ pub enum CheckState {
     Warning,
     /// A serious problem: calls can't acquire locks, or the server can lose locks.
     Bad,
-    /// The check couldn't be run, for example because the Redis user lacks a right.
+    /// The check couldn't be run, for example because the Redis user lacks a permission.
     Unknown,
 }
 
 impl ServerInfo {
-    /// For backends: a server without checks.
+    /// Creates an entry for a server, with no checks yet.
     #[must_use]
     pub fn of(address: &str) -> Self {
         Self {
@@ -181,7 +182,7 @@ impl ServerInfo {
         }
     }
 
-    /// For backends: a server that didn't reply. `result` says why.
+    /// Creates an entry for a server that didn't reply. `result` says why.
     #[must_use]
     pub fn silent(address: &str, result: impl Into<String>) -> Self {
         let mut info = Self::of(address);
@@ -189,7 +190,7 @@ impl ServerInfo {
         info
     }
 
-    /// For backends: adds a check.
+    /// Adds the result of a check.
     pub fn add(&mut self, topic: &'static str, state: CheckState, result: impl Into<String>) {
         self.checks.push(Check::new(topic, state, result));
     }

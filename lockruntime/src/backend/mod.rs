@@ -1,123 +1,159 @@
-//! Storage for locks: the requests of the queue protocol, and the contract of every backend.
+//! Lock backends: the requests of the queue protocol, and the contract that every backend must
+//! meet.
 //!
 //! # Writing a backend
 //!
-//! 1. Read the contract below, and the example `custom_backend` of the repository. For permits, readers and `once`, the reference is
-//!    `backend/memory/store.rs`.
-//! 2. Implement [`Backend`], and give it to [`LockManagerBuilder::backend`](crate::LockManagerBuilder::backend). Begin with
-//!    [`Capabilities::new`]: the manager refuses calls that need a capability which you haven't set.
-//! 3. Report handoffs, outages and problems of the server through the [`Notifier`].
-//! 4. Run the conformance suite, the crate `lockconformance` in `tests/conformance` of the repository. It needs one hook and one macro.
-//!    For tests of your own, build requests with [`AcquireRequest::new`].
+//! 1. Read the contract below, and the `custom_backend` example in the repository. For permits,
+//!    readers and `once`, the reference is `backend/memory/store.rs`.
+//! 2. Implement [`Backend`], and give it to
+//!    [`LockManagerBuilder::backend`](crate::LockManagerBuilder::backend). Start with
+//!    [`Capabilities::new`]: the manager refuses calls that need a capability which you haven't
+//!    set.
+//! 3. Report handoffs, outages and server problems through the [`Notifier`].
+//! 4. Run the conformance suite, the `lockconformance` crate in the repository's
+//!    `tests/conformance`. It needs one hook and one macro. For your own tests, build requests with
+//!    [`AcquireRequest::new`].
 //!
-//! To wrap a backend of this crate, get it from [`backend_from_url`](crate::backend_from_url).
+//! To wrap a built-in backend, get it from [`backend_from_url`](crate::backend_from_url).
 //!
 //! # The contract
 //!
-//! A *ticket* is one attempt to get a lock. The ticket waits in the queue, and later owns the lock. A ticket is *alive* if its process has
-//! recently sent a heartbeat or an acquire request (see below), and *dead* otherwise. Every request is atomic, and can safely be executed
-//! twice or late:
+//! A *ticket* is one attempt to get a lock. The ticket waits in the queue, and later owns the lock.
+//! A ticket is *alive* if its process has recently sent a heartbeat or an acquire request (see
+//! below), and *dead* otherwise. Every request is atomic, and can safely be executed twice or late:
 //!
-//! * **acquire** gives the ticket the lock if the lock is free and no living ticket is ahead in the queue. Otherwise, in queue mode, the
-//!   ticket joins the queue, or keeps its place. The ticket doesn't join if the queue already has [`AcquireRequest::max_waiters`] living
-//!   tickets. Dead tickets may count towards this limit too, because one request may remove only some of them from the queue. In reject
-//!   mode a ticket never joins the queue: the storage refuses a ticket that can't get the lock. If the ticket holds the lock already, its
-//!   lease is lengthened, never shortened. [`AcquireRequest::valid`] says how long the request is valid after it was sent. An expired
-//!   request changes nothing.
-//! * **heartbeat** keeps one process's tickets alive in one queue. If the lock is free, the heartbeat gives it to the first living ticket.
-//! * **renew** lengthens the lease of a ticket that holds the lock under the request's fencing token. A renewal never creates a lock.
-//! * **release** gives the lock to the first living ticket, or frees the lock. Only the holder's ticket can release a lock. A release never
-//!   changes another ticket's lock. If [`ReleaseRequest::keep`] is set, the release doesn't hand off or free the lock. The key stays locked
-//!   for the time in `keep`, and then the lock expires.
-//! * **withdraw** removes the ticket from the queue. If the ticket got the lock meanwhile, the storage releases that lock.
+//! * **acquire** gives the ticket the lock if the lock is free and no live ticket is ahead in the
+//!   queue. Otherwise, in queue mode, the ticket joins the queue, or keeps its place. The ticket
+//!   doesn't join if the queue already has [`AcquireRequest::max_waiters`] live tickets. Dead
+//!   tickets may count towards this limit too, because one request may remove only some of them
+//!   from the queue. In reject mode a ticket never joins the queue: the backend refuses a ticket
+//!   that can't get the lock. If the ticket holds the lock already, its lease is extended, never
+//!   shortened. [`AcquireRequest::valid`] says how long the request is valid after it was sent. An
+//!   expired request changes nothing.
+//! * **heartbeat** keeps one process's tickets alive in one queue. If the lock is free, the
+//!   heartbeat gives it to the first live ticket.
+//! * **renew** extends the lease of a ticket that holds the lock under the request's fencing token.
+//!   A renewal never creates a lock.
+//! * **release** gives the lock to the first live ticket, or frees the lock. Only the holder's
+//!   ticket can release a lock. A release never changes another ticket's lock. If
+//!   [`ReleaseRequest::keep`] is set, the release doesn't hand off or free the lock. The key stays
+//!   locked for the time in `keep`, and then the lock expires.
+//! * **withdraw** removes the ticket from the queue. If the ticket has acquired the lock in the
+//!   meantime, the backend releases that lock.
 //!
-//! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`]), in the same step. From then on until the
-//! result expires, no ticket with [`AcquireRequest::once`] waits for this lock or gets it. The calls that
-//! were waiting get the result even if it expires before they ask for it again, see [`AcquireRequest::waited_as`]. A release also stores its result
-//! after its lease, if the lock is free. It doesn't replace a stored result. [Marks](self#marks) extend these two rules.
+//! If [`Capabilities::once`] is set, a release can store a result ([`ReleaseRequest::result`])
+//! atomically. From then on until the result expires, no ticket with [`AcquireRequest::once`] waits
+//! for this lock or gets it. The calls that were waiting get the result even if it expires before
+//! they ask for it again; see [`AcquireRequest::waited_as`]. A release also stores its result after
+//! its lease has expired, if the lock is free. It doesn't replace a stored result.
+//! [Marks](self#marks) extend these two rules.
 //!
-//! For each queue, the storage records which processes count as alive. After each heartbeat and each acquire request in queue mode, the
-//! sending process counts as alive for [`AcquireRequest::presence_timeout`], by the storage's clock. During that time, all of the process's
-//! tickets in that queue are alive. Its tickets in other queues need their own heartbeats.
+//! For each queue, the backend records which processes count as alive. After each heartbeat and
+//! each acquire request in queue mode, the sending process counts as alive for
+//! [`AcquireRequest::presence_timeout`], by the backend's clock. During that time, all of the
+//! process's tickets in that queue are alive. Its tickets in other queues need their own
+//! heartbeats.
 //!
-//! A lock may be shared, depending on [`AcquireRequest::sharing`]: by any number of readers, or by as many holders as there are permits.
-//! All tickets wait in one queue. With each release, withdrawal, heartbeat and acquire request, the storage goes through the queue from the
-//! front. Each ticket that may share the lock with the holders becomes a holder too. The storage stops at the first ticket that may not
-//! share the lock. So readers don't overtake a waiting writer, and a writer doesn't overtake waiting readers. Each holder has its own
-//! fencing token and lease. If a request and the holders want to share the lock in different ways (for example, 3 permits and 5 permits),
-//! the storage refuses the request with [`Acquired::SharingDiffers`].
+//! A lock may be shared, depending on [`AcquireRequest::sharing`]: by any number of readers, or by
+//! as many holders as there are permits. All tickets wait in one queue. With each release,
+//! withdrawal, heartbeat and acquire request, the backend goes through the queue from the front.
+//! Each ticket that may share the lock with the holders becomes a holder too. The backend stops at
+//! the first ticket that may not share the lock. So readers don't overtake a waiting writer, and a
+//! writer doesn't overtake waiting readers. Each holder has its own fencing token and lease. If a
+//! request and the holders want to share the lock in different ways (for example, 3 permits and 5
+//! permits), the backend refuses the request with [`Acquired::SharingDiffers`].
 //!
 //! ## Numbers
 //!
-//! * Arrival numbers (places in the queue) and fencing tokens come from **one counter** for each key. The manager compares an arrival
-//!   number with a token to tell whether its ticket joined the queue before or after it got the lock.
-//! * The counter grows strictly, and no number is used twice, even if the storage lost its data. No number is 0 or above `i64::MAX`.
-//! * A number is the storage's time in **microseconds since 1970**, or the last number plus one if that is greater. So the counter needn't
-//!   be stored for ever. [`Held::since`] reads a token as a time.
-//! * A ticket keeps its arrival number while it is in the queue, and its token while it holds the lock. If it joins the queue again, or
-//!   gets the lock again, it gets a new number.
+//! * Arrival numbers (places in the queue) and fencing tokens come from **one counter** for each
+//!   key. The manager compares an arrival number with a token to tell whether its ticket joined the
+//!   queue before or after it got the lock.
+//! * The counter is strictly increasing, and no number is used twice, even if the backend lost its
+//!   data. No number is 0 or above `i64::MAX`.
+//! * A number is the backend's time in **microseconds since 1970**, or the last number plus one if
+//!   that is greater. So the counter needn't be stored forever. [`Held::since`] reads a token as a
+//!   time.
+//! * A ticket keeps its arrival number while it is in the queue, and its token while it holds the
+//!   lock. If it joins the queue again, or gets the lock again, it gets a new number.
 //!
 //! ## Time
 //!
-//! * A lease and a presence count from when the storage executes the request, by the storage's clock. They may end later, but **never
-//!   earlier**, so round up. The manager counts from when it sent the request, and allows for clocks whose speeds differ by 1 %.
-//! * No acquire request, renewal or heartbeat shortens a lease or a presence.
+//! * Leases and presence timeouts count from when the backend executes the request, by the
+//!   backend's clock. They may expire later, but **never earlier**, so round up. The manager counts
+//!   from when it sent the request, and allows for 1% of clock drift.
+//! * No acquire request, renewal or heartbeat shortens a lease or a presence timeout.
 //! * If nobody renews a lock, the lock expires when its lease ends. All other data expires too.
 //!
 //! ## Handoffs
 //!
-//! Each manager listens to its own channel, and names this channel in every acquire request ([`AcquireRequest::channel`]). A waiting ticket
-//! can get the lock through a request from another process, such as a release. The storage then sends a handoff message to the channel of
-//! the ticket's manager. The backend reports the message through the [`Notifier`]. If the message is lost, the next heartbeat shows that
-//! the ticket has left the queue, and the manager repeats the acquire request.
+//! Each manager listens to its own channel, and names this channel in every acquire request
+//! ([`AcquireRequest::channel`]). A waiting ticket can get the lock through a request from another
+//! process, such as a release. The backend then sends a handoff message to the channel of the
+//! ticket's manager. The backend reports the message through the [`Notifier`]. If the message is
+//! lost, the next heartbeat shows that the ticket has left the queue, and the manager retries the
+//! acquire request.
 //!
-//! After this handoff the first lease is short, whether the message arrives or not. This lease lasts as long as the new holder's process
-//! still counts as alive, but no longer than the requested lease. A renewal or an acquire request extends the lease. A heartbeat doesn't
-//! extend it.
+//! After this handoff the first lease is short, whether the message arrives or not. This lease
+//! lasts as long as the new holder's process still counts as alive, but no longer than the
+//! requested lease. A renewal or an acquire request extends the lease. A heartbeat doesn't extend
+//! it.
 //!
-//! A release may instead reply [`Released::HandedOffHere`] if the next ticket belongs to the same process and doesn't share the lock. That
-//! ticket must then have its full lease, and needs no message.
+//! A release may instead reply [`Released::HandedOffHere`] if the next ticket belongs to the same
+//! process and doesn't share the lock. That ticket must then have its full lease, and needs no
+//! message.
 //!
-//! Tickets get the lock only from the front of the queue. So if [`HeartbeatReply::first`] isn't greater than a ticket's number, the manager
-//! concludes that the ticket had no lock when the heartbeat was executed, and counts the lease of a later handoff from then.
+//! Tickets get the lock only from the front of the queue. So if [`HeartbeatReply::first`] isn't
+//! greater than a ticket's number, the manager concludes that the ticket had no lock when the
+//! heartbeat was executed, and counts the lease of a later handoff from then.
 //!
-//! A storage without [`Capabilities::fifo`] may order its queue by other numbers, and needn't hand off. It can leave the lock free, and
-//! send the first ticket a message with the fencing token 0. It may also give a greater token to a holder that repeats its acquire request.
+//! A backend without [`Capabilities::fifo`] may order its queue by other numbers, and needn't hand
+//! off. It can leave the lock free, and send the first ticket a message with the fencing token 0.
+//! It may also give a greater token to a holder that repeats its acquire request.
 //!
 //! ## Failures
 //!
-//! Every method returns within its request's timeout, plus the time to connect if there is no connection. After an error the outcome is
-//! unknown, so the manager repeats the request or undoes it. If an acquire request fails, set [`AcquireReply::last`] to the latest time at
-//! which the storage may still execute the request. Set the field to 0 if the request wasn't sent, or can't be executed any more.
+//! Every method returns within its request's timeout, plus the time to connect if there is no
+//! connection. After an error the outcome is unknown, so the manager retries the request or undoes
+//! it. If an acquire request fails, set [`AcquireReply::last`] to the latest time at which the
+//! backend may still execute the request. Set the field to 0 if the request wasn't sent, or can't
+//! be executed any more.
 //!
-//! Any other request may be executed however late, and the manager doesn't wait for renewals and heartbeats before it releases. These
-//! rules make that safe:
+//! Any other request may be executed arbitrarily late, and the manager doesn't wait for renewals
+//! and heartbeats before it releases. These rules make that safe:
 //!
-//! * A ticket belongs to one attempt. Once the manager has begun to release or withdraw a ticket, it sends no new acquire request for it.
-//! * A release or a withdrawal of an unknown ticket is no error: the reply is [`Released::NotHeld`].
+//! * A ticket belongs to one attempt. Once the manager has started to release or withdraw a ticket,
+//!   it sends no new acquire request for it.
+//! * A release or a withdrawal of an unknown ticket isn't an error: the reply is
+//!   [`Released::NotHeld`].
 //! * A heartbeat never brings a ticket back.
-//! * [`Withdrawn::now`] is on the same clock as [`AcquireReply::last`], and isn't later than the moment of the withdrawal. The manager
-//!   withdraws again until `now` is greater than `last`.
+//! * [`Withdrawn::now`] is on the same clock as [`AcquireReply::last`], and isn't later than the
+//!   moment of the withdrawal. The manager withdraws again until `now` is greater than `last`.
 //!
-//! The manager repeats an acquire request after an error that [is transient](BackendErrorKind::is_transient). Any other error ends the call.
-//! Reply only when the change is stored. Call [`Notifier::reconnected`] whenever the storage may have lost data or messages.
+//! The manager retries an acquire request after an error that
+//! [is transient](BackendErrorKind::is_transient). Any other error ends the call. Reply only when
+//! the change is stored. Call [`Notifier::reconnected`] whenever the backend may have lost data or
+//! messages.
 //!
 //! # Marks
 //!
-//! If [`Capabilities::marks`] is set, the storage records the attempts with `once` that haven't ended. Each has a *mark*:
+//! If [`Capabilities::marks`] is set, the backend records every `once` attempt that hasn't
+//! finished. Each has a *mark*:
 //!
-//! * An acquire request with [`AcquireRequest::mark`] that finds or makes its ticket the holder sets the ticket's mark, in the same step.
-//!   [`AcquireReply::interrupted`] says whether another ticket has a mark. A handoff sets none: the manager sends an acquire request after it.
-//! * A release with [`AttemptEnd::Failed`], and a withdrawal with [`WithdrawRequest::unmark`], remove the ticket's own mark. They do so
-//!   even if the ticket has lost the lock.
-//! * A release with [`AttemptEnd::Succeeded`] removes all marks, if the ticket holds the lock. It also does if the lock is free and the
-//!   ticket still has its mark. If another ticket holds the lock, the release only removes its own ticket's mark.
-//! * If a ticket still has its mark, its release stores its result even while another ticket holds the lock. That holder keeps the lock. If
-//!   the holder has a mark and succeeds too, its result replaces the late one.
-//! * A release with [`AttemptEnd::Interrupted`] leaves the mark. If the ticket holds the lock and others wait, the mark lasts at least as
-//!   long as they count as alive.
-//! * The holder's mark belongs to a running attempt until that release. [`Backend::mark`] doesn't report it, and [`Backend::result`] doesn't
-//!   delete it.
+//! * An acquire request with [`AcquireRequest::mark`] atomically sets its ticket's mark if that
+//!   ticket is, or becomes, the holder. [`AcquireReply::interrupted`] says whether another ticket
+//!   has a mark. A handoff sets none: the manager sends an acquire request after it.
+//! * A release with [`AttemptEnd::Failed`], and a withdrawal with [`WithdrawRequest::unmark`],
+//!   remove the ticket's own mark. They do so even if the ticket has lost the lock.
+//! * A release with [`AttemptEnd::Succeeded`] removes all marks, if the ticket holds the lock. It
+//!   also does so if the lock is free and the ticket still has its mark. If another ticket holds
+//!   the lock, the release only removes its own ticket's mark.
+//! * If a ticket still has its mark, its release stores its result even while another ticket holds
+//!   the lock. That holder keeps the lock. If the holder has a mark and succeeds too, its result
+//!   replaces the late one.
+//! * A release with [`AttemptEnd::Interrupted`] leaves the mark. If the ticket holds the lock and
+//!   others are waiting, the mark lasts at least as long as they count as alive.
+//! * The holder's mark belongs to a running attempt until that release. [`Backend::mark`] doesn't
+//!   report it, and [`Backend::result`] doesn't delete it.
 
 mod caller_connection;
 mod capability;
@@ -165,29 +201,34 @@ pub(crate) const RECORD_VERSION: u32 = 1;
 /// The future that a backend's methods return. It is boxed and owns its data.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 
-/// A storage for locks. The module's documentation has the contract for implementations.
+/// A store for locks. Implementations must meet [the contract](self#the-contract).
 ///
-/// All methods are called on the thread of the manager's watchdog, inside its tokio runtime (with time and I/O). The returned futures are
-/// polled and dropped there. If a future is dropped before it is ready, the outcome of its request is unknown, as after an error. The
-/// example `custom_backend` of the repository is a complete backend.
+/// All methods are called on the manager's watchdog thread, inside its tokio runtime (with timers
+/// and I/O enabled). The returned futures are polled and dropped there. If a future is dropped
+/// before it is ready, the outcome of its request is unknown, as after an error. The
+/// `custom_backend` example in the repository is a complete backend.
 pub trait Backend: fmt::Debug + Send + Sync + 'static {
-    /// What this backend can do.
+    /// Returns the features that this backend supports.
     fn capabilities(&self) -> Capabilities;
 
-    /// A name for logs: the servers' addresses, without user and password.
+    /// Returns a name for logs: the servers' addresses, without credentials.
     fn name(&self) -> String {
         "a backend of the application".to_owned()
     }
 
-    /// Runs the backend's own work: it connects, and listens to the `channel` of this process. Called once, before any request. The
-    /// watchdog polls the future until the manager ends, and then drops the future.
+    /// Runs the backend's background work, which connects and subscribes to this process's
+    /// `channel`.
+    ///
+    /// This is called once, before any request. The watchdog polls the future until the manager
+    /// stops, and then drops it.
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()>;
 
-    /// Returns which part of the storage has this lock, as a number from 0 to 15.
+    /// Returns the partition that this lock belongs to, as a number from 0 to 15.
     ///
-    /// If your storage spreads its locks over several servers, you can divide the locks into up to 16 parts. For example, in a Redis
-    /// Cluster each part is a range of 1,024 slots. The manager limits the pending requests for each part separately, so a part that
-    /// doesn't reply can't delay the other parts. By default, there is only one part.
+    /// If your backend spreads its locks over several servers, you can divide the locks into up to
+    /// 16 partitions. For example, in a Redis Cluster each partition is a range of 1,024 slots. The
+    /// manager limits the pending requests for each partition separately, so one that doesn't reply
+    /// can't delay the others. By default, there is only one partition.
     fn part(&self, record: &str) -> usize {
         let _ = record;
         0
@@ -210,29 +251,33 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Hands the lock to the next ticket, or frees the lock.
     fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>>;
 
-    /// Removes the ticket from the queue, and releases the lock if the ticket got it meanwhile.
+    /// Removes the ticket from the queue, and releases the lock if the ticket has acquired it in
+    /// the meantime.
     fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>>;
 
-    /// Checks whether the storage can hold locks, and will keep them. By default there are no findings.
+    /// Checks whether the backend can grant locks, and will keep them. By default there are no
+    /// findings.
     ///
-    /// An error means that the storage could not be checked.
+    /// An error means that the backend could not be checked.
     fn health(&self) -> BoxFuture<Result<Health, BackendError>> {
         Box::pin(std::future::ready(Ok(Health::new())))
     }
 
-    /// Creates or upgrades what the storage needs, such as tables, and returns how many steps that took. By default there are none.
+    /// Creates or upgrades what the backend needs, such as tables, and returns how many steps that
+    /// took. By default there are none.
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
         Box::pin(std::future::ready(Ok(0)))
     }
 
-    /// Completes when all background work for earlier requests is done. Called when the manager ends. Backends without background work
-    /// don't need to implement this method.
+    /// Completes when all background work for earlier requests is done. Called when the manager
+    /// stops. Backends without background work don't need to implement this method.
     fn finish(&self) -> BoxFuture<()> {
         Box::pin(std::future::ready(()))
     }
 
-    /// Lists the locks that somebody holds or waits for, sorted by key. Don't write to the storage. Read in small steps, so that no other
-    /// request has to wait. If some servers don't reply, say so in [`Inventory::gaps`]. Return an error if no server replies.
+    /// Lists the locks that are held or have waiters, sorted by key. Don't write to the backend.
+    /// Read incrementally, so that you don't block other requests. If some servers don't reply, say
+    /// so in [`Inventory::gaps`]. Return an error if no server replies.
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         drop(listing);
         Box::pin(std::future::ready(Err(unsupported("listing locks"))))
@@ -247,8 +292,9 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// Returns the time until this lock's stored result expires, or `None` if no result is stored. If `forget` is `true`, also deletes the
-    /// result, and the [marks](self#marks) of interrupted attempts.
+    /// Returns the remaining TTL of this lock's stored result, or `None` if no result is stored. If
+    /// `forget` is `true`, also deletes the result, and the [marks](self#marks) of interrupted
+    /// attempts.
     fn result(
         &self,
         record: &str,
@@ -258,7 +304,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Returns the time until the last [mark](self#marks) of an interrupted attempt expires, or `None` if there is none. Only reads.
+    /// Returns the time until the last [mark](self#marks) of an interrupted attempt expires, or
+    /// `None` if there is none. This must be read-only.
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let _ = record;
         Box::pin(std::future::ready(Ok(None)))
@@ -270,7 +317,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Returns who holds a key and who waits for it. Only reads.
+    /// Returns the holders and waiters of a key. This must be read-only.
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>>;
 }
 

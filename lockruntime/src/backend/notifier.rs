@@ -9,7 +9,7 @@ use crate::health::Finding;
 use crate::telemetry::{Event, Hook};
 use crate::token::{FencingToken, OwnerToken};
 
-/// A waiting ticket has got its lock.
+/// A message that a waiting ticket has been granted its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Handoff {
@@ -22,7 +22,7 @@ pub struct Handoff {
 }
 
 impl Handoff {
-    /// For backends.
+    /// Creates a handoff message.
     #[must_use]
     pub fn new(ticket: OwnerToken, number: u64, token: FencingToken) -> Self {
         Self {
@@ -47,7 +47,7 @@ pub enum Notification {
     RoundTrip(Duration),
 }
 
-/// Receives the events of a backend, on any thread. Cheap to clone; never blocks.
+/// Receives a backend's events, on any thread. It is cheap to clone, and never blocks.
 #[derive(Clone)]
 pub struct Notifier {
     notify: Arc<dyn Fn(Notification) + Send + Sync>,
@@ -56,7 +56,7 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// For the tests of a backend: passes each notification to `notify`, and drops the [`Event`]s.
+    /// For backend tests: passes each notification to `notify`, and drops the [`Event`]s.
     pub fn new(notify: impl Fn(Notification) + Send + Sync + 'static) -> Self {
         Self {
             notify: Arc::new(notify),
@@ -65,8 +65,8 @@ impl Notifier {
         }
     }
 
-    /// For the tests of a backend: passes the events of [`reachable`](Self::reachable), [`unreachable`](Self::unreachable) and
-    /// [`found`](Self::found) to `hook`.
+    /// For backend tests: passes the events of [`reachable`](Self::reachable),
+    /// [`unreachable`](Self::unreachable) and [`found`](Self::found) to `hook`.
     #[must_use]
     pub fn on_event(mut self, hook: impl Fn(&Event<'_>) + Send + Sync + 'static) -> Self {
         self.emit = Arc::new(hook);
@@ -115,19 +115,20 @@ impl Notifier {
         (self.notify)(notification);
     }
 
-    /// A ticket of this process has got its lock. You may report a handoff late, twice, or for an unknown ticket.
+    /// Reports that one of this process's tickets has been granted its lock. You may report a
+    /// handoff late, twice, or for an unknown ticket.
     pub fn handoff(&self, handoff: Handoff) {
         (self.notify)(Notification::Handoff(handoff));
     }
 
-    /// Reports the round-trip time to the storage. Call this method when the time rises to 10 ms or more, and when the time falls below
-    /// 10 ms again. The manager adapts its timeouts.
+    /// Reports the round-trip time to the backend. Call this method when the time rises to 10 ms or
+    /// more, and when the time falls below 10 ms again. The manager adapts its timeouts.
     pub fn round_trip(&self, time: Duration) {
         (self.notify)(Notification::RoundTrip(time));
     }
 
-    /// The storage can be reached again, and may have lost data. The manager renews every lock at once, and sends a heartbeat for every
-    /// queue.
+    /// Reports that the backend is reachable again, and may have lost data. The manager renews
+    /// every lock immediately, and sends a heartbeat for every queue.
     pub fn reconnected(&self) {
         (self.notify)(Notification::Reconnected);
     }
@@ -153,7 +154,8 @@ impl Notifier {
         });
     }
 
-    /// Emits [`Event::Found`]: the backend has noticed a problem of the server at `address`, for example when it connected.
+    /// Emits [`Event::Found`]: the backend has noticed a problem with the server at `address`, for
+    /// example when it connected.
     pub fn found(&self, address: &str, finding: &Finding) {
         (self.emit)(&Event::Found { address, finding });
     }

@@ -13,18 +13,19 @@ use crate::token::{FencingToken, OwnerToken};
 pub struct AcquireReply {
     /// What happened to the ticket, or why the outcome is unknown.
     pub outcome: Result<Acquired, BackendError>,
-    /// If there was no reply, the storage may still execute the request until this time, in milliseconds of the storage's clock. Zero if
-    /// the request was not sent, or can't be executed any more.
+    /// If there was no reply, the backend may still execute the request until this time, in
+    /// milliseconds on the backend's clock. Zero if the request was not sent, or can't be executed
+    /// any more.
     ///
-    /// A late acquire request can bring back a ticket that the manager has already withdrawn. So if the manager withdraws the ticket before
-    /// the time in `last`, the manager may have to withdraw the ticket again.
+    /// A late acquire request can bring back a ticket that the manager has already withdrawn. So a
+    /// ticket that is withdrawn before this time may have to be withdrawn again.
     pub last: u64,
     /// The ticket holds the lock, and another ticket has a [mark](super#marks). [`new`](Self::new) sets this to `false`.
     pub interrupted: bool,
 }
 
 impl AcquireReply {
-    /// For backends.
+    /// Creates a reply.
     #[must_use]
     pub fn new(outcome: Result<Acquired, BackendError>, last: u64) -> Self {
         Self {
@@ -43,32 +44,34 @@ pub enum Acquired {
     Held {
         /// The fencing token.
         token: FencingToken,
-        /// How long the lock lasts without a renewal, counted from when the storage executed the request. This time is at most the
-        /// requested lease.
+        /// How long the lock lasts without a renewal, counted from when the backend executed the
+        /// request. This time is at most the requested lease.
         lease: Duration,
     },
-    /// The ticket waits.
+    /// The ticket is waiting in the queue.
     Queued {
         /// The ticket's arrival number. A handoff is meant for this ticket only if the handoff names this number.
         number: u64,
         /// How many tickets are ahead of this ticket.
         rank: u64,
-        /// How long the holder's lease still lasts.
+        /// The time left on the holder's lease.
         left: Duration,
     },
-    /// Somebody else holds the lock or waits for it, or too many tickets wait. The storage doesn't store this ticket.
+    /// Another caller holds the lock or waits for it, or the queue is full. The backend doesn't
+    /// store this ticket.
     Busy {
-        /// How long the holder's lease still lasts, if there is a holder.
+        /// The time left on the holder's lease, if there is a holder.
         left: Option<Duration>,
         /// The length of the queue, if the ticket was refused because of `max_waiters`. Otherwise `None`.
         waiting: Option<u64>,
     },
-    /// This ticket and the holders want to share the lock in different ways. The storage doesn't store this ticket.
+    /// This ticket and the holders want to share the lock in different ways. The backend doesn't
+    /// store this ticket.
     SharingDiffers {
         /// How the holders share the lock.
         present: Sharing,
     },
-    /// The call has `once`, and a result is stored. The storage doesn't store this ticket.
+    /// The call has `once`, and a result is stored. The backend doesn't store this ticket.
     Done {
         /// The result, as it was stored.
         result: Arc<[u8]>,
@@ -79,20 +82,22 @@ pub enum Acquired {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HeartbeatReply {
-    /// The arrival number of the first ticket in the queue; `None` if nobody waits. A ticket with a smaller number isn't in the queue
-    /// any more: it has got the lock, or has lost its place.
+    /// The arrival number of the first ticket in the queue; `None` if the queue is empty. A ticket
+    /// with a smaller number isn't in the queue any more: it has acquired the lock, or has lost its
+    /// place.
     pub first: Option<u64>,
-    /// How long the holder's lease still lasts.
+    /// The time left on the holder's lease.
     pub left: Duration,
-    /// The storage has more to do, because one request only removes a limited number of dead tickets, and only gives a shared lock to a
-    /// limited number of waiters. The manager sends the next heartbeat after 5 ms.
+    /// The backend has more to do, because one request only removes a limited number of dead
+    /// tickets, and only gives a shared lock to a limited number of waiters. The manager sends the
+    /// next heartbeat after 5 ms.
     pub more: bool,
     /// The ticket with the number `first`. Only a quorum needs it.
     pub(crate) first_ticket: Option<OwnerToken>,
 }
 
 impl HeartbeatReply {
-    /// For backends.
+    /// Creates a reply.
     #[must_use]
     pub fn new(first: Option<u64>, left: Duration, more: bool) -> Self {
         Self {
@@ -108,7 +113,8 @@ impl HeartbeatReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Renewed {
-    /// The lock lasts at least for the requested lease, counted from when the storage executed the request.
+    /// The lock lasts at least for the requested lease, counted from when the backend executed the
+    /// request.
     Renewed,
     /// The lock is gone, another ticket holds it, or this ticket holds it with another fencing token.
     Lost,
@@ -136,12 +142,12 @@ pub enum Released {
 pub struct Withdrawn {
     /// What happened to the lock.
     pub released: Released,
-    /// The storage's clock in milliseconds, to compare with [`AcquireReply::last`].
+    /// The backend's clock in milliseconds, to compare with [`AcquireReply::last`].
     pub now: u64,
 }
 
 impl Withdrawn {
-    /// For backends.
+    /// Creates a reply.
     #[must_use]
     pub fn new(released: Released, now: u64) -> Self {
         Self { released, now }

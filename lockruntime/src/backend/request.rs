@@ -22,21 +22,23 @@ pub struct AcquireRequest {
     pub mode: Mode,
     /// Who may hold the lock at the same time.
     pub sharing: Sharing,
-    /// In queue mode: refuse this ticket if this many living tickets wait already.
+    /// In queue mode: refuse this ticket if this many live tickets are already waiting.
     pub max_waiters: Option<u32>,
-    /// The call has `once`: if a result is stored for this lock, the reply is that result, and the storage doesn't store this ticket.
+    /// The call has `once`: if a result is stored for this lock, the reply is that result, and the
+    /// backend doesn't store this ticket.
     pub once: bool,
-    /// With `once`: the arrival number under which the call first waited. If a result was stored while that number waited, the reply is
-    /// that result, even if it has expired since. The storage keeps it for this purpose as long as the waiters count as alive.
+    /// With `once`: the arrival number that the call first had in the queue. If a result was stored
+    /// while that number was queued, the reply is that result, even if it has expired since. The
+    /// backend keeps it for this purpose as long as the waiters count as alive.
     pub waited_as: Option<u64>,
-    /// If the ticket holds the lock after this request: set its [mark](super#marks), for this time.
+    /// The TTL of the [mark](super#marks) to set if the ticket holds the lock after this request.
     pub mark: Option<Duration>,
     /// How long the lock lasts without a renewal.
     pub lease: Duration,
     /// In queue mode: how long this process's tickets in this queue stay alive without a heartbeat, counted from now.
     pub presence_timeout: Duration,
-    /// How long the reply may take, counted from when the request is sent. If the storage executes the request after this time, the request
-    /// must not change anything.
+    /// The timeout for the reply, counted from when the request is sent. If the backend executes
+    /// the request after this time, the request must not change anything.
     pub valid: Duration,
     /// The channel for handoff messages to this ticket.
     pub channel: Arc<str>,
@@ -45,9 +47,11 @@ pub struct AcquireRequest {
 }
 
 impl AcquireRequest {
-    /// For the tests of a backend: a request in queue mode for a lock that nobody shares, with the default times of a manager.
+    /// Creates a request for backend tests: an exclusive lock in queue mode, with a manager's
+    /// default timeouts.
     ///
-    /// The other requests of a ticket are made from this request, such as [`ReleaseRequest::of`]. Their timeout is its `valid`.
+    /// Derive the ticket's other requests from this one, for example with [`ReleaseRequest::of`].
+    /// They use its `valid` as their timeout.
     #[must_use]
     pub fn new(record: &str, ticket: OwnerToken, channel: &str) -> Self {
         let Defaults { lease, timing, .. } = Defaults::default();
@@ -84,18 +88,18 @@ impl AcquireRequest {
 pub struct HeartbeatRequest {
     /// The record's full key.
     pub record: Arc<str>,
-    /// The process whose tickets wait.
+    /// The process that owns the waiting tickets.
     pub process: ProcessId,
     /// Whether one of the tickets wants to share the lock.
     pub shares: bool,
     /// How long the process's tickets in this queue stay alive without another heartbeat, counted from now.
     pub presence_timeout: Duration,
-    /// How long the reply may take.
+    /// The timeout for the reply.
     pub timeout: Duration,
 }
 
 impl HeartbeatRequest {
-    /// For the tests of a backend: a heartbeat of the process that sent `acquire`.
+    /// For backend tests: a heartbeat of the process that sent `acquire`.
     #[must_use]
     pub fn of(acquire: &AcquireRequest) -> Self {
         Self {
@@ -120,14 +124,14 @@ pub struct RenewRequest {
     pub sharing: Sharing,
     /// The fencing token under which the ticket holds the lock.
     pub token: FencingToken,
-    /// The lease must last for at least this time from now on.
+    /// The minimum time that the lease must last from now.
     pub lease: Duration,
-    /// How long the reply may take.
+    /// The timeout for the reply.
     pub timeout: Duration,
 }
 
 impl RenewRequest {
-    /// For the tests of a backend: renews the lease that `acquire` got with this fencing token.
+    /// For backend tests: renews the lease that `acquire` got with this fencing token.
     #[must_use]
     pub fn of(acquire: &AcquireRequest, token: FencingToken) -> Self {
         Self {
@@ -161,14 +165,14 @@ pub struct ReleaseRequest {
     /// the channel of each manager whose tickets you removed. The message can name any of that manager's removed tickets. The manager then
     /// gets the result, and passes it to its other waiting calls.
     pub result: Option<StoredResult>,
-    /// How the attempt has ended, if the ticket may have a [mark](super#marks).
+    /// How the attempt finished, if the ticket may have a [mark](super#marks).
     pub attempt: Option<AttemptEnd>,
-    /// How long the reply may take.
+    /// The timeout for the reply.
     pub timeout: Duration,
 }
 
 impl ReleaseRequest {
-    /// For the tests of a backend: releases the lock that `acquire` got, without a result.
+    /// For backend tests: releases the lock that `acquire` got, without a result.
     #[must_use]
     pub fn of(acquire: &AcquireRequest) -> Self {
         Self {
@@ -183,7 +187,8 @@ impl ReleaseRequest {
     }
 }
 
-/// Removes a ticket from the queue, and releases the lock if the ticket got it meanwhile.
+/// Removes a ticket from the queue, and releases the lock if the ticket has acquired it in the
+/// meantime.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct WithdrawRequest {
@@ -195,14 +200,14 @@ pub struct WithdrawRequest {
     pub sharing: Sharing,
     /// Remove the ticket's [mark](super#marks), if it has one.
     pub unmark: bool,
-    /// How long the reply may take.
+    /// The timeout for the reply.
     pub timeout: Duration,
     /// The same value as in the ticket's acquire request. The ticket's name is built from this value.
     pub holder: Holder,
 }
 
 impl WithdrawRequest {
-    /// For the tests of a backend: undoes `acquire`, with its mark.
+    /// For backend tests: undoes `acquire`, with its mark.
     #[must_use]
     pub fn of(acquire: &AcquireRequest) -> Self {
         Self {

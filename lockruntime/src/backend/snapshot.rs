@@ -12,19 +12,19 @@ use crate::token::{Digits, FencingToken, OwnerToken};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
-    /// The number of the tokio task; 0 outside a task.
+    /// The ID of the tokio task, or 0 outside a task.
     pub thread_id: u64,
-    /// The machine's name.
+    /// The host name.
     pub host_name: Arc<str>,
     /// The program's name.
     pub process_name: Arc<str>,
-    /// The process's id.
+    /// The process ID.
     pub process_id: u32,
     /// The annotated function, or the name that the caller gave.
     pub name_of: Cow<'static, str>,
-    /// When the call began, by the caller's clock.
+    /// When the call started, by the caller's clock.
     pub created: SystemTime,
-    /// It is normal that this call holds its lock, or waits for it, without end.
+    /// Whether this call is expected to hold or wait for its lock indefinitely.
     pub endless: bool,
 }
 
@@ -64,11 +64,12 @@ impl Holder {
     }
 }
 
-/// Who holds a key and who waits for it, at one moment.
+/// The holders and waiters of a key at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Snapshot {
-    /// The holder, if there is one. If the lock is shared, this is the holder whose lease ends first.
+    /// The holder, if there is one. If the lock is shared, this is the holder whose lease expires
+    /// first.
     pub held: Option<Held>,
     /// The other holders if the lock is shared; at most the first thousand.
     pub other_holders: Vec<Held>,
@@ -77,7 +78,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// For backends. The holders may be in any order, and the tickets are in the order of the queue.
+    /// Creates a snapshot. The holders can be in any order, but the tickets must be in queue order.
     #[must_use]
     pub fn new(
         holders: impl IntoIterator<Item = Held>,
@@ -104,13 +105,13 @@ pub struct Held {
     pub token: FencingToken,
     /// Who may hold the lock at the same time.
     pub sharing: Sharing,
-    /// The rest of the lease.
+    /// The time left on the lease.
     pub left: Duration,
     /// Information about the holder, if the record could be read.
     pub holder: Option<Holder>,
     /// The full length of the lease, if the record contains the length.
     pub lease: Option<Duration>,
-    /// How long ago the lock was granted, by the storage's clock.
+    /// How long ago the lock was granted, by the backend's clock.
     pub age: Duration,
     /// The version of the record's format. This crate writes version 1. The number is greater than 1 if a newer release of this crate wrote
     /// the record. It is also greater than 1 if this crate doesn't understand the value of the record's field `permits` or `access`.
@@ -121,7 +122,7 @@ pub struct Held {
 const SETTLED: Duration = Duration::from_secs(10);
 
 impl Held {
-    /// For backends: a ticket that holds a lock alone. Set the other fields if the storage knows them.
+    /// Creates an exclusive holder. Set the other fields if the backend knows them.
     #[must_use]
     pub fn new(owner: OwnerToken, token: FencingToken, left: Duration) -> Self {
         Self {
@@ -136,17 +137,18 @@ impl Held {
         }
     }
 
-    /// When the lock was granted, by the storage's clock: RFC 3339 in UTC. The time is computed from the fencing token, which is roughly
-    /// the storage's time in microseconds.
+    /// When the lock was granted, by the backend's clock: RFC 3339 in UTC. The time is computed
+    /// from the fencing token, which is roughly the backend's time in microseconds.
     #[must_use]
     pub fn since(&self) -> String {
         let since = std::time::UNIX_EPOCH + Duration::from_micros(self.token.get());
         humantime::format_rfc3339_millis(since).to_string()
     }
 
-    /// Whether this entry stands for several holders. [`LockManager::list`](crate::LockManager::list) returns one entry for all holders of
-    /// a shared lock. That entry's owner token belongs to none of the holders. [`LockManager::snapshot`](crate::LockManager::snapshot)
-    /// returns each holder.
+    /// Whether this entry represents several holders.
+    /// [`LockManager::list`](crate::LockManager::list) returns one entry for all holders of a
+    /// shared lock. That entry's owner token belongs to none of the holders.
+    /// [`LockManager::snapshot`](crate::LockManager::snapshot) returns each holder.
     #[must_use]
     pub fn is_of_several(&self) -> bool {
         self.owner == OwnerToken::ALL
@@ -176,15 +178,17 @@ impl Held {
 pub enum RenewalState {
     /// The lock was acquired or renewed less than half a lease ago, so the process was alive then.
     Renewed,
-    /// The lock wasn't renewed for more than half of its lease. For example, a lease of 30 s should be renewed every 10 s, and is overdue
-    /// after 15 s. The process is dead, stopped or cut off. A lock also isn't renewed if it has `watchdog = false`, or if its call has
-    /// ended and `min_hold` still keeps the key locked.
+    /// The lock wasn't renewed for more than half of its lease. For example, a lease of 30 s should
+    /// be renewed every 10 s, and is overdue after 15 s. The process is dead, paused or
+    /// disconnected. A lock also isn't renewed if it has `watchdog = false`, or if its call has
+    /// finished and `min_hold` still keeps the key locked.
     #[non_exhaustive]
     Overdue {
         /// Time since the last renewal.
         unrenewed: Duration,
     },
-    /// The record doesn't contain the length of the lease, or stands for [several holders](Held::is_of_several).
+    /// The record doesn't contain the length of the lease, or represents
+    /// [several holders](Held::is_of_several).
     Unknown,
 }
 
@@ -198,15 +202,16 @@ pub struct WaitingTicket {
     pub number: u64,
     /// How long the ticket's process still counts as alive without another heartbeat. `None` if the process counts as dead.
     pub alive_for: Option<Duration>,
-    /// How long the ticket has waited, by the storage's clock.
+    /// How long the ticket has waited, by the backend's clock.
     pub waited: Duration,
-    /// Information about the caller, if the storage has it.
+    /// Information about the caller, if the backend has it.
     pub holder: Option<Holder>,
 }
 
 impl WaitingTicket {
-    /// For backends. `name` is [`AcquireRequest::ticket_name`](super::AcquireRequest::ticket_name). Set the other fields if the storage
-    /// knows them.
+    /// Creates a waiting ticket. `name` is
+    /// [`AcquireRequest::ticket_name`](super::AcquireRequest::ticket_name). Set the other fields if
+    /// the backend knows them.
     #[must_use]
     pub fn new(name: String, number: u64, alive_for: Option<Duration>) -> Self {
         Self {

@@ -20,8 +20,11 @@ const SHORTEST_SECRET: usize = 9;
 /// For the message about a wrong password: a URL with `%41` in its password is valid, and means `A`.
 pub(crate) const PERCENT: &str = "; in a URL, encode a % in the password as %25";
 
-/// User and password for the storage, and how long they last. The function of
-/// [`LockManagerBuilder::credentials`](crate::LockManagerBuilder::credentials) returns them. `Debug` shows neither.
+/// A username and password for the backend, with an optional expiry.
+///
+/// Return them from the function that you pass to
+/// [`LockManagerBuilder::credentials`](crate::LockManagerBuilder::credentials). `Debug` shows
+/// neither the username nor the password.
 ///
 /// ```
 /// use std::time::Duration;
@@ -40,7 +43,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// A user with its password or token. An empty user counts as not given, see [`password`](Self::password).
+    /// Creates credentials from a username and its password or token. With an empty username, this
+    /// behaves like [`password`](Self::password).
     pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self {
             user: Some(user.into()).filter(|user| !user.is_empty()),
@@ -49,13 +53,15 @@ impl Credentials {
         }
     }
 
-    /// A password or token for the user in the URL. If the URL names no user, the user is `default` on Redis, and that of the
-    /// operating system on PostgreSQL.
+    /// Creates credentials from a password or token, for the user in the URL.
+    ///
+    /// If the URL has no user, Redis uses `default`, and PostgreSQL uses the operating system's
+    /// username.
     pub fn password(password: impl Into<String>) -> Self {
         Self::new("", password)
     }
 
-    /// The credentials expire after this time. The manager asks for new ones when half of it has passed.
+    /// Sets how long the credentials are valid. The manager refreshes them after half of that time.
     pub fn valid_for(mut self, time: Duration) -> Self {
         self.lasts = Some(time);
         self

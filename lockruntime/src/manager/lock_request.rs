@@ -339,7 +339,7 @@ impl<'a> LockRequest<'a> {
     /// # Examples
     ///
     /// A lock alone doesn't stop a retry from repeating the work. For work that isn't safe to
-    /// repeat; see [how not to pay twice](crate::guide::payments).
+    /// repeat, see [how not to pay twice](crate::guide::payments).
     ///
     /// ```
     /// use std::time::Duration;

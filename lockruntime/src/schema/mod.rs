@@ -1,9 +1,11 @@
 //! The library's tables and functions in PostgreSQL, as numbered migrations.
 //!
-//! The [guide](crate::guide::database) says how to apply them, and what each is needed for. To use your own tool for migrations, copy each of
-//! [`MIGRATIONS`] into it. A service that only uses `within` needs only [`WITHIN`].
+//! The [guide](crate::guide::database) says how to apply them, and what each is needed for. To use
+//! your own migration tool, copy each of [`MIGRATIONS`] into it. A service that only uses `within`
+//! needs only [`WITHIN`].
 //!
-//! Everything is in the schema `lockruntime`. A migration only adds, or gives a function a body that older versions work with.
+//! Everything is in the `lockruntime` schema. A migration only adds objects, or replaces a
+//! function's body with one that is compatible with older versions.
 
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) mod checks;
@@ -12,13 +14,14 @@ pub(crate) mod row;
 pub(crate) mod script;
 pub(crate) mod sqlstate;
 
-/// One step of the schema. It never changes after its release.
+/// One schema migration. It never changes once it is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Migration {
-    /// Its place in the order, from 1. The SQL records this number in the table `lockruntime.migrations`.
+    /// Its sequence number, starting at 1. The SQL records this number in the table
+    /// `lockruntime.migrations`.
     pub number: u16,
-    /// A word for what it adds.
+    /// A short name for what it adds.
     pub name: &'static str,
     /// Its statements, without `BEGIN` and `COMMIT`.
     pub sql: &'static str,
@@ -48,10 +51,11 @@ pub const MIGRATIONS: &[Migration] = &[
     },
 ];
 
-/// The file `within.sql`: those definitions of the migrations that `within`, its sweep and `lockctl` need. It has no `BEGIN` and `COMMIT`.
+/// The contents of `within.sql`: the subset of the migrations that `within`, its sweep and
+/// `lockctl` need. It has no `BEGIN` or `COMMIT`.
 ///
-/// It records no migration, so you can apply all [`MIGRATIONS`] on top of it later.
-/// Its text is frozen since 0.1.4, so your migration tool can record its checksum.
+/// It records no migration, so you can apply all [`MIGRATIONS`] on top of it later. Its text has
+/// been frozen since 0.1.4, so your migration tool can record its checksum.
 pub const WITHIN: &str = include_str!("within.sql");
 
 #[cfg(test)]

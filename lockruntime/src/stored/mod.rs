@@ -75,18 +75,18 @@ pub struct OnceCall {
     result: OnceLock<Option<Arc<[u8]>>>,
 }
 
-/// A result on its way to the storage.
+/// A result for the backend to store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredResult {
     /// The result. A backend stores these bytes and returns them unchanged. Only the manager parses them.
     pub text: Arc<[u8]>,
-    /// How long the storage must keep the result, from now on.
+    /// The result's TTL, counted from now.
     pub keep: Duration,
 }
 
 impl StoredResult {
-    /// For the tests of a backend.
+    /// Creates a result, for backend tests.
     #[must_use]
     pub fn new(text: &[u8], keep: Duration) -> Self {
         let text = text.into();
@@ -99,15 +99,16 @@ pub(crate) fn is_claim(text: &[u8]) -> bool {
     text.starts_with(b"claim-") && !text.contains(&b' ') || text.ends_with(function::BLANK_LINE)
 }
 
-/// How an attempt with `once` has ended. See [marks](crate::backend#marks) for what the storage does then.
+/// How an attempt with `once` finished. See [marks](crate::backend#marks) for what the backend does
+/// then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AttemptEnd {
     /// The function has succeeded.
     Succeeded,
-    /// The function has returned an error, or never began.
+    /// The function has returned an error, or never started.
     Failed,
-    /// The function began, and didn't end.
+    /// The function started but didn't finish.
     Interrupted,
 }
 

@@ -15,8 +15,8 @@ pub struct Subject<'a> {
     /// The key with its values, which may be personal data. `Debug` shows what [`Redact`](crate::Redact) allows. `Display` shows the whole
     /// key.
     pub key: &'a LockKey,
-    /// The key with its placeholders, as in the attribute. `(none)` if the call has no template, see
-    /// [`LockRequest::template`](crate::LockRequest::template).
+    /// The key with its placeholders, as in the attribute. `(none)` if the call has no template;
+    /// see [`LockRequest::template`](crate::LockRequest::template).
     pub template: &'static str,
     /// The mode of the call.
     pub mode: Mode,
@@ -30,85 +30,88 @@ pub struct Subject<'a> {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Event<'a> {
-    /// A call got its lock, and its function starts.
+    /// A call acquired its lock, and its function is starting.
     #[non_exhaustive]
     Acquired {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// The fencing token.
         token: FencingToken,
-        /// The time since the call began.
+        /// The time since the call started.
         waited: Duration,
     },
-    /// A call was refused because the lock is held, or because too many callers wait.
+    /// A call was rejected because the lock is held, or because its queue is full.
     #[non_exhaustive]
     Busy {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
-        /// How long the holder's lease still lasts, if known.
+        /// The time left on the holder's lease, if known.
         remaining: Option<Duration>,
     },
     /// A call with `once` found a stored result, so its function didn't run.
     #[non_exhaustive]
     Replayed {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
     },
-    /// A call waits in the queue. Emitted when the call joins the queue, and when its rank changes.
+    /// A call is waiting in the queue. Emitted when the call joins the queue, and when its rank
+    /// changes.
     #[non_exhaustive]
     Waiting {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// How many callers are in the queue ahead of this call.
         rank: u64,
         /// Whether the call has just joined the queue.
         joined: bool,
     },
-    /// A call didn't get the lock within its `wait`.
+    /// A call timed out waiting for the lock.
     #[non_exhaustive]
     WaitTimedOut {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// How long the call waited.
         waited: Duration,
         /// How many callers were in the queue ahead of this call, if known.
         rank: Option<u64>,
     },
-    /// A call didn't get the lock because of an error, such as a failure of the storage, a missing right, or a shutdown.
+    /// A call didn't get the lock because of an error, such as a backend failure, a missing
+    /// permission, or a shutdown.
     #[non_exhaustive]
     Failed {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
-        /// Why.
+        /// The error.
         error: &'a LockError,
     },
-    /// A call left the queue without the lock: its wait was over, its future was dropped, or the manager shuts down. After a timeout, this
-    /// event comes in addition to [`WaitTimedOut`](Self::WaitTimedOut).
+    /// A call left the queue without the lock: it timed out, its future was dropped, or the manager
+    /// is shutting down. After a timeout, this event is emitted in addition to
+    /// [`WaitTimedOut`](Self::WaitTimedOut).
     #[non_exhaustive]
     Withdrawn {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
     },
     /// A lease was renewed.
     #[non_exhaustive]
     Renewed {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
     },
-    /// A renewal failed or got no reply. The manager tries again until the lease ends.
+    /// A renewal failed or got no reply. The manager retries until the lease expires.
     #[non_exhaustive]
     RenewalFailed {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// The error.
         error: &'a BackendError,
-        /// How long the lock is still held if no renewal succeeds.
+        /// The time until the lock is lost if no renewal succeeds.
         left: Duration,
     },
     /// A lock was released.
     #[non_exhaustive]
     Released {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// How long the lock was held.
         held: Duration,
@@ -116,10 +119,11 @@ pub enum Event<'a> {
         /// background.
         dropped: bool,
     },
-    /// A release failed or got no reply. The manager tries again, for [as long as that can help](crate::guide::errors).
+    /// A release failed or got no reply. The manager retries, for
+    /// [as long as that can help](crate::guide::errors).
     #[non_exhaustive]
     ReleaseFailed {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// The error.
         error: &'a BackendError,
@@ -127,13 +131,13 @@ pub enum Event<'a> {
     /// A release found that the lock had already been lost. The manager hadn't noticed the loss before.
     #[non_exhaustive]
     NotOurs {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
     },
     /// A lock was lost.
     #[non_exhaustive]
     Lost {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// The fencing token, if it is still known.
         token: Option<FencingToken>,
@@ -141,13 +145,15 @@ pub enum Event<'a> {
         reason: LossReason,
         /// How long the lock was held.
         held: Duration,
-        /// Whether the function keeps running without the lock (`on_lost = "continue"`). Otherwise the function is stopped.
+        /// Whether the function keeps running without the lock (`on_lost = "continue"`). Otherwise
+        /// the function is cancelled.
         runs_on: bool,
     },
-    /// A lock was held for as long as `max_hold` allows, or until the end of a lease that isn't renewed. The function is stopped.
+    /// A lock reached `max_hold`, or its lease expired with renewal turned off. The function is
+    /// cancelled.
     #[non_exhaustive]
     CapReached {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// How long the lock was held.
         held: Duration,
@@ -155,7 +161,7 @@ pub enum Event<'a> {
     /// A call has held a lock for longer than `warn_after`. Emitted once for each key of a call.
     #[non_exhaustive]
     StuckHold {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// How long the call has held the lock so far.
         held: Duration,
@@ -163,7 +169,7 @@ pub enum Event<'a> {
     /// A call has waited for longer than `warn_after`. Emitted once for each key of a call.
     #[non_exhaustive]
     StuckWait {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// How long the call has waited so far.
         waited: Duration,
@@ -172,7 +178,7 @@ pub enum Event<'a> {
     /// manager.
     #[non_exhaustive]
     LongQueue {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// How many callers are in the queue ahead of this call.
         rank: u64,
@@ -189,16 +195,16 @@ pub enum Event<'a> {
         /// Whether the server is one master of a quorum. In that case, locks still work without this server.
         is_node: bool,
     },
-    /// A health check of the storage found a problem.
+    /// A health check of the backend found a problem.
     #[non_exhaustive]
     Found {
-        /// The storage's address.
+        /// The backend's address.
         address: &'a str,
         /// The problem.
         finding: &'a Finding,
     },
-    /// Requests to one master of a quorum have started to fail, or have started to succeed again. For changes of the connection to that
-    /// master, see [`Backend`](Self::Backend).
+    /// Requests to one master of a quorum have started to fail, or have started to succeed again.
+    /// For changes of the connection to that master, see [`Backend`](Self::Backend).
     #[non_exhaustive]
     Node {
         /// The master's address.
@@ -206,38 +212,41 @@ pub enum Event<'a> {
         /// The error, or `None` if requests succeed again.
         failure: Option<&'a BackendError>,
     },
-    /// A function with `once` began and didn't end, so its attempt leaves a mark. A process that dies emits nothing.
+    /// A function with `once` started but didn't finish, so its attempt leaves a mark. A process
+    /// that dies emits nothing.
     #[non_exhaustive]
     Interrupted {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
-        /// The caller dropped the call: its client left, or it timed out or was aborted. Otherwise the function panicked or was stopped.
+        /// The caller dropped the call: its client disconnected, or it timed out or was aborted.
+        /// Otherwise the function panicked or was cancelled by the library.
         dropped: bool,
     },
     /// A call with `once` got its lock, and found the mark of an interrupted attempt.
     #[non_exhaustive]
     MarkFound {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
         /// The function doesn't run, because of `on_interrupted = "refuse"`.
         refused: bool,
     },
-    /// A holder has ended a connection to PostgreSQL, because its transaction still blocked the key. That transaction belonged to an
-    /// earlier holder that is paused or disconnected, or to this holder after its connection broke.
+    /// A holder terminated a PostgreSQL connection whose transaction was still blocking the key.
+    /// That transaction belonged to an earlier holder that is paused or disconnected, or to this
+    /// holder after its connection broke.
     #[non_exhaustive]
     TransactionEvicted {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
-        /// The id of the connection's server process, as in PostgreSQL's log.
+        /// The PID of the connection's server process, as it appears in PostgreSQL's log.
         process: i32,
     },
-    /// A transaction couldn't begin, was fenced, or its commit failed or is unknown. Or a statement of `within` has failed. Not emitted for
-    /// the function's own errors.
+    /// A transaction failed to start, was fenced, failed to commit or has an unknown outcome, or a
+    /// `within` statement failed. This isn't emitted for the function's own errors.
     #[non_exhaustive]
     TransactionFailed {
-        /// Which lock.
+        /// The lock and its call.
         lock: Subject<'a>,
-        /// Why.
+        /// The error.
         error: &'a LockError,
     },
 }

@@ -13,19 +13,26 @@ pub(crate) use trust::{Tls, Trust, refusal};
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) use {certificate::Certificate, verifier::Scrutiny};
 
-/// Certificates for `rediss://` and `postgres://` as PEM text, for [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls). You can also name files in
-/// the URL: `rediss://host:6380?tls_ca=/etc/ca.pem&tls_cert=/etc/client.pem&tls_key=/etc/client.key`. The manager reads these
-/// files again for each new connection, so use them for certificates that are renewed.
+/// PEM certificates for `rediss://` and `postgres://` URLs, to pass to
+/// [`LockManagerBuilder::tls`](crate::LockManagerBuilder::tls).
 ///
-/// The text can have `\n` written out instead of its line breaks, as in an environment variable.
+/// You can also name files in the URL:
+/// `rediss://host:6380?tls_ca=/etc/ca.pem&tls_cert=/etc/client.pem&tls_key=/etc/client.key`. The
+/// manager rereads these files for each new connection, so use them for certificates that are
+/// rotated.
 ///
-/// The server's certificate and host name are always checked, with one exception. If the server has a self-signed certificate (for example,
-/// from `openssl req -x509`), use that certificate itself as `ca` or `tls_ca`. Then the host name isn't checked. `Debug` doesn't show the
-/// private key.
+/// The PEM text can contain a literal `\n` in place of each line break, as in an environment
+/// variable.
 ///
-/// In a `postgres://` URL, an `sslmode` other than `verify-full` checks less.
+/// The server's certificate and host name are always verified, with one exception. If the server
+/// has a self-signed certificate (for example, from `openssl req -x509`), use that certificate
+/// itself as `ca` or `tls_ca`. Then the host name isn't verified. `Debug` doesn't show the private
+/// key.
 ///
-/// The servers of a cluster, and those that sentinels name, can have a certificate for their own address or for a host name in the URL.
+/// In a `postgres://` URL, an `sslmode` other than `verify-full` weakens this verification.
+///
+/// Cluster nodes, and servers discovered through Sentinel, can have a certificate for their own
+/// address or for a host name in the URL.
 ///
 /// ```
 /// # fn settings(ca: &str, certificate: &str, key: &str) -> lockruntime::TlsSettings {
@@ -40,13 +47,13 @@ pub struct TlsSettings {
 }
 
 impl TlsSettings {
-    /// Trusts the machine's certificate authorities, and uses no client certificate.
+    /// Creates settings that trust the system's CAs, and use no client certificate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Trusts the certificate authorities in `pem` instead of the machine's authorities. A server is also trusted if its own certificate is
-    /// in `pem`.
+    /// Trusts the CAs in `pem` instead of the system's. A server is also trusted if its own
+    /// certificate is in `pem`.
     pub fn ca(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.ca = Some(pem.into());
         self

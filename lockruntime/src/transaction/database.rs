@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::Driver;
 
-/// A pool with settings for its transactions. You only need it to change a setting: wherever it is accepted, a pool is too.
+/// A connection pool with settings for its transactions.
+///
+/// You only need this to change a setting, because a plain pool is accepted in the same places.
 ///
 /// ```
 /// use lockruntime::transaction::{AsDatabase, Driver};
@@ -25,7 +27,8 @@ pub struct Database<
 
 #[cfg(feature = "sqlx-0_9")]
 impl Database {
-    /// This pool of sqlx 0.9, with the default settings. For a pool of any driver, call [`AsDatabase::database`].
+    /// Wraps a sqlx 0.9 pool with the default settings. For any driver's pool, call
+    /// [`AsDatabase::database`].
     #[must_use]
     pub fn new(pool: sqlx::PgPool) -> Self {
         Self::with_pool(pool)
@@ -33,7 +36,7 @@ impl Database {
 }
 
 impl<D: Driver> Database<D> {
-    /// This pool, with the default settings. It is for a driver's implementation of [`AsDatabase`].
+    /// Wraps a pool with the default settings. Drivers use this to implement [`AsDatabase`].
     #[must_use]
     pub fn with_pool(pool: D::Pool) -> Self {
         Self {
@@ -43,22 +46,29 @@ impl<D: Driver> Database<D> {
         }
     }
 
-    /// Whether a holder ends the connection of an earlier holder whose transaction is still open. The default is `true`. That transaction
-    /// first gets a third of the holder's lease, at most 10 s.
+    /// Sets whether a new holder terminates the connection of an earlier holder whose transaction
+    /// is still open. Defaults to `true`.
     ///
-    /// With `false`, a paused process blocks its key until it wakes up or its connection ends. A call then waits as long as its `wait`
-    /// allows. In reject and skip mode it counts as busy.
+    /// That transaction first gets a grace period of a third of the new holder's lease, up to 10 s.
+    ///
+    /// With `false`, a paused process blocks its key until it resumes or its connection closes.
+    /// Other calls wait for as long as their `wait` allows, or find the key busy in reject and skip
+    /// mode.
     #[must_use]
     pub fn evict(mut self, evicts: bool) -> Self {
         self.evicts = evicts;
         self
     }
 
-    /// Whether results of `once` are also stored with the lock, where calls without `transaction` find them. The default is `false`. Turn it
-    /// on while you [add `transaction` to a running service](crate::guide::transaction#adding-it-to-a-running-service).
+    /// Sets whether `once` results are also stored in the lock backend, where calls without
+    /// `transaction` find them. Defaults to `false`.
     ///
-    /// A call looks at the copy first. If the lock's storage refuses a large value, the copy has no value. Repeated calls then return
-    /// [`NoResult`](crate::LockError::NoResult), although PostgreSQL has the value.
+    /// Turn it on while you
+    /// [add `transaction` to a running service](crate::guide::transaction#adding-it-to-a-running-service).
+    ///
+    /// A call checks the copy first. If the lock backend rejects a large value, the copy has no
+    /// value. Retries then return [`NoResult`](crate::LockError::NoResult), although PostgreSQL has
+    /// the value.
     #[must_use]
     pub fn copy_results(mut self, copies: bool) -> Self {
         self.copies_results = copies;
@@ -69,7 +79,7 @@ impl<D: Driver> Database<D> {
         self.copies_results
     }
 
-    /// The pool, for your other queries.
+    /// Returns the pool, for your other queries.
     #[must_use]
     pub fn pool(&self) -> &D::Pool {
         &self.pool
@@ -93,7 +103,8 @@ impl<D: Driver> fmt::Debug for Database<D> {
     }
 }
 
-/// The value of the argument `pool`: the pool of a [`Driver`] or a [`Database`], also behind a reference, an `Arc`, or actix-web's `Data`.
+/// The value of the `pool` argument: the pool of a [`Driver`] or a [`Database`], which can be
+/// behind a reference, an `Arc`, or actix-web's `Data`.
 #[diagnostic::on_unimplemented(
     message = "`pool` must be a connection pool of an enabled driver, found `{Self}`",
     label = "not a supported pool",
@@ -111,7 +122,8 @@ pub trait AsDatabase<
     #[cfg(not(feature = "sqlx-0_9"))] D: Driver,
 >
 {
-    /// The pool with its settings. This is cheap, because clones of a pool share their connections.
+    /// Returns the pool with its settings. This is cheap, because clones of a pool share their
+    /// connections.
     fn database(&self) -> Database<D>;
 }
 

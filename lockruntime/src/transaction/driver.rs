@@ -9,62 +9,72 @@ use crate::schema::sqlstate::ServerError;
 /// The reply to a request of a [`Driver`].
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, DriverError>> + Send + 'a>>;
 
-/// A kind of pool of connections to PostgreSQL. Implement this for a marker type, and [`AsDatabase<Marker>`](super::AsDatabase) for the
-/// pool. The crate `lockruntime-diesel-async` does that with nothing but this module's public items.
+/// An adapter for a PostgreSQL connection pool.
+///
+/// Implement this for a marker type, and [`AsDatabase<Marker>`](super::AsDatabase) for the pool.
+/// The `lockruntime-diesel-async` crate does that using only this module's public items.
 ///
 /// # Contract
 ///
-/// 1. **All connections lead to one database, with one login.** That includes those of [`connect`](Self::connect).
-/// 2. **Requests run in their order, and once.** Never repeat one, and never move to another connection.
-/// 3. **Any future can be dropped.** Its request may still run, and the next request waits behind it. That next request may fail with the
-///    dropped one's error, but it must not take the dropped one's success for its own.
-/// 4. **Nothing stays in the session.** Behind a pooler, the next transaction has another one. So a named statement must be closed
-///    within its transaction.
-/// 5. **An error of the server has its SQLSTATE**, see [`DriverError::of_server`]. No other error has one.
+/// 1. **All connections use the same database and role.** That includes those from
+///    [`connect`](Self::connect).
+/// 2. **Requests run in order, and only once.** Never retry one, and never switch to another
+///    connection.
+/// 3. **Any future can be dropped.** Its request may still run, and the next request waits behind
+///    it. That next request may fail with the dropped one's error, but it must not mistake the
+///    dropped one's success for its own.
+/// 4. **No state stays in the session.** Behind a pooler, the next transaction gets a different
+///    session, so a named statement must be closed within its transaction.
+/// 5. **A server error carries its SQLSTATE**, see [`DriverError::of_server`]. No other error has
+///    one.
 ///
-/// The library sets the time limits. A method that is added to this trait will have a default.
+/// The library sets the timeouts. Any method added to this trait will have a default
+/// implementation.
 pub trait Driver: Sized + 'static {
     /// The pool. Its clones share their connections.
     type Pool: Clone + Send + Sync + 'static;
-    /// A connection with its place in the pool. Dropping it returns it to the pool.
+    /// A connection that is checked out of the pool. Dropping it returns it to the pool.
     type Pooled: Connection + 'static;
-    /// The client library's own transaction, inside which it makes savepoints.
+    /// The client library's own transaction type, in which it creates savepoints.
     type Open<'c>: Connection;
-    /// The function of a transaction gets a `&mut` of this.
+    /// The type that the transaction's function receives by `&mut`.
     type Tx<'c>: Send;
 
-    /// The server's address for errors, if the pool tells it. Never a password.
+    /// Returns the server's address for error messages, if the pool exposes it. It must not contain
+    /// a password.
     fn address(_pool: &Self::Pool) -> Option<String> {
         None
     }
 
-    /// Waits for a connection of the pool.
+    /// Waits for a connection from the pool.
     fn acquire(pool: &Self::Pool) -> Reply<'_, Self::Pooled>;
 
-    /// Whether all places of the pool are in use. Implement this if [`acquire`](Self::acquire) can wait for a silent server without a limit.
-    /// The library then drops such a wait after a while, and asks this to tell a silent server from a busy pool. With the default, `None`,
-    /// it relies on the pool's own limits.
+    /// Whether all of the pool's connections are in use.
+    ///
+    /// Implement this if [`acquire`](Self::acquire) can wait indefinitely for an unresponsive
+    /// server. The library then times out such a wait, and calls this to tell an unresponsive
+    /// server from a busy pool. With the default, `None`, it relies on the pool's own timeouts.
     fn is_exhausted(_pool: &Self::Pool) -> Option<bool> {
         None
     }
 
-    /// Opens a connection that needs no place in the pool. Dropping it closes it.
+    /// Opens a connection that doesn't count towards the pool's limit. Dropping it closes it.
     fn connect(pool: &Self::Pool) -> Reply<'_, Box<dyn Connection>>;
 
-    /// Closes the connection and frees its place, without waiting for the server.
+    /// Closes the connection and frees its pool slot, without waiting for the server.
     fn close(pooled: Self::Pooled);
 
     /// Sends `BEGIN`, with the connection's default isolation level.
     fn begin(pooled: &mut Self::Pooled) -> Reply<'_, Self::Open<'_>>;
 
-    /// What the function gets.
+    /// Returns the value to pass to the function.
     fn tx<'a, 'c>(open: &'a mut Self::Open<'c>) -> &'a mut Self::Tx<'c>;
 
-    /// Sends `COMMIT`. If the function has left a savepoint open, the client library may release that instead. The library notices
-    /// that by [`Connection::has_open_transaction`].
+    /// Sends `COMMIT`. If the function has left a savepoint open, the client library may release
+    /// that instead. The library detects that with [`Connection::has_open_transaction`].
     fn commit<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()>;
 
-    /// Sends `ROLLBACK`. After a success, the connection must be fit for the pool.
+    /// Sends `ROLLBACK`. If that succeeds, the connection must be safe to return to the pool.
     fn roll_back<'a, 'c: 'a>(open: Self::Open<'c>) -> Reply<'a, ()>;
 
     /// Like [`roll_back`](Self::roll_back), for a transaction in which no function has run. This needn't wait for the reply, if the
@@ -73,27 +83,30 @@ pub trait Driver: Sized + 'static {
         Self::roll_back(open)
     }
 
-    /// Lets go of the transaction **without sending anything**, because the library still has to ask whether it is open. The connection is
-    /// closed afterwards.
+    /// Abandons the transaction **without sending anything**, because the library still has to
+    /// check whether it is open. The connection is closed afterwards.
     fn abandon(open: Self::Open<'_>) {
         std::mem::forget(open);
     }
 }
 
-/// A connection of a [`Driver`], whose contract applies. All SQL is ASCII, and has no value of a user.
+/// A [`Driver`]'s connection, which must follow the same contract. All SQL is ASCII, and contains
+/// no user-supplied values.
 pub trait Connection: Send {
     /// Runs statements as one simple query. The text may be empty. If that is an error for your client, the library closes the connection after each
     /// rollback.
     fn run<'a>(&'a mut self, statements: &'a str) -> Reply<'a, ()>;
 
-    /// Runs the statements `before`, and then `query`, which returns at most one row with one column of text, named `reply`. `None`
-    /// without a row, and for `NULL`.
+    /// Runs the statements in `before`, and then `query`, which returns at most one row with one
+    /// text column, named `reply`. Returns `None` if there is no row, or the value is `NULL`.
     ///
-    /// Outside a transaction, both together must be one transaction. Send them as one simple query if that returns rows.
+    /// Outside a transaction, both must run in a single transaction. Send them as one simple query
+    /// if that returns rows.
     fn fetch<'a>(&'a mut self, before: &'a str, query: &'a str) -> Reply<'a, Option<String>>;
 
-    /// Runs the statements `before`, and then `statement`, with `keys` as `$1`, a `text[]`, and `result` as `$2`, a `bytea`. Both may
-    /// be sent at once. If both fail, this returns the first error.
+    /// Runs the statements in `before`, and then `statement`, with `keys` as `$1`, a `text[]`, and
+    /// `result` as `$2`, a `bytea`. You may pipeline the two. If both fail, this returns the first
+    /// error.
     fn execute<'a>(
         &'a mut self,
         before: &'a str,
@@ -102,8 +115,8 @@ pub trait Connection: Send {
         result: Option<&'a [u8]>,
     ) -> Reply<'a, ()>;
 
-    /// Whether the client library wants to roll the whole transaction back by itself, and sends that with the next request. sqlx does so
-    /// if the function is dropped while a savepoint begins.
+    /// Whether the client library has queued a rollback of the whole transaction, to be sent with
+    /// the next request. sqlx does so if the function is dropped while it is creating a savepoint.
     fn has_unsent_rollback(&self) -> bool {
         false
     }
@@ -115,7 +128,7 @@ pub trait Connection: Send {
     }
 }
 
-/// Why a request of a [`Driver`] or of a [`TransactionClient`](crate::within::TransactionClient) has failed.
+/// An error from a [`Driver`] or a [`TransactionClient`](crate::within::TransactionClient).
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct DriverError {
@@ -132,7 +145,7 @@ enum Cause {
 }
 
 impl DriverError {
-    /// An error that the server or a pooler has sent, with its SQLSTATE and its message.
+    /// Creates an error from the SQLSTATE and message that the server or a pooler sent.
     #[must_use]
     pub fn of_server(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
@@ -142,7 +155,8 @@ impl DriverError {
         }
     }
 
-    /// Any other error: a broken connection is [`Unreachable`](BackendErrorKind::Unreachable), and a pool without a free place is
+    /// Creates a client-side error. A broken connection is
+    /// [`Unreachable`](BackendErrorKind::Unreachable), and an exhausted pool is
     /// [`Timeout`](BackendErrorKind::Timeout).
     #[must_use]
     pub fn of_client(kind: BackendErrorKind, message: impl Into<String>) -> Self {

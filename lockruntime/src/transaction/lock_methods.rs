@@ -5,11 +5,14 @@ use crate::error::LockError;
 use crate::guard::{HeldLock, LockGuard};
 
 impl HeldLock {
-    /// Runs `function` in a transaction that this lock fences. No other transaction of the lock's keys runs at the same time, and it can't
-    /// commit after one of a later holder. See the [guide](crate::guide::transaction).
+    /// Runs `function` in a transaction that this lock fences.
     ///
-    /// `Ok` commits. `Err` and a panic roll back. So does the end of the lock, which also stops `function`, whatever `on_lost` says.
-    /// Several transactions of one lock take turns.
+    /// No other transaction for the lock's keys runs at the same time, and this one can't commit
+    /// after a later holder has committed. See the [guide](crate::guide::transaction).
+    ///
+    /// `Ok` commits, while `Err` or a panic rolls back. If the lock ends, `function` is cancelled
+    /// and the transaction rolls back, regardless of `on_lost`. Transactions on the same lock run
+    /// one at a time.
     ///
     /// # Cancel safety
     ///
@@ -17,16 +20,19 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// An error of `function` is the inner `Err`. The outer one is:
+    /// The inner `Err` is the error from `function`. The outer one is:
     ///
-    /// - [`LockError::Lost`] or [`LockError::HoldCapReached`] if the lock has ended, or a later holder has committed.
-    /// - [`LockError::Backend`] or [`LockError::Permission`] if the transaction couldn't begin, or was rolled back.
+    /// - [`LockError::Lost`] or [`LockError::HoldCapReached`] if the lock has ended, or a later
+    ///   holder has committed.
+    /// - [`LockError::Backend`] or [`LockError::Permission`] if the transaction couldn't begin, or
+    ///   was rolled back.
     /// - [`LockError::CommitUnknown`] if it may have committed, or `function` has ended it.
-    /// - [`LockError::SelfDeadlock`] inside another transaction's function, and [`LockError::InvalidKey`] if the lock is shared.
+    /// - [`LockError::SelfDeadlock`] inside another transaction's function, and
+    ///   [`LockError::InvalidKey`] if the lock is shared.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime with timers.
+    /// Panics outside a tokio runtime with timers.
     pub async fn transaction_in<D: Driver, T, E>(
         &self,
         pool: &impl AsDatabase<D>,
@@ -54,11 +60,11 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// As [`HeldLock::transaction_in`].
+    /// Same as [`HeldLock::transaction_in`].
     ///
     /// # Errors
     ///
-    /// As [`HeldLock::transaction_in`].
+    /// Same as [`HeldLock::transaction_in`].
     pub async fn transaction_in<D: Driver, T, E>(
         &self,
         pool: &impl AsDatabase<D>,

@@ -10,10 +10,13 @@ use super::sql::unexpected;
 use crate::error::BackendError;
 use crate::schema::script;
 
-/// Applies those of the [migrations](crate::schema) that the database lacks, in one transaction. Returns how many it has applied.
+/// Applies any missing [migrations](crate::schema) to the database, in one transaction. Returns how
+/// many it applied.
 ///
-/// All replicas of a service can call this at the same time: they take turns. If the database has all that `transaction` needs,
-/// the pool's role only needs the right to read `lockruntime.migrations`. A role that may not apply the other migrations skips them.
+/// All instances of a service can call this at the same time, because they take turns. If the
+/// database already has everything that `transaction` needs, the pool's role only needs permission
+/// to read `lockruntime.migrations`. A role that isn't allowed to apply the other migrations skips
+/// them.
 ///
 /// ```
 /// # use lockruntime::transaction::{AsDatabase, Driver};
@@ -28,7 +31,8 @@ use crate::schema::script;
 ///
 /// # Errors
 ///
-/// If the database can't be reached, or the role may not create the schema `lockruntime` and its tables.
+/// Fails if the database can't be reached, or the role isn't allowed to create the schema
+/// `lockruntime` and its tables.
 pub async fn migrate<D: Driver>(pool: &impl AsDatabase<D>) -> Result<usize, BackendError> {
     let pool = pool.database().pool;
     let failed = |step, error| StepError::new(step, error).explained(D::address(&pool), None);

@@ -1,46 +1,63 @@
-//! Transactions in PostgreSQL that a lock fences: the function's writes, its fencing token and its result are one commit. The
-//! [guide](crate::guide::transaction) shows how to use them. If your code opens the transaction itself, see [`within`](crate::within).
+//! PostgreSQL transactions fenced by a lock, which commit a function's writes, fencing token and
+//! result atomically.
+//!
+//! The [guide](crate::guide::transaction) shows how to use them. If your code opens the transaction
+//! itself; see [`within`](crate::within).
 //!
 //! # Algorithm
 //!
-//! Each key has a row in `lockruntime.commits`, and a *gate*: an advisory lock that ends with the transaction. A call first gets its lock
-//! from the manager, and only then a connection from the pool. `fenced.rs` has these steps in their order:
+//! Each key has a row in `lockruntime.commits`, and a *gate*: an advisory lock that is released
+//! when the transaction ends. A call first gets its lock from the manager, and only then a
+//! connection from the pool. `fenced.rs` implements these steps:
 //!
-//! 1. **Enter.** The call takes the gates without waiting, and reads the rows. It ends here if a result is stored, or if a greater token has
-//!    committed. If another transaction has a gate, the call rolls back and tries again. After a third of the lease it *evicts* that
-//!    transaction: it ends its connection (`gate.rs`).
-//! 2. **Write first.** The same request writes the call's tokens into the rows, with a random UUID. With `once`, it also writes a *claim*:
-//!    a result without a value. So if this transaction commits in any way, it commits the token and blocks a second run.
+//! 1. **Enter.** The call takes the gates without waiting, and reads the rows. It returns here if a
+//!    result is stored, or if a greater token has committed. If another transaction holds a gate,
+//!    the call rolls back and retries. After a third of the lease it *evicts* that transaction by
+//!    terminating its connection (`gate.rs`).
+//! 2. **Write first.** The same request writes the call's tokens into the rows, with a random UUID.
+//!    With `once`, it also writes a *claim*: a result without a value. So if this transaction
+//!    commits in any way, it commits the token and blocks a second run.
 //! 3. **Run** the function, at the top level of the transaction.
-//! 4. **End** the transaction (`borrowed.rs`). After `Ok`, the call replaces the claim by the result, and sends `COMMIT`. After `Err`, it
-//!    sends `ROLLBACK`. Before either, it checks by the transaction's id that the function hasn't ended the transaction itself.
-//! 5. **Settle**, if `COMMIT` has no reply: the call looks for the UUID from another connection (`settle.rs`).
+//! 4. **End** the transaction (`borrowed.rs`). After `Ok`, the call replaces the claim with the
+//!    result, and sends `COMMIT`. After `Err`, it sends `ROLLBACK`. Before either, it uses the
+//!    transaction ID to check that the function hasn't ended the transaction itself.
+//! 5. **Settle**, if `COMMIT` gets no reply: the call looks for the UUID from another connection
+//!    (`settle.rs`).
 //!
-//! `TxOutcome` in `outcome.rs` records what is known after each step. All SQL is in `sql.rs`, and goes through a [`Driver`].
+//! `TxOutcome` in `outcome.rs` records what is known after each step. All SQL is in `sql.rs`, and
+//! goes through a [`Driver`].
 //!
 //! # Invariants
 //!
-//! 1. **One transaction per key.** The gate ensures this, whatever the lock does. Only the order of commits depends on tokens.
-//! 2. **Writes and result are one commit**, unless the function ends the transaction (invariant 8). The call reads the result after it has
-//!    the gate. A failover keeps both or loses both.
-//! 3. **Committed tokens never go down.** If the clock of the lock's server goes back, new holders are fenced until it has caught up.
+//! 1. **One transaction per key.** The gate ensures this, whatever the lock does. Only the order of
+//!    commits depends on tokens.
+//! 2. **Writes and result commit atomically**, unless the function ends the transaction (invariant
+//!    8). The call reads the result after it has the gate. A failover keeps both or loses both.
+//! 3. **Committed tokens never decrease.** If the lock server's clock goes back, new holders are
+//!    fenced until it has caught up.
 //! 4. **An eviction is always safe.** It only decides sooner whether a transaction commits.
-//! 5. **A lost lock doesn't stop a `COMMIT` that has begun.** The gate still excludes the next holder, and the caller learns the outcome.
-//! 6. **Transactions of one holder take turns**, until they are settled. So they don't evict each other, and a UUID that step 5 looks for
-//!    is only overwritten by a greater token.
-//! 7. **A process that pauses outside of the function's transaction blocks nobody.** Settling, evicting and sweeping are one request
-//!    each. Work that needs several requests gives its transaction a time limit. Only `migrate` has none.
-//! 8. **With `once`, a function that ends its own transaction leaves a claim.** Its `COMMIT` commits the claim. Its `ROLLBACK` removes the
-//!    claim, and its later writes commit one by one, so the cleanup writes the claim again. Until then the function can run a second time:
-//!    the [reference](crate::guide::edge_cases#a-function-that-ends-its-transaction) lists those cases.
-//! 9. **A connection only returns to the pool if nothing unexpected has happened on it.** Any other connection keeps its place in the pool
-//!    while the server works for it, and is then closed. So the pool's limit holds, however calls end.
-//! 10. **A confirmed commit is durable**, whatever `synchronous_commit` says. This needs migration 3.
+//! 5. **A lost lock doesn't stop a `COMMIT` that has started.** The gate still excludes the next
+//!    holder, and the caller learns the outcome.
+//! 6. **One holder's transactions run one at a time**, until they are settled. So they don't evict
+//!    each other, and a UUID that step 5 looks for is only overwritten by a greater token.
+//! 7. **A process that pauses outside the function's transaction blocks nobody.** Settling,
+//!    evicting and sweeping take one request each. Work that needs several requests gives its
+//!    transaction a timeout. Only `migrate` has none.
+//! 8. **With `once`, a function that ends its own transaction leaves a claim.** Its `COMMIT`
+//!    commits the claim. Its `ROLLBACK` removes the claim, and its later writes commit one by one,
+//!    so the cleanup writes the claim again. Until then the function can run a second time: the
+//!    [reference](crate::guide::edge_cases#a-function-that-ends-its-transaction) lists those cases.
+//! 9. **A connection only returns to the pool if nothing unexpected has happened on it.** Any other
+//!    connection keeps its pool slot while the server is still running its statement, and is then
+//!    closed. So the pool's limit holds, however calls end.
+//! 10. **A confirmed commit is durable**, whatever `synchronous_commit` says. This needs
+//!     migration 3.
 //!
 //! # Dropping
 //!
-//! A call can be dropped at any point. Its connection then goes to a task (`cleanup.rs`), which cancels the running statement and keeps
-//! invariants 8 and 9. If the call is dropped after it has sent `COMMIT`, the transaction may commit, with its result.
+//! A call can be dropped at any point. Its connection then goes to a task (`cleanup.rs`), which
+//! cancels the running statement and maintains invariants 8 and 9. If the call is dropped after it
+//! has sent `COMMIT`, the transaction may commit, with its result.
 
 mod borrowed;
 mod cleanup;

@@ -2,19 +2,20 @@
 
 use super::Reply;
 
-/// A reference to an open transaction in PostgreSQL: the value of the argument `within`.
+/// A reference to an open transaction in PostgreSQL: the value of the `within` argument.
 ///
-/// It is implemented for these types, and the attribute also finds them behind `Deref`:
+/// It is implemented for these types, and the attribute also accepts them behind `Deref`:
 ///
 /// | client | type | enable |
 /// |---|---|---|
-/// | sqlx | `&mut Transaction<'_, Postgres>`, `&mut PgConnection` | the feature `sqlx-0_8` or `sqlx-0_9` |
-/// | tokio-postgres | `&Transaction<'_>` | the feature `tokio-postgres-0_7` |
-/// | diesel-async | `&mut AsyncPgConnection` | the crate `lockruntime-diesel-async` |
+/// | sqlx | `&mut Transaction<'_, Postgres>`, `&mut PgConnection` | the `sqlx-0_8` or `sqlx-0_9` feature |
+/// | tokio-postgres | `&Transaction<'_>` | the `tokio-postgres-0_7` feature |
+/// | diesel-async | `&mut AsyncPgConnection` | the `lockruntime-diesel-async` crate |
 ///
-/// For another client, implement it for a reference to that client's transaction. Rust only allows that for a type of another crate if
-/// `Marker` is a type of yours, so declare an empty one. The compiler infers it, so make it `pub`. The folder `examples/clients` has sea-orm
-/// and blocking diesel.
+/// For another client, implement it for a reference to that client's transaction. Rust only allows
+/// that for a foreign type if `Marker` is your own type, so declare an empty one, and make it `pub`
+/// because the compiler infers it. `examples/clients` has implementations for sea-orm and blocking
+/// diesel.
 #[diagnostic::on_unimplemented(
     message = "`within` must be an open transaction of an enabled driver, found `{Self}`",
     label = "not a supported transaction",
@@ -26,13 +27,18 @@ use super::Reply;
             a pool, use `transaction = tx, pool = db` instead"
 )]
 pub trait TransactionClient<Marker = ()>: Send {
-    /// Runs the statement once, in the transaction. Returns the only column of its only row, or `None` if it has no row.
+    /// Runs the statement once, in the transaction. Returns the only column of its only row, or
+    /// `None` if it has no row.
     ///
-    /// An error of the server must have its SQLSTATE, see [`DriverError::of_server`](super::DriverError::of_server).
+    /// A server error must carry its SQLSTATE; see
+    /// [`DriverError::of_server`](super::DriverError::of_server).
     fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>>;
 
-    /// Whether a transaction is open. Implement this if your type is a connection that may be in none. The call then returns an error, and
-    /// its function doesn't run. The call asks again after the function, to notice if that has ended the transaction.
+    /// Whether a transaction is open.
+    ///
+    /// Implement this if your type is a connection that might not be in a transaction. If it isn't
+    /// in one, the call returns an error without running its function. The call checks again
+    /// afterwards, to detect a function that has ended the transaction.
     fn is_transaction_open(&mut self) -> bool {
         true
     }
@@ -44,8 +50,10 @@ pub trait TransactionClient<Marker = ()>: Send {
     }
 }
 
-/// One statement of the library. It returns at most one row, with one column: a `bytea` named `reply`, which is never `NULL`. It may
-/// also be a command without rows, such as `SAVEPOINT`.
+/// A statement that the library sends through your client.
+///
+/// It returns at most one row, with one column: a `bytea` named `reply`, which is never `NULL`. It
+/// may also be a command without rows, such as `SAVEPOINT`.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 #[expect(
@@ -53,11 +61,12 @@ pub trait TransactionClient<Marker = ()>: Send {
     reason = "its parameters may be personal data"
 )]
 pub struct LockStatement<'a> {
-    /// The text. It has no value of a user.
+    /// The SQL text, which contains no user-supplied values.
     pub sql: &'static str,
     /// The values of `$1`, `$2` and so on. Each is a `bytea`.
     pub parameters: &'a [&'a [u8]],
-    /// Whether the client may keep the statement prepared in the session, as it keeps its other statements.
+    /// Whether the client may keep the statement prepared in the session, like its other
+    /// statements.
     pub may_cache: bool,
     /// Whether the manager has an explicit `cache_statements(true)`.
     #[cfg(feature = "deadpool-postgres-0_15")]

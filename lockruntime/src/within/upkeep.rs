@@ -8,16 +8,20 @@ use crate::error::BackendError;
 use crate::schema::script;
 use crate::schema::sqlstate::Task;
 
-/// Applies those of the [migrations](crate::schema) that the database lacks. Call this first in a transaction of its own, and then commit.
+/// Applies any missing [migrations](crate::schema) to the database.
 ///
-/// A service with migrations of its own doesn't need this: it can copy [`WITHIN`](crate::schema::WITHIN) into them.
+/// Call this at the start of a dedicated transaction, and then commit.
 ///
-/// All instances of a service can call this at the same time: they take turns. If nothing is missing, the role only needs the right to read
-/// `lockruntime.migrations`.
+/// A service with its own migrations doesn't need this, because it can copy
+/// [`WITHIN`](crate::schema::WITHIN) into them.
+///
+/// All instances of a service can call this at the same time, because they take turns. If nothing
+/// is missing, the role only needs permission to read `lockruntime.migrations`.
 ///
 /// # Errors
 ///
-/// If the database can't be reached, or the role may not create the schema `lockruntime` and its tables.
+/// Fails if the database can't be reached, or the role isn't allowed to create the schema
+/// `lockruntime` and its tables.
 pub async fn migrate<M>(mut tx: impl TransactionClient<M>) -> Result<(), BackendError> {
     /// The last migration that `within` needs.
     const NEEDED: u16 = 4;
@@ -29,13 +33,15 @@ pub async fn migrate<M>(mut tx: impl TransactionClient<M>) -> Result<(), Backend
     Ok(())
 }
 
-/// Deletes at most this many expired rows of `lockruntime.commits`, and returns their number. Calls ignore those rows, so this only frees space.
+/// Deletes up to `most` expired rows from `lockruntime.commits`, and returns how many it deleted.
+/// Calls ignore those rows, so this only frees space.
 ///
-/// Call this in a transaction of its own, and commit at once: until then, a call for one of those keys waits.
+/// Call this in a dedicated transaction and commit immediately, because calls for those keys wait
+/// until you do.
 ///
 /// # Errors
 ///
-/// If the database can't be reached, or the role lacks a right.
+/// Fails if the database can't be reached, or the role lacks a permission.
 pub async fn sweep<M>(mut tx: impl TransactionClient<M>, most: u32) -> Result<u32, BackendError> {
     let most = i32::try_from(most).unwrap_or(i32::MAX).to_string();
     let reply = send_once(&mut tx, sql::SWEEP, &[most.as_bytes()]).await;

@@ -1,7 +1,7 @@
 //! Locks within one process.
 //!
-//! The algorithm is in `store.rs`, and is the reference for the [contract](super). Each request runs to its end under one mutex, so dropping
-//! its future leaves nothing half done.
+//! The algorithm is in `store.rs`, and is the reference for the [contract](super). Each request
+//! runs to completion under one mutex, so dropping its future leaves nothing half done.
 
 mod attempts;
 mod store;
@@ -22,14 +22,16 @@ use crate::clock;
 use crate::mutex::lock;
 pub(crate) use store::Store;
 
-/// Locks within one process. Clones share their locks. If several managers should use the same locks, give each manager a clone.
+/// An in-memory backend, whose locks only work within one process.
+///
+/// Clones share their locks, so give each manager a clone if several should use the same locks.
 #[derive(Clone, Default)]
 pub struct MemoryBackend {
     store: Arc<Mutex<Store>>,
 }
 
 impl MemoryBackend {
-    /// An empty store.
+    /// Creates an empty backend.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

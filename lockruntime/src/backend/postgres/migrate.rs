@@ -6,13 +6,16 @@ use super::value::odd;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::schema::script;
 
-/// Applies those of the [migrations](crate::schema) that the database at `url` lacks, in one transaction. Returns how many it has applied.
+/// Applies any missing [migrations](crate::schema) to the database at `url`, in one transaction.
+/// Returns how many it applied.
 ///
-/// `url` has the same form as a lock URL. All replicas of a service can call this at the same time: they take turns. If the database has
-/// all that the storage needs, the role only needs the right to read `lockruntime.migrations`. A role that may not apply the other
-/// migrations skips them.
+/// `url` has the same form as a lock URL. All instances of a service can call this at the same
+/// time, because they take turns. If the database already has everything that the backend needs,
+/// the role only needs permission to read `lockruntime.migrations`. A role that isn't allowed to
+/// apply the other migrations skips them.
 ///
-/// If your manager has credentials or certificates that aren't in its URL, call [`LockManager::migrate`](crate::LockManager::migrate).
+/// If your manager has credentials or certificates that aren't in its URL, call
+/// [`LockManager::migrate`](crate::LockManager::migrate).
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -24,15 +27,17 @@ use crate::schema::script;
 ///
 /// # Errors
 ///
-/// If the URL is wrong, the database can't be reached, or the role may not create the schema `lockruntime` and its tables.
+/// Fails if the URL is invalid, the database can't be reached, or the role isn't allowed to create
+/// the schema `lockruntime` and its tables.
 ///
 /// # Panics
 ///
-/// Outside a tokio runtime with time and I/O.
+/// Panics outside a tokio runtime with timers and I/O enabled.
 ///
 /// # Cancel safety
 ///
-/// If you drop the future, its connection is closed. The server then applies all migrations or none.
+/// If you drop the future, its connection is closed. The server then applies all migrations or
+/// none.
 pub async fn migrate(url: &str) -> Result<usize, BackendError> {
     let connector = Location::of_text(url).and_then(|url| Connector::new(&url, None, None));
     let connector = connector

@@ -2,8 +2,9 @@
 //!
 //! # Algorithm
 //!
-//! Holders and waiting tickets are rows, so neither needs a connection of its own. The functions of the
-//! [`schema`](crate::schema) change these rows in the same steps as the [`memory`](super::memory) backend.
+//! Holders and waiting tickets are rows, so neither needs a connection of its own. The functions of
+//! the [`schema`](crate::schema) change these rows in the same steps as the
+//! [`memory`](super::memory) backend.
 //!
 //! ```text
 //!  request --> queue --> a free connection takes up to 64 requests of one kind --> one statement, which is one transaction:
@@ -11,30 +12,39 @@
 //!  listener <-- "send your request again" <------------------------------------------ commit: durable or lazy
 //! ```
 //!
-//! A key's *mutex* is an advisory lock that ends with the transaction. A *durable* commit waits for the disk, and for synchronous replicas.
-//! A *lazy* commit doesn't, so a crash can lose it.
+//! A key's *mutex* is an advisory lock that is released when the transaction ends. A *durable*
+//! commit waits for the disk, and for synchronous replicas. A *lazy* commit doesn't, so a crash can
+//! lose it.
 //!
 //! # Invariants
 //!
-//! 1. **One request per key at a time.** A request reads the clock and the rows only after it has the mutex. That needs `READ COMMITTED`.
-//!    So a withdrawal that is executed after an acquire request's time limit sees all that this request did.
-//! 2. **A reply that lets a function start or go on is durable**: a grant, a renewal, and a handoff within the process. So are results,
-//!    marks and `min_hold`. The log is written in order, so a durable commit also saves all lazy ones before it.
-//! 3. **What a crash loses only costs time.** A ticket that was lost joins the queue again. A lock whose release was lost stays until its
-//!    lease ends.
-//! 4. **A handoff message has no token.** The handoff is lazy. The ticket sends another acquire request, which makes it durable.
-//!    A message that can't be sent is left out, and a heartbeat finds the handoff.
-//! 5. **No deadlocks.** A batch takes its mutexes in the order of the keys' hashes, and waits for them only as long as its requests last.
-//! 6. **No state in a session**, except the listener's. So a pooler may give each statement to another server process.
-//! 7. **A fixed number of connections.** One of them only serves renewals and heartbeats, unless it is the last. A silent connection is only replaced when the
-//!    server no longer works on its last statement, so a server whose commits hang doesn't fill up with them.
-//! 8. **Requests of one kind for one key keep their order**, because a key is on one connection at a time.
-//! 9. **No request depends on a sweep.** Each compares times itself.
+//! 1. **One request per key at a time.** A request reads the clock and the rows only after it has
+//!    the mutex. That needs `READ COMMITTED`. So a withdrawal that is executed after an acquire
+//!    request's deadline sees everything that this request did.
+//! 2. **A reply that lets a function start or continue is durable**: a grant, a renewal, and a
+//!    handoff within the process. So are results, marks and `min_hold`. The log is written in
+//!    order, so a durable commit also persists all lazy ones before it.
+//! 3. **Data lost in a crash only costs time.** A ticket that was lost joins the queue again. A
+//!    lock whose release was lost stays until its lease expires.
+//! 4. **A handoff message has no token.** The handoff is lazy. The ticket sends another acquire
+//!    request, which makes it durable. A message that can't be sent is dropped, and a heartbeat
+//!    finds the handoff.
+//! 5. **No deadlocks.** A batch takes its mutexes in the order of the keys' hashes, and waits for
+//!    them only until its requests time out.
+//! 6. **No state in a session**, except the listener's. So a pooler may give each statement to
+//!    another server process.
+//! 7. **A fixed number of connections.** One of them only serves renewals and heartbeats, unless it
+//!    is the last. An unresponsive connection is only replaced when the server is no longer running
+//!    its last statement, so a server whose commits hang doesn't fill up with them.
+//! 8. **Requests of one kind for one key keep their order**, because a key is on one connection at
+//!    a time.
+//! 9. **No request depends on a sweep.** Each one checks expiry times itself.
 //!
 //! # Dropping
 //!
-//! A request that is dropped in the queue is never sent. One that was sent belongs to its connection, which reads the reply. The backend
-//! never cancels a statement: a cancelled commit would be visible before a synchronous replica has it.
+//! A request that is dropped in the queue is never sent. One that was sent belongs to its
+//! connection, which reads the reply. The backend never cancels a statement: a cancelled commit
+//! would be visible before a synchronous replica has it.
 
 mod addresses;
 mod caller;

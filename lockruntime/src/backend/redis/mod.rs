@@ -64,11 +64,14 @@ const CORRECTIONS: u32 = 3;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 const SHOWN: usize = 1_000;
 
-/// Locks on a single Redis, on Redis with Sentinel, or on a Redis Cluster; version 6.2 or later, or a compatible server.
+/// A backend for a single Redis, Sentinel or Redis Cluster. It needs Redis 6.2 or later, or a
+/// compatible server.
 ///
-/// The backend opens one connection to each server, no matter how many locks and waiters there are. All requests share the connection, and
-/// handoff messages arrive on it (RESP3). With RESP2, a second connection receives these messages. On a single Redis, each tokio runtime
-/// that makes many lock calls opens its own connection too, see [`LockManagerBuilder::direct`](crate::LockManagerBuilder::direct).
+/// The backend opens one connection to each server, no matter how many locks and waiters there are.
+/// All requests share the connection, and handoff messages arrive on it (RESP3). With RESP2, a
+/// second connection receives these messages. On a single Redis, each tokio runtime that makes many
+/// lock calls opens its own connection too; see
+/// [`LockManagerBuilder::direct`](crate::LockManagerBuilder::direct).
 pub struct RedisBackend {
     shared: Arc<RedisShared>,
 }

@@ -305,8 +305,9 @@ fn entries() -> impl Iterator<Item = Arc<ChainEntry>> {
     std::iter::successors(innermost(), |entry| entry.outer.clone())
 }
 
-/// The lock of the running function. If calls are nested, this returns the innermost call's lock. `None` outside of a locked function, and
-/// in a task that the function spawned.
+/// Returns the running function's lock, or the innermost one if calls are nested.
+///
+/// Returns `None` outside a locked function, including in tasks that the function has spawned.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {

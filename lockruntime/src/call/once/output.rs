@@ -15,8 +15,9 @@ use super::json;
 use crate::error::LockError;
 use crate::stored::LARGEST_VALUE;
 
-/// The return type of a function with `once`: `Result<T, E>`, or `()` with `mode = "skip"`. The value `T` is stored as JSON. With the
-/// features `axum` and `actix`, also a response, see [`guide::once`](crate::guide::once#handlers).
+/// The return type of a function with `once`: `Result<T, E>`, or `()` with `mode = "skip"`. The
+/// value `T` is stored as JSON. With the `axum` and `actix` features, it can also be a response;
+/// see [`guide::once`](crate::guide::once#handlers).
 #[diagnostic::on_unimplemented(
     message = "`once` requires the function to return a `Result`, found `{Self}`",
     label = "expected a `Result` with a value to store",
@@ -29,8 +30,9 @@ pub trait OnceOutput<Kind = Value<Plain>>: Sized {
     fn format() -> (Format<Self>, PhantomData<Kind>);
 }
 
-/// A value that `once` can store. Its type must implement `serde::Serialize` and `serde::Deserialize`, and must not borrow data. With the
-/// features `axum` and `actix`, also `Json` of such a value, a status, and a status with a value.
+/// A value that `once` can store. Its type must implement `serde::Serialize` and
+/// `serde::Deserialize`, and must not borrow data. With the `axum` and `actix` features, you can
+/// also store such a value in `Json`, a status, or a status with a value.
 #[diagnostic::on_unimplemented(
     message = "`once` can't store `{Self}`: it must implement `serde::Serialize` and \
                `serde::Deserialize`",

@@ -12,8 +12,10 @@ use super::tokio_postgres::failed;
 use crate::error::BackendErrorKind as Kind;
 use crate::transaction::{AsDatabase, Connection, Database, Driver, DriverError, Reply};
 
-/// The driver of a `Pool` of deadpool-postgres 0.15. `tx` is a `&mut deadpool_postgres::Transaction<'_>`. It isn't a client, on which a
-/// helper's `transaction()` would commit the outer transaction.
+/// The driver for a deadpool-postgres 0.15 `Pool`.
+///
+/// `tx` is a `&mut deadpool_postgres::Transaction<'_>` rather than a client, because a helper that
+/// called `transaction()` on a client would commit the outer transaction.
 #[derive(Debug)]
 pub enum DeadpoolPostgres0_15 {}
 

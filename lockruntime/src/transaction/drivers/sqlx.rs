@@ -148,7 +148,7 @@ pub(crate) mod v0_8 {
     const CACHES_ONLY_WHEN_ASKED: bool = false;
 
     driver! {
-        /// The driver of a `PgPool` of sqlx 0.8. `tx` is a `&mut PgConnection`.
+        /// The driver for a sqlx 0.8 `PgPool`. `tx` is a `&mut PgConnection`.
         Sqlx0_8, sqlx_0_8
     }
 }
@@ -160,7 +160,7 @@ pub(crate) mod v0_9 {
     const CACHES_ONLY_WHEN_ASKED: bool = true;
 
     driver! {
-        /// The driver of a `PgPool` of sqlx 0.9. `tx` is a `&mut PgConnection`.
+        /// The driver for a sqlx 0.9 `PgPool`. `tx` is a `&mut PgConnection`.
         Sqlx0_9, sqlx
     }
 }

@@ -245,7 +245,7 @@ impl IdempotencyKeys<()> {
     ///
     /// If `user` returns `None` or an empty name, a request with a key gets 403, and the first one
     /// logs a warning. Add your authentication layer after this one, so that it runs first. For
-    /// public routes; see [`allow_anonymous`](Self::allow_anonymous).
+    /// public routes, see [`allow_anonymous`](Self::allow_anonymous).
     ///
     /// Requests with a key get 500 unless `keep` is between 1 ms and a year, and on a quorum, which
     /// can't store results. If the backend is unreachable, they get 503 and the handler doesn't

@@ -62,10 +62,11 @@ const FORGETS: Duration = Duration::from_secs(62);
 /// How long an operator's request may take.
 const SNAPSHOT: Duration = Duration::from_secs(1);
 
-/// Locks on a majority of independent masters (Redlock).
+/// A backend that locks on a majority of independent masters (Redlock).
 ///
-/// Locks stay exclusive as long as only a minority of the masters fails. If a master loses its data, it doesn't count toward a majority for
-/// 62 s. This rule needs no configuration. Callers get the lock roughly in the order of their arrival.
+/// Locks stay exclusive as long as only a minority of the masters fails. If a master loses its
+/// data, it doesn't count toward a majority for 62 s. This rule needs no configuration. Callers get
+/// the lock in roughly FIFO order.
 pub struct QuorumBackend {
     shared: Arc<Quorum>,
 }
