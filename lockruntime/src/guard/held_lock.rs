@@ -47,10 +47,7 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// | Task | Methods |
 /// |---|---|
 /// | Fence your writes | [`fencing_token`] |
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Run a fenced transaction | [`transaction_in`](Self::transaction_in) |"
-)]
+/// | Run a fenced transaction | [`transaction_in`] |
 /// | Detect an interrupted `once` attempt | [`was_interrupted`] |
 /// | Detect a lost lock | [`is_held`], [`remaining`], [`lost`] |
 /// | Extend or release the lock | [`extend`], [`release`] |
@@ -68,6 +65,7 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// [`release`]: Self::release
 /// [`remaining`]: Self::remaining
 /// [`was_interrupted`]: Self::was_interrupted
+/// [`transaction_in`]: #method.transaction_in
 #[derive(Clone)]
 pub struct HeldLock {
     first: KeyHold,

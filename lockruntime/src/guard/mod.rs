@@ -44,10 +44,7 @@ use crate::watchdog::Watchdog;
 /// | Task | Methods |
 /// |---|---|
 /// | Fence your writes | [`fencing_token`] |
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Run a fenced transaction | [`transaction_in`](Self::transaction_in) |"
-)]
+/// | Run a fenced transaction | [`transaction_in`] |
 /// | Detect a lost lock | [`is_held`], [`remaining`], [`lost`] |
 /// | Extend or release the lock | [`extend`], [`release`], [`blocking_release`] |
 /// | Identify the lock | [`key`], [`owner_token`] |
@@ -64,6 +61,7 @@ use crate::watchdog::Watchdog;
 /// [`owner_token`]: Self::owner_token
 /// [`release`]: Self::release
 /// [`remaining`]: Self::remaining
+/// [`transaction_in`]: #method.transaction_in
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct LockGuard {
     lock: HeldLock,

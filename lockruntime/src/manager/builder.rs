@@ -38,28 +38,16 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// | Task | Methods |
 /// |---|---|
 /// | Choose a backend | [`url`], [`from_env`], [`backend`] |
-#[cfg_attr(
-    feature = "redis",
-    doc = "| Reuse a Redis client's settings | [`client`](Self::client) |"
-)]
+/// | Reuse a Redis client's settings | [`client`] |
 /// | Rotate passwords and tokens | [`credentials`] |
-#[cfg_attr(
-    feature = "sentinel",
-    doc = "| Authenticate to Sentinel | [`sentinel_credentials`](Self::sentinel_credentials) |"
-)]
-#[cfg_attr(
-    any(feature = "postgres-no-provider", feature = "tls-no-provider"),
-    doc = "| Set TLS certificates | [`tls`](Self::tls) |"
-)]
+/// | Authenticate to Sentinel | [`sentinel_credentials`] |
+/// | Set TLS certificates | [`tls`] |
 /// | Wait for replication | [`confirm_replicas`] |
 /// | Namespace and shorten keys | [`app`], [`environment`], [`key_limit`] |
 /// | Set defaults for calls | [`lease`], [`wait`], [`max_waiters`] |
 /// | Tune timeouts | [`heartbeat`], [`presence_timeout`], [`claim_timeout`], [`release_timeout`] |
 /// | Tune Redis connections | [`direct`] |
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Cache prepared statements | [`cache_statements`](Self::cache_statements) |"
-)]
+/// | Cache prepared statements | [`cache_statements`] |
 /// | Monitor locks | [`on_event`], [`warn_after`], [`warn_queue`], [`redact`] |
 /// | Create the manager | [`build`] |
 ///
@@ -84,6 +72,10 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// [`wait`]: Self::wait
 /// [`warn_after`]: Self::warn_after
 /// [`warn_queue`]: Self::warn_queue
+/// [`client`]: #method.client
+/// [`sentinel_credentials`]: #method.sentinel_credentials
+/// [`tls`]: #method.tls
+/// [`cache_statements`]: #method.cache_statements
 #[derive(Default)]
 #[must_use = "a builder does nothing until you call `build`"]
 pub struct LockManagerBuilder {

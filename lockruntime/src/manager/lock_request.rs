@@ -46,14 +46,8 @@ use crate::telemetry::NO_TEMPLATE;
 /// | Run code under the lock | [`run`], [`run_or_skip`], [`blocking_run`] |
 /// | Get a guard | [`acquire`], [`try_acquire`], [`acquire_or_skip`], [`blocking_acquire`] |
 /// | Store and replay the result | [`once`] |
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Lock in your own transaction | [`acquire_within`](Self::acquire_within), [`try_acquire_within`](Self::try_acquire_within) |"
-)]
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Run a fenced transaction | [`transaction_in`](Self::transaction_in) |"
-)]
+/// | Lock in your own transaction | [`acquire_within`], [`try_acquire_within`] |
+/// | Run a fenced transaction | [`transaction_in`] |
 /// | Limit the wait | [`wait`], [`max_waiters`] |
 /// | Control how long the lock is held | [`lease`], [`max_hold`], [`min_hold`], [`watchdog`] |
 /// | Share the lock | [`permits`], [`read`], [`write`], [`reentrant`] |
@@ -83,6 +77,9 @@ use crate::telemetry::NO_TEMPLATE;
 /// [`wait`]: Self::wait
 /// [`watchdog`]: Self::watchdog
 /// [`write`]: Self::write
+/// [`acquire_within`]: #method.acquire_within
+/// [`try_acquire_within`]: #method.try_acquire_within
+/// [`transaction_in`]: #method.transaction_in
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until you call `acquire`, `try_acquire` or `run`"]
 pub struct LockRequest<'a> {

@@ -90,14 +90,8 @@ use crate::watchdog::Watchdog;
 /// | Task | Methods |
 /// |---|---|
 /// | Create a manager | [`from_env`], [`from_url`], [`memory`], [`builder`] |
-#[cfg_attr(
-    feature = "redis",
-    doc = "| Create one from a Redis client | [`from_client`](Self::from_client) |"
-)]
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Create one for `within` only | [`without_storage`](Self::without_storage) |"
-)]
+/// | Create one from a Redis client | [`from_client`] |
+/// | Create one for `within` only | [`without_storage`] |
 /// | Provide it to annotated functions | [`install`], [`scope`] |
 /// | Lock without the attribute | [`lock`], [`lock_all`] |
 /// | Let `once` finish if its caller is dropped | [`run_to_end`] |
@@ -105,10 +99,7 @@ use crate::watchdog::Watchdog;
 /// | Set up and check the backend | [`migrate`], [`health`], [`server_info`], [`capabilities`] |
 /// | Inspect and release locks | [`list`], [`snapshot`], [`evict`] |
 /// | Manage stored results | [`stored_result`], [`interrupted`], [`forget_result`] |
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Manage results in your database | [`stored_result_in`](Self::stored_result_in), [`forget_result_in`](Self::forget_result_in) |"
-)]
+/// | Manage results in your database | [`stored_result_in`], [`forget_result_in`] |
 ///
 /// [`builder`]: Self::builder
 /// [`capabilities`]: Self::capabilities
@@ -133,6 +124,10 @@ use crate::watchdog::Watchdog;
 /// [`shutdown_requested`]: Self::shutdown_requested
 /// [`snapshot`]: Self::snapshot
 /// [`stored_result`]: Self::stored_result
+/// [`from_client`]: #method.from_client
+/// [`without_storage`]: #method.without_storage
+/// [`stored_result_in`]: #method.stored_result_in
+/// [`forget_result_in`]: #method.forget_result_in
 ///
 /// # Forking
 ///

@@ -34,14 +34,8 @@ use crate::stored::{OnceCall, OnceOptions};
 /// | Task | Methods |
 /// |---|---|
 /// | Run the function, or replay its result | [`run`], [`try_run`] |
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Store the result in your own transaction | [`claim_within`](Self::claim_within), [`try_claim_within`](Self::try_claim_within) |"
-)]
-#[cfg_attr(
-    feature = "transaction",
-    doc = "| Run a fenced transaction | [`transaction_in`](Self::transaction_in), [`try_transaction_in`](Self::try_transaction_in) |"
-)]
+/// | Store the result in your own transaction | [`claim_within`], [`try_claim_within`] |
+/// | Run a fenced transaction | [`transaction_in`], [`try_transaction_in`] |
 /// | Reject a reused key with different data | [`fingerprint`] |
 /// | Handle an interrupted attempt | [`on_interrupted`] |
 ///
@@ -49,6 +43,10 @@ use crate::stored::{OnceCall, OnceOptions};
 /// [`on_interrupted`]: Self::on_interrupted
 /// [`run`]: Self::run
 /// [`try_run`]: Self::try_run
+/// [`claim_within`]: #method.claim_within
+/// [`try_claim_within`]: #method.try_claim_within
+/// [`transaction_in`]: #method.transaction_in
+/// [`try_transaction_in`]: #method.try_transaction_in
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until you call `run` or `try_run`"]
 pub struct OnceRequest<'a> {

@@ -2,7 +2,7 @@
 //! result atomically.
 //!
 //! The [guide](crate::guide::transaction) shows how to use them. If your code opens the transaction
-//! itself; see [`within`](crate::within).
+//! itself, see [`within`](crate::within).
 //!
 //! # Algorithm
 //!
