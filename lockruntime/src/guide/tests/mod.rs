@@ -1,0 +1,68 @@
+//! The link tests, and the Markdown parsing that they share.
+
+mod doc_comments;
+mod pages;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use pulldown_cmark::{BrokenLink, Event, Options, Parser, Tag, TagEnd};
+
+const SHARED: &str = include_str!("../../docs/links.md");
+
+fn in_crate(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+fn files_in(path: PathBuf, extension: &str) -> Vec<PathBuf> {
+    match fs::read_dir(&path) {
+        Ok(_) if path.ends_with("target") => Vec::new(),
+        Ok(entries) => entries
+            .flat_map(|entry| files_in(entry.unwrap().path(), extension))
+            .collect(),
+        Err(_) => Vec::from_iter((path.extension() == Some(extension.as_ref())).then_some(path)),
+    }
+}
+
+/// The pages in rustdoc, each with its path there.
+fn rustdoc_pages() -> Vec<(String, PathBuf)> {
+    let guide = (super::PAGES.iter()).map(|(name, file)| (format!("guide::{name}"), *file));
+    let others = [("distributed_lock", "attribute"), ("testing", "testing")];
+    let all = guide.chain(others.map(|(path, file)| (path.to_owned(), file)));
+    all.map(|(path, file)| (path, in_crate(&format!("src/docs/{file}.md"))))
+        .collect()
+}
+
+/// Where the links and pictures of a text lead, in their order. A label without a definition leads to itself, in brackets.
+fn links(text: &str) -> Vec<String> {
+    let undefined =
+        |link: BrokenLink<'_>| Some((format!("[{}]", link.reference).into(), "".into()));
+    let options = Options::ENABLE_TABLES | Options::ENABLE_TASKLISTS;
+    let mut links = Vec::new();
+    for event in Parser::new_with_broken_link_callback(text, options, Some(undefined)) {
+        if let Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) = event {
+            links.push(dest_url.into_string());
+        }
+    }
+    links
+}
+
+/// The anchors of the headings, which GitHub and rustdoc form in the same way.
+fn anchors(text: &str) -> Vec<String> {
+    let (mut anchors, mut words) = (Vec::new(), String::new());
+    for event in Parser::new(text) {
+        if let Event::Text(text) | Event::Code(text) = &event {
+            words.push_str(text);
+        } else if let Event::Start(Tag::Heading { .. }) = event {
+            words.clear();
+        } else if let Event::End(TagEnd::Heading(_)) = event {
+            words.retain(|it| it.is_alphanumeric() || " -_".contains(it));
+            anchors.push(words.to_lowercase().replace(' ', "-"));
+        }
+    }
+    anchors
+}
+
+fn split(link: &str) -> (&str, &str) {
+    link.split_once('#').unwrap_or((link, ""))
+}

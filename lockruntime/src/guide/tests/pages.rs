@@ -1,0 +1,107 @@
+//! Checks the links in Markdown files, both in a repository browser and in rustdoc.
+
+use std::fs;
+use std::path::Path;
+
+use super::{SHARED, anchors, files_in, in_crate, links, rustdoc_pages, split};
+
+fn works_in_a_browser(page: &Path, text: &str, link: &str) -> bool {
+    let (file, anchor) = split(link);
+    let has_anchor = |text: &str| anchors(text).iter().any(|it| it == anchor);
+    match page.with_file_name(file) {
+        _ if link.starts_with("https://") => true,
+        _ if file.is_empty() => has_anchor(text),
+        target if anchor.is_empty() => target.exists(),
+        target => fs::read_to_string(target).is_ok_and(|text| has_anchor(&text)),
+    }
+}
+
+/// Whether this source file defines the item with this path.
+fn defines(file: &Path, path: &str) -> bool {
+    let source = fs::read_to_string(file).unwrap_or_default();
+    let mut names = path.trim_end_matches(['!', '(', ')']).rsplit("::");
+    let (name, parent) = (names.next().unwrap(), names.next().unwrap_or(""));
+    let is_member = parent.starts_with(char::is_uppercase);
+    let is_definition = |line: &str| {
+        let words = line.split([' ', '<', '(', ',', ':']);
+        let mut words = words.filter(|word| !word.is_empty());
+        let keywords = "pub async const fn struct enum trait macro_rules!";
+        words.find(|word| !keywords.split(' ').any(|it| it == *word)) == Some(name)
+            && line.starts_with(' ') == is_member
+    };
+    file.ends_with(format!("{}/mod.rs", path.replace("::", "/")))
+        || (source.lines().any(is_definition) && (!is_member || source.contains(parent)))
+}
+
+/// Whether a link leads to the same page or item in both places. Rustdoc itself checks that the path exists.
+fn is_same(page: &Path, in_browser: &str, in_rustdoc: &str) -> bool {
+    let ((file, anchor), (path, rustdoc_anchor)) = (split(in_browser), split(in_rustdoc));
+    let Some(path) = path.strip_prefix("crate::") else {
+        return in_browser == in_rustdoc && (file.is_empty() || file.starts_with("https://"));
+    };
+    let Ok(file) = page.with_file_name(file).canonicalize() else {
+        return false;
+    };
+    match rustdoc_pages().iter().find(|(it, _)| it == path) {
+        Some((_, page)) => page.canonicalize().unwrap() == file && anchor == rustdoc_anchor,
+        None => defines(&file, path),
+    }
+}
+
+/// The links of a page in rustdoc that fail there or in a browser.
+fn faulty_links(page: &Path, text: &str) -> Vec<(String, String)> {
+    let both = std::iter::zip(links(text), links(&format!("{SHARED}\n{text}")));
+    both.filter(|(in_browser, in_rustdoc)| {
+        !works_in_a_browser(page, text, in_browser) || !is_same(page, in_browser, in_rustdoc)
+    })
+    .collect()
+}
+
+#[test]
+fn every_link_works_in_a_repository_browser() {
+    let folders = "../README.md ../.github ../examples ../lockmacro ../tests .".split(' ');
+    let (mut checked, mut dead) = (0, Vec::new());
+    for page in folders.flat_map(|folder| files_in(in_crate(folder), "md")) {
+        let text = fs::read_to_string(&page).unwrap();
+        for link in links(&text) {
+            checked += 1;
+            if !works_in_a_browser(&page, &text, &link) {
+                dead.push(format!("{}: {link}", page.display()));
+            }
+        }
+    }
+    assert!(dead.is_empty(), "{dead:#?}");
+    assert!(checked > 300, "{checked}");
+}
+
+#[test]
+fn every_link_leads_to_the_same_place_in_rustdoc() {
+    let pages = rustdoc_pages();
+    for page in files_in(in_crate("src/docs"), "md") {
+        let is_shown = pages.iter().any(|(_, it)| *it == page);
+        assert!(is_shown || page.ends_with("links.md"), "{page:?}");
+        let faulty = faulty_links(&page, &fs::read_to_string(&page).unwrap());
+        assert!(faulty.is_empty(), "{page:?}: {faulty:#?}");
+    }
+}
+
+#[test]
+fn a_link_that_fails_in_either_place_is_found() {
+    let page = in_crate("src/docs/errors.md");
+    let good = "# It's here\n[a](#its-here) [b][once] [`LockError`]\n\n[once]: guide/once.md\n[`LockError`]: ../error/mod.rs";
+    assert_eq!(links(good).len(), 3);
+    assert_eq!(faulty_links(&page, good), []);
+    for bad in [
+        "[only in rustdoc](crate::LockError)",
+        "[`LockError`], without a definition",
+        "[only in a browser](guide/once.md)",
+        "[no such heading](#nowhere)",
+        "[no such file][once]\n\n[once]: once.md",
+        "[another page][once]\n\n[once]: guide/payments.md",
+        "[another heading][once#limits]\n\n[once#limits]: guide/once.md#handlers",
+        "[not in links.md][new]\n\n[new]: guide/once.md",
+        "[`LockError`] in another file\n\n[`LockError`]: ../lib.rs",
+    ] {
+        assert_eq!(faulty_links(&page, bad).len(), 1, "{bad}");
+    }
+}
