@@ -20,9 +20,16 @@
 macro_rules! pages {
     ($($name:ident: $file:literal $(if $($feature:literal)&&+)?,)*) => {
         $(
-            // the examples of some pages only compile with a feature
-            #[cfg(any(not(doctest), all($($(feature = $feature),+)?)))]
-            #[doc = concat!(include_str!("../docs/links.md"), "\n", include_str!(concat!("../docs/", $file, ".md")))]
+            // Some pages' examples only compile with a feature. The condition is on the text,
+            // because docs.rs would show a `cfg` on the module as a required feature.
+            #[cfg_attr(
+                any(not(doctest), all($($(feature = $feature),+)?)),
+                doc = concat!(
+                    include_str!("../docs/links.md"),
+                    "\n",
+                    include_str!(concat!("../docs/", $file, ".md"))
+                )
+            )]
             pub mod $name {}
         )*
 
