@@ -51,7 +51,7 @@ pub(super) fn event(event: &Event<'_>) {
              attributes, see that lock's error. `try_join`, `select!` and timeouts cancel it even \
              inside `web::RunToEnd`: use `join!` or `join_all`, and put timeouts outside that \
              layer. If the client disconnected, use `web::RunToEnd` or `LockManager::run_to_end`. \
-             Before you stop actix-web or the runtime, await `LockManager::shutdown`"
+             If the service was stopping, run its server with `LockManager::serve`"
         ),
         Event::Interrupted { lock, .. } => log!(info, lock, "function with `once` was interrupted"),
         Event::MarkFound {
