@@ -9,6 +9,7 @@ use tests::fault::Proxy;
 use tests::history::What;
 use tests::process::{Body, Setup};
 use tests::register::Register;
+use tests::server::manager_builder;
 use tests::wire::{Verb, executed};
 use tests::{RedisServer, check, logs, tidy, timing, wire};
 
@@ -170,4 +171,34 @@ async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
     let locks = server.manager_at(&proxy.address());
     connect(&locks).await;
     outlast_a_silent_drop_after_a_slow_period(&locks, &[proxy]).await;
+}
+
+/// The first lease after a handoff ends before two renewals have timed out. Their timeout of one
+/// second isn't scaled, so this lease isn't either.
+#[tokio::test]
+async fn a_lock_survives_a_silent_drop_during_its_short_first_lease() {
+    const KEY: &str = "boleto:first-lease";
+    let first_lease = Duration::from_millis(2_400);
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let locks = manager_builder(&server.url_at(&proxy.address()))
+        .lease(timing::long_lease())
+        .wait(timing::long_wait())
+        .presence_timeout(first_lease)
+        .build()
+        .unwrap();
+    let rival = server.manager();
+    let held = rival.lock(KEY).acquire().await.unwrap();
+    let hand_off = async {
+        let is_queued = || server.raw().run::<bool>(&["EXISTS", &wire::queue(KEY)]);
+        timing::until("the call waits", timing::timeout(), is_queued).await;
+        held.release().await.unwrap();
+    };
+    let (guard, ()) = tokio::join!(locks.lock(KEY).acquire(), hand_off);
+    let guard = guard.unwrap();
+
+    proxy.forget(None);
+    timing::pass(first_lease).await;
+
+    assert!(guard.is_held(), "the lock is lost");
 }

@@ -128,6 +128,12 @@ pub struct RenewRequest {
     pub lease: Duration,
     /// The timeout for the reply.
     pub timeout: Duration,
+    /// Whether the current lease ends within three timeouts, as the short one after a handoff does.
+    #[cfg_attr(
+        not(feature = "redis"),
+        expect(dead_code, reason = "only Redis reads it")
+    )]
+    pub(crate) is_near_expiry: bool,
 }
 
 impl RenewRequest {
@@ -141,6 +147,7 @@ impl RenewRequest {
             token,
             lease: acquire.lease,
             timeout: acquire.valid,
+            is_near_expiry: false,
         }
     }
 }

@@ -211,7 +211,7 @@ impl RedisShared {
         };
         let script = &self.scripts.renew_many;
         let mut call = pin!(script.call(&connection, false, renewals.len(), write));
-        let urgent = renewal::is_urgent(first);
+        let urgent = renewals.iter().any(|(_, renew)| renewal::is_urgent(renew));
         match connection
             .within_urgent(urgent, first.timeout, &mut call)
             .await
@@ -279,6 +279,7 @@ mod tests {
             token: FencingToken::new(1),
             lease: Duration::from_secs(lease),
             timeout: Duration::from_secs(1),
+            is_near_expiry: false,
         }
     }
 

@@ -358,6 +358,7 @@ impl World {
                     token,
                     lease,
                     timeout: limit,
+                    is_near_expiry: false,
                 };
                 Some(Input::RenewReply {
                     reply: Ok(self.store.renew(&renew, now)),

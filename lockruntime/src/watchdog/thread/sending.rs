@@ -27,13 +27,15 @@ impl Thread {
         let done: BoxFuture<Option<Message>> = match request {
             Request::Renew { token, lease } => {
                 let timing = shared.timing(&acquisition);
+                let timeout = timing.renewal_timeout(acquisition.spec.lease);
                 let renew = RenewRequest {
                     record: Arc::clone(&acquisition.spec.record),
                     ticket: acquisition.ticket,
                     sharing: acquisition.spec.sharing,
                     token,
                     lease,
-                    timeout: timing.renewal_timeout(acquisition.spec.lease),
+                    timeout,
+                    is_near_expiry: (sent..sent + timeout * 3).contains(&acquisition.deadline()),
                 };
                 self.renewals.push((acquisition, sent, renew));
                 return;
