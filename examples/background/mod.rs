@@ -13,7 +13,7 @@ where
 {
     let attempts = async {
         while !locks.is_shutting_down() {
-            // The task catches a panic, and runs on when this loop ends.
+            // The task catches a panic, and runs on when this loop ends. `scope` gives it the manager.
             match tokio::spawn(locks.scope(work(locks.clone()))).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => eprintln!("background work failed: {error}"),

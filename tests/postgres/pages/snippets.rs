@@ -107,3 +107,11 @@ mod once {
         assert_eq!(CHARGED.load(SeqCst), 10);
     }
 }
+
+#[test]
+fn the_examples_use_the_guides_loop_for_background_work() {
+    let page = include_str!("../../../lockruntime/src/docs/guide/background.md");
+    let example = include_str!("../../../examples/background/mod.rs");
+    let (_, function) = example.split_once("async fn repeat").unwrap();
+    assert!(page.contains(function));
+}
