@@ -126,7 +126,8 @@ Example:
 Without a number, the SQL skips the migrations that are already applied, so it is safe to repeat.
 If you reapply a numbered migration, also reapply all later ones in the same transaction. Otherwise
 it reverts the functions that they replace. To restore a dropped table or function, reapply all
-migrations, starting at 1, and grant your roles their permissions again.
+migrations, starting at 1, and grant your roles their permissions again. Run a numbered migration
+from one place only, because concurrent runs can fail.
 
 The lock timeout below keeps a migration from stalling running calls. If it expires, nothing has
 changed, and you can run the command again.
