@@ -94,7 +94,7 @@ pub enum LockError {
     ///
     /// [`blocking_run`](crate::LockRequest::blocking_run) can't cancel its function, so it returns
     /// this error after the function has finished.
-    #[error("lock {key:?} was lost: {reason}")]
+    #[error("lock {key:?} was lost: {reason}; before you retry, check what was already done")]
     #[non_exhaustive]
     Lost {
         /// The key that was held.
@@ -110,7 +110,11 @@ pub enum LockError {
     /// `blocking_run` can't cancel its function, so it returns this error after the function has
     /// finished. With `watchdog(false)`, that function keeps running after its lease has expired,
     /// so another call may run concurrently.
-    #[error("lock {key:?} reached its maximum hold time of {} ms", .cap.as_millis())]
+    #[error(
+        "lock {key:?} reached its maximum hold time of {} ms; before you retry, check what was \
+         already done. If the work needs more time, raise `max_hold`",
+        .cap.as_millis()
+    )]
     #[non_exhaustive]
     HoldCapReached {
         /// The key that was held.

@@ -66,7 +66,9 @@ pub(super) fn event(event: &Event<'_>) {
         Event::MarkFound { lock, .. } => log!(
             info,
             lock,
-            "running the function again after an interrupted attempt"
+            "running the function again after an interrupted attempt, which may have done some or \
+             all of its work; if that work isn't safe to repeat, check for duplicates, and set \
+             `on_interrupted = \"refuse\"`"
         ),
         Event::Busy { lock, remaining } => log!(debug, lock, ?remaining, "lock busy"),
         Event::Waiting { lock, rank, .. } => log!(debug, lock, rank, "waiting for lock"),
@@ -115,14 +117,16 @@ pub(super) fn event(event: &Event<'_>) {
         }
         Event::StuckHold { lock, held } => {
             let owner = lock.owner;
-            log!(warn, lock, ?held, %owner, "lock held for a long time, its function may be stuck");
+            log!(warn, lock, ?held, %owner, "lock held for a long time, its function may be stuck; \
+                find its process with `lockctl show KEY`");
         }
         Event::StuckWait { lock, waited } => {
             log!(
                 warn,
                 lock,
                 ?waited,
-                "still waiting for lock after a long time, its holder may be stuck"
+                "still waiting for lock after a long time, its holder may be stuck; find the \
+                 holder with `lockctl show KEY`"
             );
         }
         Event::TransactionEvicted { lock, process } => {
@@ -138,7 +142,12 @@ pub(super) fn event(event: &Event<'_>) {
         }
         Event::TransactionFailed { lock, error } => log!(warn, lock, %error, "transaction failed"),
         Event::LongQueue { lock, rank } => {
-            log!(warn, lock, rank, "long queue for lock");
+            log!(
+                warn,
+                lock,
+                rank,
+                "long queue for lock; run `lockctl show KEY` to see whether it is moving"
+            );
         }
         Event::Backend {
             address,

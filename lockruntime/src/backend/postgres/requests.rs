@@ -82,7 +82,9 @@ async fn acquired(
             },
         },
         "late" => {
-            let message = "the request reached the server after its deadline, and had no effect";
+            let message = "the request reached the server after its deadline, and had no effect; \
+                           if this keeps happening, check the server's load, the network, and \
+                           whether a pooler is out of connections";
             return Err(pool.error(BackendErrorKind::Timeout, message));
         }
         _ => return Err(odd("outcome")),

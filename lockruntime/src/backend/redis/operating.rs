@@ -62,7 +62,10 @@ impl RedisShared {
         let left = || {
             BackendError::new(
                 BackendErrorKind::Unreachable,
-                "the server was replaced during the check",
+                format!(
+                    "Redis at {} was replaced during the health check; run the check again",
+                    connection.address()
+                ),
             )
         };
         let record = record.ok_or_else(left)?;

@@ -276,6 +276,10 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
              select a database that the user's db= rule allows, as in redis://host:6379/1, or \
              extend that rule"
         ),
+        Permission if code("DENIED") && text.contains("protected mode") => format!(
+            "Redis at {address} is in protected mode, so it rejects connections from other hosts; \
+             set a password for its default user (requirepass), and put your credentials in the URL"
+        ),
         Permission if code("WRONGPASS") || text.contains("invalid password") => format!(
             "Redis at {address}: authentication failed or permission denied ({text}); check the \
              URL's credentials and the user's ACL{PERCENT}"
@@ -609,6 +613,13 @@ mod tests {
         ] {
             assert_eq!(is_before_a_script(&error_reply(text)), is_before, "{text}");
         }
+    }
+
+    #[test]
+    fn protected_mode_advises_a_password_on_the_server() {
+        let error = replied("db:6379", "DENIED Redis is running in protected mode");
+        assert_eq!(error.kind(), Permission);
+        assert!(error.to_string().contains("requirepass"), "{error}");
     }
 
     /// The page has the same tables, and no line is there twice.

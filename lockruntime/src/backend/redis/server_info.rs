@@ -181,7 +181,7 @@ fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
         let (count, late) = (late.len(), late.join(", "));
         let result = format!(
             "{count} lagging by more than {LAG} s: {late}; if this server fails, the most recent \
-             locks will be lost"
+             locks will be lost. Check the replicas' load and their network"
         );
         info.add("replicas", Warning, result);
     }
