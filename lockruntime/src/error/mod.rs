@@ -112,7 +112,8 @@ pub enum LockError {
     /// so another call may run concurrently.
     #[error(
         "lock {key:?} reached its maximum hold time of {} ms; before you retry, check what was \
-         already done. If the work needs more time, raise `max_hold`",
+         already done. If the work needs more time, raise `max_hold`, or `lease` if the watchdog \
+         is off",
         .cap.as_millis()
     )]
     #[non_exhaustive]
