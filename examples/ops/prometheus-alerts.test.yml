@@ -21,7 +21,7 @@ tests:
       - expr: count(ALERTS{alertname=~"LockLost|LockStuck|LockHoldsReachTheirCap", alertstate="firing"}) or vector(0)
         eval_time: 40m
         exp_samples: [{value: 0}]
-  - name: one more of a process that had some
+  - name: a later event of a process
     interval: 1m
     input_series:
       - series: 'lockruntime_lost_total{template="boleto:<id>", reason="taken"}'
@@ -37,7 +37,7 @@ tests:
       - expr: count(ALERTS{alertstate="firing"}) or vector(0)
         eval_time: 38m
         exp_samples: [{value: 3}]
-  - name: the storage, renewals and waits
+  - name: the backend, renewals and waits
     interval: 1m
     input_series:
       - series: 'lockruntime_backend_up{address="redis:6379"}'
