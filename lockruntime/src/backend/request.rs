@@ -129,9 +129,10 @@ pub struct RenewRequest {
     /// The timeout for the reply.
     pub timeout: Duration,
     /// Whether the current lease ends within three timeouts, as the short one after a handoff does.
-    #[cfg_attr(
-        not(feature = "redis"),
-        expect(dead_code, reason = "only Redis reads it")
+    #[allow(
+        dead_code,
+        clippy::allow_attributes,
+        reason = "only optional backends read it"
     )]
     pub(crate) is_near_expiry: bool,
 }
