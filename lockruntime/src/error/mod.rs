@@ -467,8 +467,8 @@ impl LockError {
         matches!(self, Self::Lost { .. })
     }
 
-    /// Whether a nested call failed transiently to acquire its lock, after the locked function that
-    /// made it had started.
+    /// Whether a nested call failed to acquire its lock because of contention, a shutdown or a
+    /// backend failure, after the locked function that made it had started.
     ///
     /// That function may have done part of its work, so don't tell your client that nothing
     /// happened.

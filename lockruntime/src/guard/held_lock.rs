@@ -148,7 +148,7 @@ impl HeldLock {
         self.first.token
     }
 
-    /// Returns the token that identifies this holder, for example to
+    /// Returns the token that identifies this holder, which you can pass to
     /// [`LockManager::evict`](crate::LockManager::evict). With several keys, this returns the first
     /// key's token.
     #[must_use]

@@ -139,7 +139,7 @@ impl LockGuard {
         self.lock.fencing_token()
     }
 
-    /// Returns the token that identifies this holder, for example to
+    /// Returns the token that identifies this holder, which you can pass to
     /// [`LockManager::evict`](crate::LockManager::evict).
     #[must_use]
     pub fn owner_token(&self) -> OwnerToken {

@@ -121,7 +121,7 @@ impl LockManagerBuilder {
 
     /// Sets the default lease, which is how long a lock can outlive a crashed process.
     ///
-    /// It must be between 100 ms and 24 h, or at most 60 s on a quorum. Defaults to 30 s.
+    /// It must be between 100 ms and 24 h (60 s on a quorum). Defaults to 30 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.defaults.lease = lease;
         self
@@ -250,7 +250,7 @@ impl LockManagerBuilder {
     /// Redis. Defaults to `true`, and only applies to a single Redis.
     ///
     /// With `false`, requests go through the watchdog thread, which costs two thread switches per
-    /// call. When the latency to Redis is low, those make up more than half of the locking
+    /// request. When the latency to Redis is low, those make up more than half of the locking
     /// overhead. Calls with `once`, `permits` or `access = "read"` always go through the watchdog
     /// thread.
     ///

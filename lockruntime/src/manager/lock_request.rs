@@ -109,9 +109,9 @@ impl<'a> LockRequest<'a> {
 
     /// Sets how long the lock lasts without a renewal.
     ///
-    /// It must be between 100 ms and 24 h, or at most 60 s on a quorum. Otherwise the call returns
-    /// [`LockError::InvalidLease`]. The lease is renewed whenever a third of it has passed, so a
-    /// 30 s lease is renewed every 10 s.
+    /// It must be between 100 ms and 24 h (60 s on a quorum). Otherwise the call returns
+    /// [`LockError::InvalidLease`]. The lease is renewed whenever a third of it has passed, so a 30
+    /// s lease is renewed every 10 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.options.lease = Some(lease);
         self
@@ -159,8 +159,8 @@ impl<'a> LockRequest<'a> {
     /// [`LockError::InvalidLease`].
     ///
     /// Your call doesn't wait for `min_hold` to pass: the server frees the key, even if this
-    /// process has died. It doesn't apply if the lock is lost, or if a shutdown cancels the
-    /// function.
+    /// process has died. It doesn't apply if the lock is lost, if the process dies before it
+    /// releases the lock, or if a shutdown cancels the function.
     pub fn min_hold(mut self, least: Duration) -> Self {
         self.options.min_hold = Some(least);
         self

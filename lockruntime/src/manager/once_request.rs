@@ -55,7 +55,7 @@ pub struct OnceRequest<'a> {
     pub(super) fingerprint: Option<&'a str>,
 }
 
-/// The result of an [`OnceRequest`], and whether it was replayed.
+/// The result of a [`OnceRequest`], and whether it was replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Done<T> {
     /// The value.

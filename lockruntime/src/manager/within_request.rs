@@ -53,8 +53,8 @@ impl<T: Storable> Claim<T> {
     /// # Errors
     ///
     /// [`LockError::CommitUnknown`] if the claim's transaction has ended. Your writes may then have
-    /// committed one by one, so this blocks the key. If you have rolled back yourself, just drop
-    /// the claim.
+    /// been autocommitted, so this blocks the key. If you have rolled back yourself, just drop the
+    /// claim.
     ///
     /// Otherwise [`LockError::Backend`]. Roll back in both cases. It isn't an error if one of your
     /// own statements has already aborted the transaction.

@@ -30,9 +30,9 @@ use crate::telemetry::in_current_span;
 /// requests that pass this layer. `max_hold`, a lost lock and the end of its own manager's
 /// [shutdown](crate::guide::shutdown) still cancel a function.
 ///
-/// **Put this layer outside all others but timeouts**, see
-/// [the order of layers](crate::guide::idempotency#the-order-of-layers). In its new task, the
-/// handler keeps its manager and its tracing span, but loses the task-local values of outer layers.
+/// **Put this layer outside all others except timeouts**; see [the order of
+/// layers](crate::guide::idempotency#the-order-of-layers). In its new task, the handler keeps its
+/// manager and its tracing span, but loses the task-local values of outer layers.
 ///
 /// A timeout, `select!` or `try_join` inside the layer still drops the function, so await
 /// concurrent calls with `join!` or `join_all`. The layer doesn't reach into tasks that a handler
