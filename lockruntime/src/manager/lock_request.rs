@@ -110,8 +110,8 @@ impl<'a> LockRequest<'a> {
     /// Sets how long the lock lasts without a renewal.
     ///
     /// It must be between 100 ms and 24 h (60 s on a quorum). Otherwise the call returns
-    /// [`LockError::InvalidLease`]. The lease is renewed whenever a third of it has passed, so a 30
-    /// s lease is renewed every 10 s.
+    /// [`LockError::InvalidLease`]. The lease is renewed whenever a third of it has passed, so a
+    /// 30 s lease is renewed every 10 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.options.lease = Some(lease);
         self

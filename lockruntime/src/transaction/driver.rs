@@ -17,13 +17,16 @@ pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, DriverError>> + Se
 /// # Contract
 ///
 /// 1. **All connections use the same database and role.** That includes those from
-/// [`connect`](Self::connect). 2. **Requests run in order, and only once.** Never retry one, and
-/// never switch to another    connection. 3. **Any future can be dropped.** Its request may still
-/// run, and the next request waits behind    it. That next request may fail with the dropped one's
-/// error, but it must not mistake the    dropped one's success for its own. 4. **No state stays in
-/// the session.** Behind a pooler, the next transaction gets a different    session, so a named
-/// statement must be closed within its transaction. 5. **A server error carries its SQLSTATE**; see
-/// [`DriverError::of_server`]. No other error has    one.
+///    [`connect`](Self::connect).
+/// 2. **Requests run in order, and only once.** Never retry one, and never switch to another
+///    connection.
+/// 3. **Any future can be dropped.** Its request may still run, and the next request waits behind
+///    it. That next request may fail with the dropped one's error, but it must not mistake the
+///    dropped one's success for its own.
+/// 4. **No state stays in the session.** Behind a pooler, the next transaction gets a different
+///    session, so a named statement must be closed within its transaction.
+/// 5. **A server error carries its SQLSTATE**; see [`DriverError::of_server`]. No other error has
+///    one.
 ///
 /// The library sets the timeouts. Any method added to this trait will have a default
 /// implementation.
