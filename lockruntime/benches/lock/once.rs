@@ -16,7 +16,7 @@ use crate::work::count;
 
 const KEYS: [(Keys, &str); 2] = [(Keys::New, "new keys"), (Keys::Replayed, "replays")];
 
-/// Each load's name and tasks, and its ratios in `results.md` for new keys and for replays.
+/// Each load's name and tasks, and the ratios that set its gates for new keys and for replays.
 const LOADS: [(&str, usize, [f64; 2]); 4] = [
     ("one task", 1, [0.39, 0.30]),
     ("16 tasks", 16, [0.33, 0.28]),
