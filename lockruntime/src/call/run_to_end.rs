@@ -9,11 +9,11 @@
 //!
 //! 1. The whole future moves, because the function may borrow from it, and needn't be `Send` or
 //!    `'static` itself.
-//! 2. Up to three managers' shutdowns wait for a started future: that of its first protected
-//!    function, that of its first function with `once`, and its own, which is often the only one
-//!    that a service shuts down. It is only stopped when the first two have both stopped their
-//!    functions, so that a short shutdown doesn't cut off the payment of a manager with more time.
-//!    Later managers don't count, because the future itself may await their shutdowns.
+//! 2. Two managers' shutdowns wait for a started future: that of its first protected function, and
+//!    its own, which is often the only one that a service shuts down. Only the former stops it. If a
+//!    function with `once` is running at that moment, its manager takes over, so that a short
+//!    shutdown doesn't cut off the payment of a manager with more time. The managers of finished
+//!    functions don't count: they may never shut down, or the future itself may await that.
 //! 3. Without `serve`, only `once` changes what later calls return, see [`has_begun`]. Released
 //!    handlers may loop until a shutdown refuses their next lock.
 //! 4. With `serve`, a future either starts before the shutdown and [gets its later
@@ -21,7 +21,7 @@
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll};
 
 use futures_util::future::select;
@@ -47,10 +47,16 @@ struct Progress {
     has_outer_started: AtomicBool,
     /// Keeps the shutdown of the future's own manager waiting.
     started: OnceLock<Work>,
-    /// The same for the other two managers of invariant 2.
+    /// The same for the manager of the first protected function.
     first_function: OnceLock<Work>,
-    first_once: OnceLock<Work>,
+    has_once: AtomicBool,
+    /// The manager of each [`RunningOnce`]. An inner future has its own list, because it moves to
+    /// its own task when this one is stopped.
+    running_once: Mutex<Vec<Weak<Watchdog>>>,
 }
+
+/// Exists while a function with `once` is running (invariant 2).
+pub(crate) struct RunningOnce(Arc<Watchdog>);
 
 tokio::task_local! {
     static PROGRESS: Arc<Progress>;
@@ -65,10 +71,25 @@ impl Progress {
             .get_or_init(|| Work::begin(watchdog.clone()));
     }
 
-    fn start_once(&self, watchdog: &Watchdog) {
-        self.start(watchdog);
-        self.first_once
-            .get_or_init(|| Work::begin(watchdog.clone()));
+    fn start_once(&self, watchdog: Watchdog) -> RunningOnce {
+        self.start(&watchdog);
+        self.has_once.store(true, Relaxed);
+        let function = RunningOnce(Arc::new(watchdog));
+        let mut running = self.running_once();
+        running.retain(|other| other.strong_count() > 0);
+        running.push(Arc::downgrade(&function.0));
+        function
+    }
+
+    fn running_once(&self) -> MutexGuard<'_, Vec<Weak<Watchdog>>> {
+        (self.running_once.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Hands this future to the manager of a running function with `once` (invariant 2).
+    fn hand_over(&self) -> Option<Work> {
+        let mut running = self.running_once();
+        let watchdog = std::iter::from_fn(|| running.pop()).find_map(|it| it.upgrade())?;
+        Some(Work::begin(Watchdog::clone(&watchdog)))
     }
 
     fn is_part_of_started_work(&self) -> bool {
@@ -95,9 +116,8 @@ impl Progress {
         if let Some(work) = inner.first_function.get() {
             self.start(work.watchdog());
         }
-        if let Some(work) = inner.first_once.get() {
-            self.start_once(work.watchdog());
-        }
+        self.has_once
+            .fetch_or(inner.has_once.load(Relaxed), Relaxed);
     }
 
     /// Completes when shutdowns stop this future (invariant 2).
@@ -105,20 +125,17 @@ impl Progress {
         if let Some(work) = self.first_function.get() {
             work.stopped().await;
         }
-        if let Some(payment) = self.first_once.get() {
+        while let Some(payment) = self.hand_over() {
             payment.stopped().await;
         }
     }
 }
 
 /// A function with `once` begins, under a lock of this watchdog.
-pub(crate) fn begin(watchdog: impl FnOnce() -> Option<Watchdog>) {
+pub(crate) fn begin(watchdog: impl FnOnce() -> Option<Watchdog>) -> Option<RunningOnce> {
     // an error means that nothing around the function can run on
-    let _outside = PROGRESS.try_with(|progress| {
-        if let Some(watchdog) = watchdog() {
-            progress.start_once(&watchdog);
-        }
-    });
+    let started = PROGRESS.try_with(|progress| Some(progress.start_once(watchdog()?)));
+    started.ok().flatten()
 }
 
 /// A call has all its locks, so its work starts.
@@ -132,7 +149,7 @@ pub(crate) fn note_lock(watchdog: &Watchdog) {
 
 /// Whether a function with `once` has begun in this future. Its later calls count as inner calls.
 pub(crate) fn has_begun() -> bool {
-    PROGRESS.try_with(|progress| progress.first_once.get().is_some()) == Ok(true)
+    PROGRESS.try_with(|progress| progress.has_once.load(Relaxed)) == Ok(true)
 }
 
 /// Whether the shutdown of this manager admits a call of this future (invariant 4).
@@ -194,7 +211,8 @@ impl<F> RunsToEnd<F> {
                 has_outer_started: AtomicBool::new(false),
                 started: OnceLock::new(),
                 first_function: OnceLock::new(),
-                first_once: OnceLock::new(),
+                has_once: AtomicBool::new(false),
+                running_once: Mutex::default(),
             }),
         });
         Self { running, spawn }

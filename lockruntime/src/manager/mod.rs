@@ -192,7 +192,7 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if `LOCK_URL` is missing or is invalid or unsupported.
+    /// [`ConfigError`] if `LOCK_URL` is missing, invalid or unsupported.
     pub fn from_env() -> Result<Self, ConfigError> {
         Self::builder().from_env().build()
     }

@@ -63,6 +63,7 @@ pub struct WithinCall {
     pub(super) began: Moment,
     /// When the call got its keys.
     entered: Option<Moment>,
+    _running: Option<run_to_end::RunningOnce>,
 }
 
 impl WithinCall {
@@ -89,6 +90,7 @@ impl WithinCall {
             span,
             began: clock::now(),
             entered: None,
+            _running: None,
         };
         if call.first().record.starts_with(UNNAMED) {
             static WARNED: Once = Once::new();
@@ -125,7 +127,7 @@ impl WithinCall {
         }
         run_to_end::note_lock(&self.watchdog);
         if self.first().once.is_some() {
-            run_to_end::begin(|| Some(self.watchdog.clone()));
+            self._running = run_to_end::begin(|| Some(self.watchdog.clone()));
         }
     }
 

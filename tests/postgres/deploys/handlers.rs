@@ -118,10 +118,94 @@ async fn a_short_shutdown_does_not_stop_later_work_of_another_manager() {
     assert!(matches!(finished.await, Ok(Ok(()))));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_shutdown_of_a_running_payment_waits_for_the_rest_of_its_handler() {
+    for is_inner_future in [false, true] {
+        let locks = TestLocks::new().manager().clone();
+        let bank = TestLocks::new().manager().clone();
+        let (first, own) = (pay(locks.clone()), bank.clone());
+        let (finish, mut finished) = oneshot::channel();
+        let rest = async move {
+            let outcome = pay(own).await;
+            sleep(SECOND).await;
+            finish.send(outcome)
+        };
+        let own = bank.clone();
+        let handler = async move {
+            first.await.unwrap();
+            if is_inner_future {
+                own.run_to_end(rest).await
+            } else {
+                rest.await
+            }
+        };
+        timeout(SECOND * 6, request(&locks, handler))
+            .await
+            .unwrap_err();
+        locks.shutdown(SECOND).await;
+        bank.shutdown(BUDGET).await;
+        assert!(matches!(finished.try_recv(), Ok(Ok(()))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finished_payment_of_another_manager_keeps_no_guard_locked() {
+    let process = TestLocks::new();
+    let (locks, next) = (process.manager().clone(), process.another_process());
+    let bank = TestLocks::new().manager().clone();
+    let own = locks.clone();
+    let handler = async move {
+        let _guard = own.lock("cart").acquire().await.unwrap();
+        pay(bank).await.unwrap();
+        std::future::pending::<()>().await;
+    };
+    timeout(SECOND * 6, request(&locks, handler))
+        .await
+        .unwrap_err();
+    locks.shutdown(SECOND).await;
+    let retry = timeout(SECOND, hold(next.manager().clone(), "cart", 0)).await;
+    assert!(matches!(retry, Ok(Ok(()))), "{retry:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_can_await_the_shutdown_of_a_manager_that_it_has_paid_with() {
+    let locks = TestLocks::new().manager().clone();
+    let tenant = TestLocks::new().manager().clone();
+    let first = hold(locks.clone(), "cart", 0);
+    let handler = async move {
+        first.await.unwrap();
+        pay(tenant.clone()).await.unwrap();
+        timeout(SECOND, tenant.shutdown(BUDGET)).await
+    };
+    request(&locks, handler).await.unwrap();
+}
+
 #[distributed_lock(key = "booking", once = "24h", within = tx, manager = locks)]
 async fn book(locks: &LockManager, tx: &mut PgConnection) -> Result<i64, LockError> {
     let insert = sqlx::query_scalar("INSERT INTO bookings DEFAULT VALUES RETURNING id");
     Ok(insert.fetch_one(tx).await.unwrap())
+}
+
+#[tokio::test]
+async fn a_finished_within_call_does_not_keep_its_handler_running() {
+    let db = tests_postgres::pool(&create_ledger().await, 1);
+    let locks = LockManager::from_url("memory://").unwrap();
+    let ledger = LockManager::without_storage("billing", "test").unwrap();
+    let first = hold(locks.clone(), "cart", 0);
+    let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
+    let handler = async move {
+        first.await.unwrap();
+        let mut tx = db.begin().await.unwrap();
+        report.send(book(&ledger, &mut tx).await.unwrap()).unwrap();
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        () = request(&locks, handler) => unreachable!("the handler never finishes"),
+        booking = reports.recv() => assert_eq!(booking, Some(1)),
+    }
+    locks.shutdown(SECOND).await;
+    // The channel closes when the handler is dropped.
+    assert_eq!(timeout(BUDGET, reports.recv()).await, Ok(None));
 }
 
 #[tokio::test]

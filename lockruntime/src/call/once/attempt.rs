@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::acquisition::Acquisition;
 use crate::call::nesting;
-use crate::call::run_to_end;
+use crate::call::run_to_end::{self, RunningOnce};
 use crate::clock;
 use crate::error::LockError;
 use crate::stored::{AttemptEnd, OnceCall};
@@ -20,6 +20,7 @@ pub(crate) struct Attempt {
     call: Arc<OnceCall>,
     /// `None` after the function's end, and without a lock (`when = false`).
     acquisition: Option<Arc<Acquisition>>,
+    _running: Option<RunningOnce>,
 }
 
 impl Attempt {
@@ -29,8 +30,11 @@ impl Attempt {
             (acquisition.spec.once.as_ref()).is_some_and(|once| Arc::ptr_eq(once, &call))
         };
         let Some(held) = nesting::current().filter(|held| is_own(&held.first().acquisition)) else {
-            let acquisition = None;
-            return Ok(Self { call, acquisition });
+            return Ok(Self {
+                call,
+                acquisition: None,
+                _running: None,
+            });
         };
         let acquisition = Arc::clone(&held.first().acquisition);
         if call.found_mark() {
@@ -43,11 +47,16 @@ impl Attempt {
             }
         }
         call.begin(clock::now());
-        if !call.options.is_middleware {
-            run_to_end::begin(|| held.watchdog());
-        }
-        let acquisition = Some(acquisition);
-        Ok(Self { call, acquisition })
+        let running = if call.options.is_middleware {
+            None
+        } else {
+            run_to_end::begin(|| held.watchdog())
+        };
+        Ok(Self {
+            call,
+            acquisition: Some(acquisition),
+            _running: running,
+        })
     }
 
     /// The function of this attempt, in which `Responded` can be used.
