@@ -25,28 +25,29 @@ macro_rules! everywhere {
 
         mod $name {
             everywhere!(@drivers $name);
-            everywhere!(@ $name, repeatable_read, chosen(), "repeatable_read", false);
-            everywhere!(@ $name, serializable, chosen(), "serializable", false);
-            everywhere!(@ $name, #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_read_committed, chosen(), "read_committed", true);
-            everywhere!(@ $name, #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_repeatable_read, chosen(), "repeatable_read", true);
-            everywhere!(@ $name, pooled_serializable, chosen(), "serializable", true);
+            everywhere!(@ repeatable_read, chosen(), "repeatable_read", false);
+            everywhere!(@ serializable, chosen(), "serializable", false);
+            everywhere!(@ #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_read_committed, chosen(), "read_committed", true);
+            everywhere!(@ #[ignore = "repeats the pooler at another level; ./tests/run --long runs it"] pooled_repeatable_read, chosen(), "repeatable_read", true);
+            everywhere!(@ pooled_serializable, chosen(), "serializable", true);
         }
     )*};
     (@drivers $name:ident) => {
-        everywhere!(@ $name, read_committed, chosen(), "read_committed", false);
-        everywhere!(@ $name, other_driver_sqlx_0_8, Sqlx08, "read_committed", false);
-        everywhere!(@ $name, other_driver_tokio_postgres, TokioPostgres, "read_committed", false);
-        everywhere!(@ $name, other_driver_diesel_deadpool, DieselDeadpool, "read_committed", false);
-        everywhere!(@ $name, other_driver_diesel_bb8, DieselBb8, "read_committed", false);
+        fn case(bank: crate::bank::Bank) -> crate::bank::Case {
+            Box::pin(super::$name(bank))
+        }
+
+        everywhere!(@ read_committed, chosen(), "read_committed", false);
+        everywhere!(@ other_driver_sqlx_0_8, Sqlx08, "read_committed", false);
+        everywhere!(@ other_driver_tokio_postgres, TokioPostgres, "read_committed", false);
+        everywhere!(@ other_driver_diesel_deadpool, DieselDeadpool, "read_committed", false);
+        everywhere!(@ other_driver_diesel_bb8, DieselBb8, "read_committed", false);
     };
-    (@ $name:ident, $(#[$long:meta])? $test:ident, $kind:ident $(($($none:tt)*))?, $database:literal, $pooled:literal) => {
-        #[tokio::test]
+    (@ $(#[$long:meta])? $test:ident, $kind:ident $(($($none:tt)*))?, $database:literal, $pooled:literal) => {
+        #[test]
         $(#[$long])?
-        async fn $test() {
-            let bank = crate::bank::Bank::on(tests_postgres::Kind::$kind $(($($none)*))?, $database, $pooled);
-            // spawned, which shows that the calls are `Send`
-            let test = tokio::spawn(super::$name(bank));
-            tests::timing::soon("the test ends", test).await.unwrap();
+        fn $test() {
+            crate::bank::run_case(case, tests_postgres::Kind::$kind $(($($none)*))?, $database, $pooled);
         }
     };
 }
@@ -61,6 +62,21 @@ macro_rules! on_each_driver {
             everywhere!(@drivers $name);
         }
     )*};
+}
+
+/// Shows that the calls are `Send`. The box lets all tests share one copy of tokio's task code,
+/// which is slow to compile.
+pub(crate) type Case = futures_util::future::BoxFuture<'static, ()>;
+
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run_case(
+    case: fn(Bank) -> Case,
+    kind: Kind,
+    database: &'static str,
+    pooled: bool,
+) {
+    let test = tokio::spawn(case(Bank::on(kind, database, pooled)));
+    soon("the test ends", test).await.unwrap();
 }
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
