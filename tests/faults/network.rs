@@ -173,12 +173,12 @@ async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
     outlast_a_silent_drop_after_a_slow_period(&locks, &[proxy]).await;
 }
 
-/// The first lease after a handoff ends before two renewals have timed out. Their timeout of one
-/// second isn't scaled, so this lease isn't either.
+/// With the default `presence_timeout`, the first lease after a handoff is too short for a renewal
+/// to time out and be repeated. That timeout of one second isn't scaled, so this lease isn't either.
 #[tokio::test]
 async fn a_lock_survives_a_silent_drop_during_its_short_first_lease() {
     const KEY: &str = "boleto:first-lease";
-    let first_lease = Duration::from_millis(2_400);
+    let first_lease = Duration::from_secs(2);
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let locks = manager_builder(&server.url_at(&proxy.address()))
