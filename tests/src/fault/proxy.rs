@@ -532,7 +532,6 @@ mod tests {
 
     #[test]
     fn messages_are_lost_and_replies_are_not() {
-        let (server, proxy) = pair();
         for (hello, subscribed, message) in [
             (
                 "HELLO 3\r\n",
@@ -545,7 +544,8 @@ mod tests {
                 "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$2\r\nhi\r\n",
             ),
         ] {
-            proxy.heal();
+            // A shared server could still count the subscriber of the previous round.
+            let (server, proxy) = pair();
             let mut client = Plain::connect(&proxy);
             let mut other = Plain::connect(&proxy);
             client.send(hello);
