@@ -260,21 +260,16 @@ async fn the_release_of_a_lost_lock_is_given_up_with_its_lease() {
     assert!(error.is_lost(), "{error:?}");
     timing::pass(lease * 2).await;
     let late = monitor.mark();
-    // A client of a finished test in another suite may still send its releases to this port.
-    let record = wire::record("boleto:known-loss");
-    let mut releases = monitor.between(detected, late);
-    releases.retain(|seen| seen.has(&record) && Verb::of_seen(seen) == Some(Verb::Release));
+    let releases = monitor.between(detected, late);
+    let releases = releases
+        .iter()
+        .filter(|seen| Verb::of_seen(seen) == Some(Verb::Release));
     // one attempt after the other, each with its timeout, until the lease has ended
     let tries = lease.as_millis() / (lease.as_millis() / 3).min(500);
-    assert!(
-        releases.len() <= 1 + usize::try_from(tries).unwrap(),
-        "{releases:?}"
-    );
+    assert!(releases.count() <= 1 + usize::try_from(tries).unwrap());
     timing::pass(lease).await;
     let verbs = monitor.since(late);
-    let more = verbs
-        .iter()
-        .filter(|seen| seen.has(&record) && Verb::of_seen(seen).is_some());
+    let more = verbs.iter().filter(|seen| Verb::of_seen(seen).is_some());
     assert_eq!(more.count(), 0, "it goes on after the lease");
     proxy.heal();
     tidy::end(&server, "boleto:known-loss", lease, 1).await;

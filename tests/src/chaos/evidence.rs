@@ -12,7 +12,7 @@
 //! | `starved.txt` | `<from> <to>`: when a thread waited for a processor |
 //! | `skipped.txt` | `<kind>`: a planned fault that isn't possible on this machine |
 //! | `deaths.txt` | `<time> <process id>`: workers that were killed |
-//! | `grants.txt` | `<time> <key> <process id> <ticket>`: waiting tickets that got the lock |
+//! | `grants.txt` | `<time> <key> <process id>`: waiting tickets that got the lock |
 //! | `store.txt` | the log of the store with fencing, see [`Register::store_log`](crate::register::Register::store_log) |
 //! | `outcome.txt` | problems at the end of the run |
 
@@ -171,8 +171,8 @@ pub struct Evidence {
     pub skipped: Vec<Kind>,
     /// Processes that were killed, and when.
     pub deaths: Vec<(u64, u32)>,
-    /// When waiting tickets got the lock, with the key, the process id and the ticket.
-    pub grants: Vec<(u64, String, u32, String)>,
+    /// When waiting tickets got the lock, with the key and the process id.
+    pub grants: Vec<(u64, String, u32)>,
     /// The store's log.
     pub store: Vec<StoreAccess>,
     /// Problems at the end: leftover keys, processes that didn't end.
@@ -437,11 +437,10 @@ fn death(line: &str) -> Option<(u64, u32)> {
     Some((at.parse().ok()?, process.parse().ok()?))
 }
 
-fn grant(line: &str) -> Option<(u64, String, u32, String)> {
+fn grant(line: &str) -> Option<(u64, String, u32)> {
     let mut words = line.split(' ');
     let at = words.next()?.parse().ok()?;
-    let (key, process) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
-    Some((at, key, process, words.next()?.to_owned()))
+    Some((at, words.next()?.to_owned(), words.next()?.parse().ok()?))
 }
 
 fn arrival(line: &str) -> Option<(u64, String, String)> {

@@ -116,7 +116,7 @@ impl Observer {
                             {
                                 writeln!(
                                     grants,
-                                    "{} {key} {process} {ticket}",
+                                    "{} {key} {process}",
                                     clock.boot_time(seen.micros)
                                 )
                                 .expect("the disk is not full");

@@ -59,16 +59,7 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
             let Some((other, entered, _)) = overtook else {
                 continue;
             };
-            // A call that was given its share in turn can lose it to a fault before it notices. Its token is then from a second grant.
-            let had_its_share = call.options.share != Share::Alone
-                && (evidence.grants.iter())
-                    .any(|(granted, .., ticket)| *ticket == body.owner && *granted < entered.begin);
-            let until = if had_its_share {
-                body.begin.max(entered.begin)
-            } else {
-                entered.begin
-            };
-            verdict.blame(excuse(call, *at, until), || {
+            verdict.blame(excuse(call, *at, entered.begin), || {
                 format!(
                     "{key}: {} entered at {} before {}, which had arrived before it and entered at {}",
                     other.id, entered.begin, call.id, body.begin
@@ -90,7 +81,7 @@ pub(super) fn the_dead_are_passed_over(evidence: &Evidence) -> Verdict {
         .iter()
         .map(|(at, process)| (*process, *at))
         .collect();
-    for (at, key, process, _) in &evidence.grants {
+    for (at, key, process) in &evidence.grants {
         verdict.checked += 1;
         if let Some(death) = deaths.get(process)
             && *at > death + expiry

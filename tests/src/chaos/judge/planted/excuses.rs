@@ -118,7 +118,7 @@ fn a_run_is_inconclusive_if_stalls_would_have_excused_nearly_everything() {
         (verdicts.map(|verdict| verdict.promise.split(' ').next().unwrap())).collect()
     };
     let mut evidence = history(&[(1, 100, 5); 60]);
-    evidence.grants = vec![(SECOND, "chaos:1".to_owned(), 77, String::new()); 20];
+    evidence.grants = vec![(SECOND, "chaos:1".to_owned(), 77); 20];
     assert_eq!(inconclusive(&evidence), [""; 0]);
     evidence.stalls = stalls_before(16 * SECOND, &[(7_000, 7_000)]);
     assert_eq!(found(&evidence), [""; 0]);
@@ -165,33 +165,8 @@ fn a_slow_reply_before_a_death_lengthens_the_presence_by_five_round_trips() {
     ] {
         let mut evidence = history(&[(1, 5, 5)]);
         evidence.deaths = vec![(5 * SECOND, 77)];
-        evidence.grants = vec![(6_460 * MILLI, "chaos:1".to_owned(), 77, String::new())];
+        evidence.grants = vec![(6_460 * MILLI, "chaos:1".to_owned(), 77)];
         evidence.stalls = stalls_before(5 * SECOND, &[(before, length)]);
         assert_eq!(found(&evidence), expected, "{before}, {length}");
-    }
-}
-
-/// The first reader starts last, after a fault that comes too late to explain a lost place.
-#[test]
-fn a_reader_was_only_served_in_turn_if_the_server_recorded_its_grant() {
-    let at = |millis: u64| 10 * SECOND + millis * MILLI;
-    for (granted, ticket, has_fault, is_wrong) in [
-        (50, 0, true, false),
-        (50, 0, false, true),
-        (50, 1, true, true),
-        (150, 0, true, true),
-    ] {
-        let mut evidence = concurrent(&[(Share::Readers, 3, 4), (Share::Readers, 1, 2)]);
-        body(&mut evidence, 0).token += 10;
-        let owner = body(&mut evidence, ticket).owner.clone();
-        evidence.grants = vec![(at(granted), "chaos:1".to_owned(), 77, owner)];
-        let jump = fault(Kind::ServerClockForward, None, at(250), at(251));
-        evidence.faults.extend(has_fault.then_some(jump));
-        let wrong = verdict(&evidence, "R4 ").wrong;
-        assert_eq!(
-            wrong.len(),
-            usize::from(is_wrong),
-            "{granted}, {ticket}, {has_fault}"
-        );
     }
 }

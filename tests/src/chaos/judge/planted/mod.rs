@@ -387,13 +387,13 @@ fn a_grant_to_the_dead_is_found() {
     let mut evidence = history(&[(1, 5, 5)]);
     evidence.deaths = vec![(5 * SECOND, 77)];
     evidence.grants = vec![
-        (5_500 * MILLI, "chaos:1".to_owned(), 77, String::new()),
-        (9 * SECOND, "chaos:1".to_owned(), 78, String::new()),
+        (5_500 * MILLI, "chaos:1".to_owned(), 77),
+        (9 * SECOND, "chaos:1".to_owned(), 78),
     ];
     assert_eq!(found(&evidence), Vec::<&str>::new());
     evidence
         .grants
-        .push((5_600 * MILLI, "chaos:1".to_owned(), 77, String::new()));
+        .push((5_600 * MILLI, "chaos:1".to_owned(), 77));
     assert_eq!(found(&evidence), ["R4"]);
     // only a stall in which the server may have executed the last heartbeat explains it
     for (from, expected) in [(5_100, &["R4"][..]), (5_000, &[])] {
