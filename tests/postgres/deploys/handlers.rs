@@ -7,7 +7,7 @@ use std::time::Duration;
 use lockruntime::testing::TestLocks;
 use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, LockManager, distributed_lock};
-use sqlx::PgConnection;
+use sqlx::{PgConnection, PgPool};
 use tests::timing;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -206,6 +206,64 @@ async fn a_finished_within_call_does_not_keep_its_handler_running() {
     locks.shutdown(SECOND).await;
     // The channel closes when the handler is dropped.
     assert_eq!(timeout(BUDGET, reports.recv()).await, Ok(None));
+}
+
+async fn insert_after(pause: impl Future, tx: &mut PgConnection) -> Result<(), LockError> {
+    pause.await;
+    let insert = sqlx::query("INSERT INTO bookings DEFAULT VALUES");
+    insert.execute(tx).await.unwrap();
+    Ok(())
+}
+
+#[distributed_lock(key = "booking", once = "24h", within = tx, manager = locks)]
+async fn book_within(
+    locks: &LockManager,
+    tx: &mut PgConnection,
+    pause: impl Future + Send,
+) -> Result<(), LockError> {
+    insert_after(pause, tx).await
+}
+
+#[distributed_lock(key = "booking", once = "24h", transaction = tx, pool = db, manager = locks)]
+async fn book_in_transaction(
+    locks: &LockManager,
+    db: &PgPool,
+    pause: impl Future + Send,
+) -> Result<(), LockError> {
+    insert_after(pause, tx).await
+}
+
+#[tokio::test]
+async fn a_running_transaction_of_another_manager_commits_after_a_short_shutdown() {
+    for is_within in [false, true] {
+        let db = tests_postgres::pool(&create_ledger().await, 2);
+        let [locks, bank] = [(); 2].map(|()| LockManager::from_url("memory://").unwrap());
+        let ((start, started), (resume, resumed)) = (oneshot::channel(), oneshot::channel());
+        let pause = async {
+            start.send(()).unwrap();
+            resumed.await
+        };
+        let (first, own, pool) = (hold(locks.clone(), "cart", 0), bank.clone(), db.clone());
+        let handler = async move {
+            first.await.unwrap();
+            if is_within {
+                let mut tx = pool.begin().await.unwrap();
+                book_within(&own, &mut tx, pause).await.unwrap();
+                tx.commit().await.unwrap();
+            } else {
+                book_in_transaction(&own, &pool, pause).await.unwrap();
+            }
+        };
+        tokio::select! {
+            () = request(&locks, handler) => unreachable!("the handler is paused"),
+            started = started => started.unwrap(),
+        }
+        locks.shutdown(SECOND).await;
+        resume.send(()).expect("the handler is still running");
+        bank.shutdown(BUDGET).await;
+        let bookings = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM bookings");
+        assert_eq!(bookings.fetch_one(&db).await.unwrap(), 1, "{is_within}");
+    }
 }
 
 #[tokio::test]
