@@ -87,7 +87,6 @@ pub(crate) type Sql<T> = Result<T, DriverError>;
 pub(crate) struct Servers {
     pub(crate) postgres: Postgres,
     pub(crate) pooler: Server,
-    _port: Port,
 }
 
 /// They stop when this process ends.
@@ -100,11 +99,7 @@ pub(crate) static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
         let port = Port::claim();
         let roles = [ROLE, STRANGER, "postgres"];
         let pooler = Server::pgbouncer(port.number(), &postgres.server, &roles).unwrap();
-        Servers {
-            postgres,
-            pooler,
-            _port: port,
-        }
+        Servers { postgres, pooler }
     };
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let thread = std::thread::spawn(move || runtime.enable_all().build().unwrap().block_on(start));

@@ -107,11 +107,7 @@ impl Fleet {
             .stdout(log.try_clone().unwrap())
             .stderr(log);
         let process = Child::start(command).unwrap();
-        let instance = Instance {
-            process,
-            address,
-            _port: port,
-        };
+        let instance = Instance { process, address };
         self.wait_for_event_of(&instance, "ready").await;
         if self.host != "worker" {
             let call = Call::post(address, "/boletos/0/pay", "").await.unwrap();
@@ -194,7 +190,6 @@ impl Drop for Fleet {
 pub(crate) struct Instance {
     pub(crate) process: Child,
     pub(crate) address: SocketAddr,
-    _port: Port,
 }
 
 impl Instance {

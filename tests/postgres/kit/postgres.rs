@@ -27,7 +27,6 @@ const TABLES: &str = "
 pub struct Postgres {
     /// Its process.
     pub server: Server,
-    _port: Port,
 }
 
 impl Postgres {
@@ -41,10 +40,7 @@ impl Postgres {
         let server = Server::postgres(port.number(), &settings).unwrap_or_else(|error| {
             panic!("{error}; ./tests/run installs PostgreSQL where apt-get is at hand")
         });
-        let postgres = Self {
-            server,
-            _port: port,
-        };
+        let postgres = Self { server };
         let roles = format!("CREATE ROLE {ROLE} LOGIN; CREATE ROLE {STRANGER} LOGIN");
         execute(&postgres.url("postgres", "postgres"), &roles).await;
         postgres

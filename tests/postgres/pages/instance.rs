@@ -12,7 +12,6 @@ use tests::{Child, timing};
 pub(super) struct Instance {
     pub(super) process: Child,
     pub(super) address: SocketAddr,
-    _port: Port,
 }
 
 impl Instance {
@@ -38,11 +37,7 @@ impl Instance {
         let process = Child::start(command).unwrap();
         let listens = || TcpStream::connect(address).is_ok();
         timing::until("it listens", timing::timeout(), listens).await;
-        Self {
-            process,
-            address,
-            _port: port,
-        }
+        Self { process, address }
     }
 
     pub(super) async fn post(&self, path: &str, headers: &[&str], json: &str) -> (u16, String) {

@@ -32,14 +32,12 @@ const SETTINGS: [&str; 5] = [
 #[derive(Debug)]
 pub struct PostgresServer {
     server: Server,
-    _port: Port,
 }
 
 /// A PgBouncer in transaction mode.
 #[derive(Debug)]
 pub struct Pooler {
     server: Server,
-    _port: Port,
 }
 
 impl PostgresServer {
@@ -60,7 +58,6 @@ impl PostgresServer {
         Self {
             server: server
                 .unwrap_or_else(|error| panic!("{error}; ./tests/run installs PostgreSQL")),
-            _port: port,
         }
     }
 
@@ -236,7 +233,6 @@ impl PostgresServer {
         Pooler {
             server: server
                 .unwrap_or_else(|error| panic!("{error}; ./tests/run installs PgBouncer")),
-            _port: port,
         }
     }
 

@@ -1,23 +1,27 @@
 //! A port that stays reserved while its server is down.
 
-use std::collections::BTreeSet;
 use std::net::{TcpListener, UdpSocket};
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::{Mutex, PoisonError};
 
 use rand::RngExt;
 use rustix::net::{Shutdown, shutdown};
 
-/// A free port of 127.0.0.1, reserved until drop, so that a server can restart on it.
+/// Ports are reserved in blocks of this size, so that a suite needs few file descriptors for them.
+const BLOCK: u16 = 20;
+
+/// A free port of 127.0.0.1, reserved until this process exits, so that a server can restart on it.
 ///
-/// The reservation is a UDP socket with the same number. Tests in other processes respect it,
-/// whichever user runs them, and it leaves nothing behind if the process dies. The range is below
-/// the ports that systems use for outgoing connections. A process gets each port only once: clients
-/// of a finished test's server may still try to reach it, and the log names servers by address.
+/// No other test gets the port in that time, in this process or in another. A finished test's
+/// manager may keep trying to store a result there, and the log names servers by address.
+///
+/// The reservation is a UDP socket on the first port of its block. Tests in other processes respect
+/// it, whichever user runs them, and it leaves nothing behind if the process dies. The range is
+/// below the ports that systems use for outgoing connections.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
-    _claim: UdpSocket,
 }
 
 impl Port {
@@ -34,23 +38,19 @@ impl Port {
         Self::claim_in(20_000..22_700, |number| is_free(number + 10_000))
     }
 
-    fn claim_in(range: std::ops::Range<u16>, suits: impl Fn(u16) -> bool) -> Self {
-        static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    fn claim_in(range: Range<u16>, suits: impl Fn(u16) -> bool) -> Self {
+        /// Each block's reservation, and its unused ports.
+        static BLOCKS: Mutex<Vec<(UdpSocket, Range<u16>)>> = Mutex::new(Vec::new());
+        let mut blocks = BLOCKS.lock().unwrap_or_else(PoisonError::into_inner);
         for _ in 0..10_000 {
-            let number = rand::rng().random_range(range.clone());
-            let Ok(claim) = UdpSocket::bind(("127.0.0.1", number)) else {
-                continue;
-            };
-            let free = || is_free(number) && suits(number);
-            let first = || {
-                let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
-                given.insert(number)
-            };
-            if free() && first() {
-                return Self {
-                    number,
-                    _claim: claim,
-                };
+            let unused = blocks.iter_mut().map(|(_, unused)| unused);
+            let mut unused = unused.filter(|it| range.contains(&it.start)).flatten();
+            if let Some(number) = unused.find(|&number| is_free(number) && suits(number)) {
+                return Self { number };
+            }
+            let first = rand::rng().random_range(range.clone()) / BLOCK * BLOCK;
+            if let Ok(reservation) = UdpSocket::bind(("127.0.0.1", first)) {
+                blocks.push((reservation, first..first + BLOCK));
             }
         }
         panic!("no free port in {range:?}")
@@ -79,11 +79,22 @@ pub(crate) fn stop_listening(listener: impl AsFd) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
     fn claims_differ_even_after_their_end() {
         let ports: BTreeSet<_> = (0..500).map(|_| Port::claim().number()).collect();
         assert_eq!(ports.len(), 500);
+    }
+
+    #[test]
+    fn another_process_cannot_reserve_the_port_of_a_finished_test() {
+        for claim in [Port::claim, Port::claim_with_bus] {
+            let first = claim().number() / BLOCK * BLOCK;
+            let error = UdpSocket::bind(("127.0.0.1", first)).unwrap_err();
+            assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);
+        }
     }
 }
