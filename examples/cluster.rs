@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lockruntime::{LockError, LockManager, distributed_lock};
 
-#[distributed_lock(key = "boleto:<boleto>", lease = "10s", wait = "13s")]
+#[distributed_lock(key = "boleto:<boleto>", wait = "13s")]
 async fn pay(boleto: u64) -> Result<u64, LockError> {
     tokio::time::sleep(Duration::from_millis(20)).await;
     Ok(boleto)

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lockruntime::{LockError, LockManager, distributed_lock};
 
-#[distributed_lock(key = "boleto:<boleto>", lease = "10s", wait = "13s")]
+#[distributed_lock(key = "boleto:<boleto>", wait = "13s")]
 async fn pay(boleto: u64) -> Result<u64, LockError> {
     let lock = lockruntime::current().expect("this function runs under a lock");
     Ok(lock.fencing_token().get())

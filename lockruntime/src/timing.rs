@@ -51,7 +51,7 @@ impl Default for Timing {
 
 impl Timing {
     /// How long a process counts as alive after a heartbeat. Long round trips raise it. The server keeps the longest presence that it
-    /// received, and this process only relies on [`least_presence`](Self::least_presence).
+    /// received.
     pub(crate) fn presence(&self) -> Duration {
         // invariant 6 of `acquisition`
         let least = self.heartbeat * 3 + self.heartbeat.max(self.round_trip * 5);
@@ -100,6 +100,16 @@ impl Timing {
     /// How long a caller waits at least for the first reply to its call. A short `release_timeout` doesn't shorten it.
     pub(crate) fn first_reply_timeout(&self) -> Duration {
         self.reply_timeout().max(Duration::from_secs(1))
+    }
+
+    /// How long after its request a confirmed lease is still fresh enough to start a function. It is
+    /// at most the part of the lease that a renewed lock uses up anyway, unless every reply takes
+    /// longer: a quorum needs two round trips.
+    pub(crate) fn oldest_confirmation(&self, lease: Duration, is_renewed: bool) -> Duration {
+        let share = if is_renewed { lease / 3 } else { lease / 10 };
+        share
+            .max(Duration::from_secs(2))
+            .max(self.round_trip * 5 / 2)
     }
 
     /// The safety margin for clocks that run at different speeds: 1 % and 2 ms. A local deadline is this much earlier than the server's.

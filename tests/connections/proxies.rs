@@ -121,8 +121,6 @@ async fn a_message_that_a_proxy_loses_costs_no_call_and_no_lock() {
         let (lease, wait) = (timing::long_lease(), timing::timeout());
         let held = locks.lock("boleto:in-step").lease(lease).wait(wait);
         let held = held.acquire().await.unwrap();
-        // on a quorum, the first lease is short if the masters are slow
-        held.extend(lease).await.unwrap();
         for verb in [Verb::Acquire, Verb::Renew, Verb::Release] {
             for loses_reply in [false, true] {
                 let matches = move |request: &Request| Verb::of(request) == Some(verb);

@@ -67,8 +67,6 @@ async fn a_crowd_outlives_a_moment_without_a_processor() {
     for guard in guards {
         guard.release().await.unwrap();
     }
-    // The first lease after a handoff from another process is as short as the presence, and the pause would use it up. The next tickets
-    // get their locks from their own process, with the full lease.
     timing::until("each key has had its first call", timing::timeout(), || {
         keys.iter().all(|key| waiting(key) + 2 <= waited[key])
     })

@@ -35,6 +35,7 @@ mod server_states;
 mod several_keys;
 mod shutdown;
 mod unpolled_waiter;
+mod whole_lease;
 
 use std::time::Duration;
 

@@ -173,18 +173,17 @@ async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
     outlast_a_silent_drop_after_a_slow_period(&locks, &[proxy]).await;
 }
 
-/// With the default `presence_timeout`, the first lease after a handoff is too short for a renewal
-/// to time out and be repeated. That timeout of one second isn't scaled, so this lease isn't either.
+/// The reservation of a handoff lasts for `presence_timeout`, which is too short to reconnect.
 #[tokio::test]
-async fn a_lock_survives_a_silent_drop_during_its_short_first_lease() {
+async fn a_lock_survives_a_silent_drop_just_after_a_handoff() {
     const KEY: &str = "boleto:first-lease";
-    let first_lease = Duration::from_secs(2);
+    let reservation = Duration::from_secs(2);
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let locks = manager_builder(&server.url_at(&proxy.address()))
         .lease(timing::long_lease())
         .wait(timing::long_wait())
-        .presence_timeout(first_lease)
+        .presence_timeout(reservation)
         .build()
         .unwrap();
     let rival = server.manager();
@@ -198,7 +197,7 @@ async fn a_lock_survives_a_silent_drop_during_its_short_first_lease() {
     let guard = guard.unwrap();
 
     proxy.forget(None);
-    timing::pass(first_lease).await;
+    timing::pass(reservation).await;
 
     assert!(guard.is_held(), "the lock is lost");
 }

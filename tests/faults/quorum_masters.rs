@@ -292,9 +292,6 @@ async fn masters_that_forget_in_turn_are_no_new_quorum() {
     masters.connect(&second).await;
     let guard = first.lock(KEY).lease(timing::long_lease()).acquire();
     let guard = guard.await.unwrap();
-    // the first renewal sets the full lease
-    let is_renewed = || guard.remaining() > timing::long_lease() / 2;
-    timing::until("it is renewed", timing::timeout(), is_renewed).await;
     // cut the holder off, so that it doesn't notice
     masters
         .proxies

@@ -127,11 +127,6 @@ pub async fn outlast_a_silent_drop_after_a_slow_period(locks: &LockManager, prox
     }
     far.release().await.expect("it is held");
     let guard = acquire(lease).await;
-    // A quorum that misses its timeout grants a short first lease, which has its own test.
-    timing::until("the lease is full", timing::timeout(), || {
-        guard.remaining() > lease * 2 / 3
-    })
-    .await;
     for proxy in proxies {
         proxy.forget(None);
     }

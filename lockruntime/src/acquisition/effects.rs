@@ -32,12 +32,13 @@ pub(crate) enum Input {
     NoReply {
         sent: Moment,
     },
-    /// The storage gave this ticket the lock. Without a renewal it lasts for `lease` after `from`.
+    /// A request of this manager, sent at `sent`, gave this ticket the lock for its whole lease.
     Handoff {
         handoff: Handoff,
-        from: Moment,
-        lease: Duration,
+        sent: Moment,
     },
+    /// A handoff message names this ticket, so it should send an acquire request.
+    HandoffMessage(Handoff),
     /// The storage has this result of a call with `once`, as another ticket of this process has found.
     AlreadyDone {
         result: Arc<[u8]>,

@@ -29,16 +29,14 @@
 //! 1. **Stopped before replaced.** The function only runs before `deadline`: the moment at which the last confirmed request was *sent*,
 //!    plus the lease, minus a margin for clocks that run at different speeds. The server starts to count later, so its lease ends after
 //!    `deadline`. `deadline` is an atomic outside the mutex. `LockedCall::poll_function` in `call/run.rs` checks it before each poll.
-//!    After a handoff message, the lease counts from the last request that found the ticket waiting. That first lease is no longer than the
-//!    presence timeout: `Table::handoff` in `watchdog/table.rs`. A function can opt out, with `on_lost = "continue"` or by releasing its
-//!    lock early.
+//!    A function can opt out, with `on_lost = "continue"` or by releasing its lock early.
 //! 2. **The release comes last.** While an acquire request has no reply, nothing is released or withdrawn. So the server executes the
 //!    withdrawal or release of a ticket after all its acquire requests. A request that timed out is *in doubt*: the server may still execute
 //!    it, until a limit that the request contains. The watchdog repeats the withdrawal until the server has executed a withdrawal after that
 //!    limit, or until the ticket's lease and presence are over.
-//! 3. **A handoff needs its number.** Numbers are never reused, and only the first ticket of a queue gets the lock. So a handoff message is
-//!    valid, even if it comes late, if it contains the number under which the ticket waits now. Any other message only causes another
-//!    acquire request. So does a message without a token: a quorum sends those, and so does a master whose replicas must confirm locks.
+//! 3. **Only a reply grants the lock.** A handoff message only causes another acquire request. The
+//!    reply to this manager's own release grants it too, if it has a token and the number under
+//!    which the ticket waits now. Numbers are never reused, so that holds even for a late reply.
 //! 4. **A ticket is used once.** If the caller isn't polled in time, its lock is released unused, and the ticket can't be used again.
 //!    Otherwise a late copy of that release could free the lock while the function runs. The caller gets a new ticket when it is polled
 //!    again.
@@ -58,6 +56,11 @@
 //!     the result, for ten leases at most. A release can wait behind thousands of others, and renewals don't wait there: `delivery.rs`.
 //! 12. **No call overtakes a result.** Until that confirmation, the manager's other calls with `once` for the key get the result from this
 //!     acquisition, even if the storage gives them the lock: `Table::own_result` in `watchdog/table.rs`.
+//! 13. **The whole lease comes first.** A function only starts, and a guard is only returned, after
+//!     the backend has confirmed the whole lease. The short reservation of a handoff to another
+//!     process, and a quorum's votes, never carry a function. If the confirmation is older than
+//!     [`Timing::oldest_confirmation`], the ticket asks again. A custom backend may grant less than
+//!     was requested, and then the first renewal asks for the rest.
 //!
 //! # Dropping
 //!

@@ -48,7 +48,7 @@ pub(super) struct Renewals {
     timed_out: Option<Box<(Moment, Duration, u64)>>,
     due: Moment,
     tries: u8,
-    /// Whether the lease is renewed again and again. Otherwise a renewal is only sent once, if a handoff gave the lock a shorter lease.
+    /// Whether the lease is renewed again and again. Otherwise a renewal is only sent once, if a custom backend granted a shorter lease.
     watchdog: bool,
     /// A renewal was confirmed.
     renewed: bool,
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_lease_after_a_handoff_is_renewed_to_the_full_one() {
+    fn a_short_lease_is_renewed_to_the_full_one() {
         let mut renewals = renewals(900, 3_000, true);
         assert_eq!(renewals.due(at(0)), at(300));
         renewals.send(at(300));

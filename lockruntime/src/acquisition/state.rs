@@ -29,6 +29,9 @@ use crate::token::FencingToken;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
 /// A call gives up after it got its lock too late this often. Otherwise it would keep the lock from all others, and never use it.
 const MOST_LATE_GRANTS: u8 = 5;
+/// How often a call asks again because its confirmation is old (invariant 13). If they are all old,
+/// the backend is always that slow, and another request wouldn't help.
+const MOST_OLD_CONFIRMATIONS: u8 = 3;
 
 #[derive(Debug)]
 enum Phase {
@@ -97,6 +100,8 @@ pub(super) struct State {
     failures: Option<Box<Failures>>,
     /// How often the lock came with too little of its lease left.
     late_grants: u8,
+    /// How often enough was left, but the confirmation was old.
+    old_confirmations: u8,
     rank: Option<u64>,
     /// The ticket's number in the table of queues.
     listed: Option<u64>,
@@ -134,6 +139,7 @@ impl State {
             replied: false,
             failures: None,
             late_grants: 0,
+            old_confirmations: 0,
             rank: None,
             listed: None,
             requeued: false,
@@ -315,11 +321,8 @@ impl<'a> Step<'a> {
                 self.acquire_reply(reply, step, sent, known);
             }
             Input::NoReply { sent } => self.no_reply(sent),
-            Input::Handoff {
-                handoff,
-                from,
-                lease,
-            } => self.handoff(handoff, from, lease),
+            Input::Handoff { handoff, sent } => self.handoff(handoff, sent),
+            Input::HandoffMessage(handoff) => self.ask_after(handoff),
             Input::AlreadyDone { result } => self.already_done(result),
             Input::OwnResult { result } => self.own_result(result),
             Input::NotQueued => {
@@ -424,7 +427,7 @@ impl<'a> Step<'a> {
             if self.now < start_by {
                 return Poll::Ready(AcquirePoll::Held(self.hold(lease)));
             }
-            // too little time is left for a renewal
+            // The caller is polled too late for this confirmation.
             if self.now < self.wait_ends() {
                 self.granted_late(lease);
                 self.advance(false);
@@ -597,11 +600,12 @@ impl<'a> Step<'a> {
             from: sent,
             length,
         };
+        let latest = self.start_by(new);
         match &mut self.state.phase {
-            Phase::Acquiring { .. } | Phase::Queued { .. } => self.grant(new, new.start_by()),
+            Phase::Acquiring { .. } | Phase::Queued { .. } => self.grant(new, latest),
             Phase::Granted {
                 lease, start_by, ..
-            } if token >= lease.token => (*lease, *start_by) = (new, new.start_by()),
+            } if token >= lease.token => (*lease, *start_by) = (new, latest),
             Phase::Held { renewals, .. } if token == renewals.lease.token => {
                 renewals.lease.renewed(sent, length);
                 self.raise_deadline();
@@ -616,6 +620,16 @@ impl<'a> Step<'a> {
             | Phase::Leaving(_)
             | Phase::Done(_) => {}
         }
+    }
+
+    /// Until when the function may start under this lease (invariant 13).
+    fn start_by(&self, lease: Lease) -> Moment {
+        if self.state.old_confirmations >= MOST_OLD_CONFIRMATIONS {
+            return lease.start_by();
+        }
+        let spec = &self.acquisition.spec;
+        let oldest = self.timing.oldest_confirmation(spec.lease, spec.watchdog);
+        lease.start_by().min(lease.from + oldest)
     }
 
     fn grant(&mut self, lease: Lease, start_by: Moment) {
@@ -636,7 +650,11 @@ impl<'a> Step<'a> {
     /// Too little of the lease is left to start the function. Another acquire request sets the full lease.
     fn granted_late(&mut self, lease: Lease) {
         self.state.phase = Phase::Acquiring { next: self.now };
-        self.count_late_grant(lease.from);
+        if self.now < lease.start_by() {
+            self.state.old_confirmations = self.state.old_confirmations.saturating_add(1);
+        } else {
+            self.count_late_grant(lease.from);
+        }
     }
 
     /// Ends the call if its lock came too late too often. `sent`: the request from which the lease counts.
@@ -693,43 +711,34 @@ impl<'a> Step<'a> {
         }
     }
 
-    fn handoff(&mut self, handoff: Handoff, from: Moment, length: Duration) {
-        match self.state.phase {
-            // invariant 10
-            Phase::Acquiring { .. } | Phase::Queued { .. } if self.acquisition.spec.marks => {
-                self.state.marked |= handoff.token.get() > 0;
-                self.state.acquire_again = true;
-            }
-            // invariant 3
-            Phase::Queued { number } if number == handoff.number && handoff.token.get() > 0 => {
-                let token = handoff.token;
-                let lease = Lease {
-                    token,
-                    from,
-                    length,
-                };
-                self.grant(lease, self.handoff_start_by(lease));
-            }
-            Phase::Acquiring { .. } | Phase::Queued { .. } => self.state.acquire_again = true,
-            Phase::Granted { .. }
-            | Phase::Held { .. }
-            | Phase::Lost { .. }
-            | Phase::Leaving(_)
-            | Phase::Done(_) => {}
+    /// A request of this manager, sent at `sent`, has handed the lock to this ticket.
+    fn handoff(&mut self, handoff: Handoff, sent: Moment) {
+        let spec = &self.acquisition.spec;
+        // Invariants 3 and 10.
+        let is_ours =
+            matches!(self.state.phase, Phase::Queued { number } if number == handoff.number);
+        if !is_ours || handoff.token.get() == 0 || spec.marks {
+            return self.ask_after(handoff);
         }
+        let lease = Lease {
+            token: handoff.token,
+            from: sent,
+            length: spec.lease,
+        };
+        let mut start_by = self.start_by(lease);
+        if !spec.watchdog {
+            // There is no renewal, and the function may need its whole lease.
+            start_by = start_by.min(sent + spec.lease / 10);
+        }
+        self.grant(lease, start_by);
     }
 
-    /// The lease of a handoff counts from the last heartbeat, so a part of it is already over.
-    fn handoff_start_by(&self, lease: Lease) -> Moment {
-        let spec = &self.acquisition.spec;
-        let latest = if spec.watchdog || lease.length < spec.lease {
-            // the rest must last until the reply to the first renewal
-            lease.deadline() - self.timing.round_trip * 5 / 4
-        } else {
-            // there is no renewal, and the function may need its whole lease
-            lease.from + spec.lease / 10
-        };
-        latest.min(lease.start_by())
+    /// The ticket may have the lock. An acquire request finds out, and sets the whole lease.
+    fn ask_after(&mut self, handoff: Handoff) {
+        if self.state.waits() {
+            self.state.marked |= self.acquisition.spec.marks && handoff.token.get() > 0;
+            self.state.acquire_again = true;
+        }
     }
 
     fn acquire_failed(&mut self, error: BackendError, sent: Moment, known: bool) {

@@ -179,14 +179,16 @@ impl Bench {
         self.step(input, now)
     }
 
-    fn handoff(&mut self, number: u64, token: u64, from: u64, now: u64) -> Option<Request> {
+    /// The reply to a release of this manager that was sent at `sent`.
+    fn handoff(&mut self, number: u64, token: u64, sent: u64, now: u64) -> Option<Request> {
         let handoff = Handoff::new(self.acquisition.ticket, number, FencingToken::new(token));
-        let input = Input::Handoff {
-            handoff,
-            from: at(from),
-            lease: ms(2_000),
-        };
-        self.step(input, now)
+        let sent = at(sent);
+        self.step(Input::Handoff { handoff, sent }, now)
+    }
+
+    fn message(&mut self, number: u64, token: u64, now: u64) -> Option<Request> {
+        let handoff = Handoff::new(self.acquisition.ticket, number, FencingToken::new(token));
+        self.step(Input::HandoffMessage(handoff), now)
     }
 
     fn leave(&mut self, now: u64) -> Option<Request> {
@@ -285,18 +287,14 @@ fn a_lock_that_nobody_takes_is_released_and_its_ticket_is_finished() {
     let mut bench = Bench::queue();
     bench.reply(queued(5), 0, 1);
     assert_eq!(bench.handoff(5, 6, 0, 10), None);
-    assert_eq!(
-        bench.timer,
-        Some(at(1_978)),
-        "the lease ends before the claim timeout"
-    );
-    assert_eq!(bench.tick(1_978), RELEASE);
+    assert_eq!(bench.timer, Some(at(2_010)), "the claim timeout");
+    assert_eq!(bench.tick(2_010), RELEASE);
     assert!(matches!(
-        bench.poll(1_979),
+        bench.poll(2_011),
         Poll::Ready(AcquirePoll::Missed)
     ));
-    assert_eq!(bench.handoff(5, 6, 0, 1_980), None, "an old message");
-    assert_eq!(bench.released(Released::HandedOff, 1_981), None);
+    assert_eq!(bench.message(5, 6, 2_012), None, "an old message");
+    assert_eq!(bench.released(Released::HandedOff, 2_013), None);
     assert!(bench.done);
 }
 
@@ -304,16 +302,67 @@ fn a_lock_that_nobody_takes_is_released_and_its_ticket_is_finished() {
 fn a_caller_that_is_polled_late_gets_a_whole_lease_first() {
     let mut bench = Bench::queue();
     bench.reply(queued(5), 0, 1);
-    bench.handoff(5, 6, 0, 10);
-    let (turn, request) = bench.poll_with(Waker::noop(), 1_900);
+    assert_eq!(bench.handoff(5, 6, 0, 9_000), None);
+    let (turn, request) = bench.poll_with(Waker::noop(), 10_900);
     assert!(turn.is_pending());
     assert_eq!(request, Some(Request::Acquire));
-    assert_eq!(bench.reply(held(6), 1_900, 1_901), None);
+    assert_eq!(bench.reply(held(6), 10_900, 10_901), None);
     assert!(matches!(
-        bench.poll(1_902),
+        bench.poll(10_902),
         Poll::Ready(AcquirePoll::Held(_))
     ));
-    assert!(bench.acquisition.is_held(at(30_000)));
+    assert!(bench.acquisition.is_held(at(40_000)));
+}
+
+/// Invariants 3 and 13.
+#[test]
+fn a_handoff_message_only_causes_an_acquire_request() {
+    let mut bench = Bench::queue();
+    bench.reply(queued(5), 0, 1);
+    assert_eq!(bench.message(5, 6, 10), Some(Request::Acquire));
+    assert!(bench.poll(11).is_pending());
+    bench.reply(held(6), 10, 12);
+    assert!(bench.poll(13).is_ready());
+    assert!(bench.acquisition.is_held(at(29_700)));
+}
+
+/// Invariant 13.
+#[test]
+fn an_old_confirmation_is_asked_for_again() {
+    for (lease, watchdog, oldest) in [
+        (30_000, true, 10_000),
+        (30_000, false, 3_000),
+        (4_000, true, 2_000),
+        (4_000, false, 2_000),
+    ] {
+        for (took, request) in [(oldest - 1, None), (oldest + 1, Some(Request::Acquire))] {
+            let lease = ms(lease);
+            let mut bench = Bench::new(CallSpec {
+                lease,
+                watchdog,
+                ..spec(Mode::Queue, None)
+            });
+            let token = FencingToken::new(9);
+            let sent = bench.reply(Acquired::Held { token, lease }, 0, took);
+            assert_eq!(sent, request, "{lease:?} {watchdog} {took}");
+            let (polled, _) = bench.poll_with(Waker::noop(), took);
+            assert_eq!(polled.is_ready(), request.is_none());
+        }
+    }
+}
+
+#[test]
+fn a_backend_that_is_always_slow_still_starts_functions() {
+    for (round_trip, requests) in [(11_000, 1), (0, 4)] {
+        let mut bench = Bench::queue();
+        bench.timing.round_trip = ms(round_trip);
+        for request in 1..=requests {
+            let next = bench.reply(held(9), (request - 1) * 11_000, request * 11_000);
+            assert_eq!(next.is_some(), request < requests);
+        }
+        let (polled, _) = bench.poll_with(Waker::noop(), requests * 11_000);
+        assert!(matches!(polled, Poll::Ready(AcquirePoll::Held(_))));
+    }
 }
 
 /// Invariant 3.
@@ -513,12 +562,7 @@ fn the_time_behind_requests_that_are_served_is_no_outage() {
 fn failed_in_the_queue(wait: Option<u64>) -> Bench {
     let mut bench = Bench::new(spec(Mode::Queue, wait));
     bench.reply(queued(5), 0, 1);
-    let input = Input::Handoff {
-        handoff: Handoff::new(bench.acquisition.ticket, 5, FencingToken::new(0)),
-        from: at(0),
-        lease: ms(2_000),
-    };
-    assert_eq!(bench.step(input, 100), Some(Request::Acquire));
+    assert_eq!(bench.message(5, 0, 100), Some(Request::Acquire));
     bench.no_reply(BackendErrorKind::NoQuorum, 0, 100, 500);
     bench
 }
@@ -559,7 +603,10 @@ fn a_storage_that_never_replied_is_not_waited_for() {
 /// The runtime is blocked while the lock is handed off, until the call's wait is over. Nothing would wake the caller again.
 #[test]
 fn a_caller_that_comes_after_its_wait_has_missed_the_lock() {
-    let mut bench = Bench::new(spec(Mode::Queue, Some(1_500)));
+    let mut bench = Bench::new(CallSpec {
+        lease: ms(2_000),
+        ..spec(Mode::Queue, Some(1_500))
+    });
     bench.reply(queued(5), 0, 1);
     assert!(bench.poll(2).is_pending());
     bench.handoff(5, 6, 0, 10);
@@ -1031,7 +1078,7 @@ impl std::task::Wake for WakeCount {
 fn without_a_watchdog_the_end_of_the_lease_is_the_cap() {
     for (length, reason) in [
         (30_000, LossReason::CapReached),
-        // after a handoff the lease is shorter until the first renewal, which was never confirmed here
+        // a custom backend's lease is shorter until the first renewal, which was never confirmed here
         (2_000, LossReason::LeaseOver),
     ] {
         let spec = CallSpec {
@@ -1100,20 +1147,6 @@ fn only_one_release_with_a_minimum_is_under_way() {
     assert_eq!(bench.tick(900), None);
 }
 
-/// The short lease of a handoff would end before the reply to its first renewal.
-#[test]
-fn a_handoff_on_a_slow_network_needs_the_full_lease_first() {
-    let mut bench = Bench::queue();
-    bench.timing.round_trip = ms(900);
-    bench.reply(queued(7), 0, 900);
-    assert_eq!(bench.handoff(7, 9, 0, 1_200), Some(Request::Acquire));
-    bench.reply(held(9), 1_200, 2_100);
-    assert!(matches!(
-        bench.poll(2_100),
-        Poll::Ready(AcquirePoll::Held(_))
-    ));
-}
-
 /// Each time, the lease is over before the ticket's next request reaches the server.
 #[test]
 fn a_lease_shorter_than_the_round_trip_does_not_queue_forever() {
@@ -1135,7 +1168,7 @@ fn a_lease_shorter_than_the_round_trip_does_not_queue_forever() {
     );
 }
 
-/// The lease of a handoff counts from the last heartbeat, and this one is never renewed.
+/// The lease of a handoff counts from the release, and this one is never renewed.
 #[test]
 fn a_handoff_does_not_shorten_a_lease_without_a_watchdog() {
     let mut bench = Bench::new(CallSpec {
@@ -1145,17 +1178,6 @@ fn a_handoff_does_not_shorten_a_lease_without_a_watchdog() {
     });
     bench.reply(queued(7), 0, 1);
     assert_eq!(bench.handoff(7, 9, 0, 490), Some(Request::Acquire));
-}
-
-#[test]
-fn a_handoff_is_checked_again_when_its_caller_is_polled() {
-    let mut bench = Bench::queue();
-    bench.timing.round_trip = ms(700);
-    bench.reply(queued(7), 0, 700);
-    assert_eq!(bench.handoff(7, 9, 0, 1_050), None);
-    let (polled, request) = bench.poll_with(Waker::noop(), 1_350);
-    assert!(polled.is_pending());
-    assert_eq!(request, Some(Request::Acquire));
 }
 
 #[test]

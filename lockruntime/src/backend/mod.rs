@@ -89,22 +89,20 @@
 //! Each manager listens to its own channel, and names this channel in every acquire request
 //! ([`AcquireRequest::channel`]). A waiting ticket can get the lock through a request from another
 //! process, such as a release. The backend then sends a handoff message to the channel of the
-//! ticket's manager. The backend reports the message through the [`Notifier`]. If the message is
-//! lost, the next heartbeat shows that the ticket has left the queue, and the manager retries the
-//! acquire request.
+//! ticket's manager. The backend reports the message through the [`Notifier`], and the manager
+//! repeats the ticket's acquire request. If the message is lost, the next heartbeat shows that the
+//! ticket has left the queue, with the same effect.
 //!
-//! After this handoff the first lease is short, whether the message arrives or not. This lease
-//! lasts as long as the new holder's process still counts as alive, but no longer than the
-//! requested lease. A renewal or an acquire request extends the lease. A heartbeat doesn't extend
-//! it.
+//! This handoff only reserves the lock, because the ticket's process may have died. The reservation
+//! lasts as long as that process still counts as alive, but no longer than the requested lease. The
+//! acquire request extends it to the whole lease, while a heartbeat doesn't extend it.
 //!
 //! A release may instead reply [`Released::HandedOffHere`] if the next ticket belongs to the same
 //! process and doesn't share the lock. That ticket must then have its full lease, and needs no
 //! message.
 //!
 //! Tickets get the lock only from the front of the queue. So if [`HeartbeatReply::first`] isn't
-//! greater than a ticket's number, the manager concludes that the ticket had no lock when the
-//! heartbeat was executed, and counts the lease of a later handoff from then.
+//! greater than a ticket's number, the manager concludes that the ticket is still waiting.
 //!
 //! A backend without [`Capabilities::fifo`] may order its queue by other numbers, and needn't hand
 //! off. It can leave the lock free, and send the first ticket a message with the fencing token 0.

@@ -128,13 +128,6 @@ pub struct RenewRequest {
     pub lease: Duration,
     /// The timeout for the reply.
     pub timeout: Duration,
-    /// Whether the current lease ends within three timeouts, as the short one after a handoff does.
-    #[allow(
-        dead_code,
-        clippy::allow_attributes,
-        reason = "only optional backends read it"
-    )]
-    pub(crate) is_near_expiry: bool,
 }
 
 impl RenewRequest {
@@ -148,7 +141,6 @@ impl RenewRequest {
             token,
             lease: acquire.lease,
             timeout: acquire.valid,
-            is_near_expiry: false,
         }
     }
 }

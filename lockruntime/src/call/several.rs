@@ -16,7 +16,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::future::{FutureExt, join_all};
+use futures_util::future::{self, Either, FutureExt, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::acquisition::{CallSpec, Input};
@@ -25,10 +25,11 @@ use crate::call::Entered;
 use crate::call::lock_key::lock_key;
 use crate::call::nesting::{self, ChainEntry, NestedPermit, NewEntry};
 use crate::clock::{self, Moment};
-use crate::error::LockError;
+use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::guard::{HeldLock, KeyHold, LockGuard};
 use crate::key::LockKey;
 use crate::options::{Mode, Sharing};
+use crate::timing::Timing;
 use crate::watchdog::Watchdog;
 
 /// How many keys one call can name.
@@ -154,6 +155,8 @@ async fn take(
         since: begin,
     });
     let wait = several.specs.first().and_then(|spec| spec.wait);
+    let renewed = several.specs.first().filter(|spec| spec.watchdog);
+    let renewed_lease = renewed.map(|spec| spec.lease);
     let mut taken = Taken::default();
     let mut specs = several.specs.into_iter().peekable();
     while let Some(mut spec) = specs.next() {
@@ -224,9 +227,40 @@ async fn take(
         {
             return Err(give_up(taken, error, wait).await);
         }
+        if let Some(lease) = renewed_lease
+            && let Err(error) = confirm_old_leases(watchdog, guard, lease, (begin, wait)).await
+        {
+            return Err(give_up(taken, error, wait).await);
+        }
         guard.start_work();
     }
     Ok(taken)
+}
+
+/// Waits for a renewal if those of an earlier key have failed while the call waited for a later one
+/// (invariant 13 of `acquisition`). The call began at `begin`, and still ends with its `wait`.
+async fn confirm_old_leases(
+    watchdog: &Watchdog,
+    guard: &LockGuard,
+    lease: Duration,
+    (begin, wait): (Moment, Option<Duration>),
+) -> Result<(), LockError> {
+    let timing = watchdog.timing();
+    let oldest = timing.oldest_confirmation(lease, true);
+    let age = Timing::usable(lease).saturating_sub(guard.remaining());
+    if age.min(clock::now().since(begin)) <= oldest {
+        return Ok(());
+    }
+    let left = wait.map_or(lease, |wait| (begin + wait).since(clock::now()));
+    let limit = watchdog.sleep(left.max(timing.first_reply_timeout()));
+    match future::select(pin!(guard.extend(lease)), pin!(limit)).await {
+        Either::Left((extended, _)) => extended,
+        Either::Right(_) => {
+            let message = "timed out waiting for the backend to renew one of the call's keys";
+            let error = BackendError::new(BackendErrorKind::Timeout, message);
+            Err(guard.held_lock().first().acquisition.spec.failed(error))
+        }
+    }
 }
 
 async fn lock(watchdog: &Watchdog, spec: Box<CallSpec>) -> Result<(KeyHold, LockGuard), LockError> {

@@ -16,7 +16,6 @@
 //!
 //! The queue keeps these invariants of [`acquisition`](crate::acquisition):
 //!
-//! - Invariant 1: a lock that was handed off counts from a request that was sent before the handoff, see [`KeyQueue::waited_at`].
 //! - Invariant 6: heartbeats are at most [`Timing::interval`] apart, whether or not they get replies.
 //! - Invariant 7: each reply shows which tickets have left the queue.
 //!
@@ -41,8 +40,6 @@ const AT_ONCE: usize = 64;
 
 struct Waiting {
     acquisition: Arc<Acquisition>,
-    /// When its acquire request was sent.
-    sent: Moment,
     /// The longest time between two heartbeats that its lease allows.
     interval: Duration,
 }
@@ -53,8 +50,8 @@ pub(super) struct KeyQueue {
     interval: Duration,
     /// When the next heartbeat is due.
     pub(super) next: Moment,
-    /// When the latest heartbeat with a reply was sent, and the first ticket that still waited then.
-    confirmed: (Moment, u64),
+    /// When the latest heartbeat with a reply was sent.
+    confirmed: Moment,
     /// The number of the first ticket, and since when heartbeats have reported that no lease is left before it.
     overdue: Option<(u64, Moment)>,
 }
@@ -65,7 +62,7 @@ impl KeyQueue {
             waiting: BTreeMap::new(),
             interval: Duration::MAX,
             next: Moment::END,
-            confirmed: (Moment::ZERO, u64::MAX),
+            confirmed: Moment::ZERO,
             overdue: None,
         }
     }
@@ -99,14 +96,12 @@ impl KeyQueue {
         let interval = timing.interval(acquisition.spec.lease);
         let is_only_one = self.waiting.is_empty();
         if is_only_one {
-            // smaller numbers may still join, if their replies are late
-            self.confirmed = (sent, number);
+            self.confirmed = sent;
         }
         self.interval = self.interval.min(interval);
         let (ticket, acquisition) = (acquisition.ticket, Arc::clone(acquisition));
         let waiting = Waiting {
             acquisition,
-            sent,
             interval,
         };
         self.waiting.insert((number, ticket), waiting);
@@ -149,18 +144,6 @@ impl KeyQueue {
         self.interval
     }
 
-    /// When the latest request was sent that found this ticket waiting. A handoff to the ticket happened after that, so its lease counts
-    /// from then on (invariant 1 of `acquisition`). `None` if the ticket doesn't wait here.
-    pub(super) fn waited_at(&self, number: u64, ticket: OwnerToken) -> Option<Moment> {
-        let sent = self.waiting.get(&(number, ticket))?.sent;
-        let (confirmed, first) = self.confirmed;
-        Some(if number >= first {
-            sent.max(confirmed)
-        } else {
-            sent
-        })
-    }
-
     /// The reply to the heartbeat that was sent at `sent`; `None` if there was none. Returns the tickets that are probably no longer in the
     /// queue. They have to send another acquire request.
     pub(super) fn reply(
@@ -172,9 +155,7 @@ impl KeyQueue {
         let first = match reply {
             Some(reply) => {
                 let first = reply.first.unwrap_or(u64::MAX);
-                if sent >= self.confirmed.0 {
-                    self.confirmed = (sent, first);
-                }
+                self.confirmed = self.confirmed.max(sent);
                 let next = self.waiting.range((first, OwnerToken::ALL)..).next();
                 let ours = next.is_some_and(|((number, _), _)| *number == first);
                 let left = self.expected_wait(first, reply.left, now);
@@ -185,7 +166,7 @@ impl KeyQueue {
                 first
             }
             // without a heartbeat for this long, the storage may have removed all our tickets
-            None if now.since(self.confirmed.0) >= timing.presence() => u64::MAX,
+            None if now.since(self.confirmed) >= timing.presence() => u64::MAX,
             None => return Vec::new(),
         };
         // invariant 7 of `acquisition`
@@ -198,24 +179,5 @@ impl KeyQueue {
         }
         let passed = passed.iter().filter_map(|place| self.waiting.remove(place));
         passed.map(|waiting| waiting.acquisition).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::acquisition::tests::new_call;
-
-    /// The reply to the first ticket's request comes late. Its lock must not count from the second one's request, which was sent later.
-    #[test]
-    fn a_request_proves_nothing_about_an_earlier_ticket() {
-        let at = |ms: u32| Moment::ZERO + Duration::from_millis(1) * ms;
-        let timing = Timing::default();
-        let (first, second) = (new_call(), new_call());
-        let mut queue = KeyQueue::new();
-        queue.join(&second, (2, 1), at(10), Duration::ZERO, (at(11), &timing));
-        queue.join(&first, (1, 0), at(5), Duration::ZERO, (at(12), &timing));
-        assert_eq!(queue.waited_at(1, first.ticket), Some(at(5)));
-        assert_eq!(queue.waited_at(2, second.ticket), Some(at(10)));
     }
 }

@@ -22,7 +22,7 @@
 //! | the next ticket belongs to | its process finds that out from | code |
 //! |---|---|---|
 //! | the releasing process | the reply to the release | `Thread::reply`, `DirectRequest::poll` |
-//! | another process | a handoff message | `Thread::receive` |
+//! | another process | a handoff message, and then an acquire request | `Thread::receive` |
 //! | either, if that was lost | its next heartbeat | [`KeyQueue::reply`](key_queue::KeyQueue::reply) |
 //!
 //! Then [`Shared::apply`] wakes the caller's task. On a quorum, the next ticket has to acquire the lock itself: see `backend/redis/quorum`.
@@ -169,6 +169,11 @@ impl Watchdog {
     /// Receives the manager's events.
     pub(crate) fn observer(&self) -> &Observer {
         &self.0.shared.settings.observer
+    }
+
+    /// The current times of the protocol.
+    pub(crate) fn timing(&self) -> Timing {
+        self.0.shared.general_timing()
     }
 
     /// The longest lease that the backend supports.

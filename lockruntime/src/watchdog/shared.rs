@@ -12,8 +12,8 @@ use super::table::{Changed, Table};
 use super::window::Windows;
 use crate::acquisition::{Acquisition, CallSpec, Effects, Input};
 use crate::backend::{
-    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, Handoff,
-    ReleaseRequest, WithdrawRequest,
+    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, ReleaseRequest,
+    WithdrawRequest,
 };
 use crate::clock::{self, Moment};
 use crate::timing::Timing;
@@ -149,12 +149,8 @@ impl Shared {
         changed
     }
 
-    /// The acquisition that a handoff message names, with the input for it.
-    pub(super) fn handoff(&self, handoff: Handoff) -> Option<(Arc<Acquisition>, Input)> {
-        self.table.handoff(handoff, None, &self.general_timing())
-    }
-
-    /// The same if the reply to a request of `holder` names the next holder. The request was sent at `sent`.
+    /// The next holder and its input, if the reply to a request of `holder` names one. The request
+    /// was sent at `sent`.
     pub(super) fn next_holder(
         &self,
         holder: &Acquisition,
@@ -162,7 +158,8 @@ impl Shared {
         sent: Moment,
     ) -> Option<(Arc<Acquisition>, Input)> {
         let handoff = reply.handoff()?;
-        let known = (self.table).handoff(handoff, Some(sent), &self.general_timing());
+        let next = self.table.get(handoff.ticket);
+        let known = next.map(|next| (next, Input::Handoff { handoff, sent }));
         // A ticket that couldn't be withdrawn lives on with the heartbeats for other calls. Nobody would use its lock for a whole lease.
         known.or_else(|| {
             let spec = CallSpec {

@@ -21,7 +21,7 @@ use tokio::runtime::Id;
 
 use super::key_queue::KeyQueue;
 use crate::acquisition::{Acquisition, Effects, Input, QueueChange};
-use crate::backend::{Handoff, HeartbeatReply};
+use crate::backend::HeartbeatReply;
 use crate::clock::Moment;
 use crate::mutex::lock;
 use crate::timing::Timing;
@@ -329,37 +329,6 @@ impl Table {
             self.any_blocked
                 .store(!inner.blocked.is_empty(), Ordering::Relaxed);
         }
-    }
-
-    /// The acquisition that got its lock, and the input for it. `whole`: when the release was sent, if the ticket got the lock for its full
-    /// lease. Otherwise the lock lasts as long as the presence of this process (invariant 1 of `acquisition`).
-    pub(super) fn handoff(
-        &self,
-        handoff: Handoff,
-        whole: Option<Moment>,
-        timing: &Timing,
-    ) -> Option<(Arc<Acquisition>, Input)> {
-        let inner = lock(&self.inner);
-        let acquisition = inner.acquisitions.get(&handoff.ticket)?;
-        let lease = acquisition.spec.lease;
-        let (from, lease) = match whole {
-            Some(sent) => (sent, lease),
-            None => {
-                let queue = inner.queues.get(&acquisition.spec.record);
-                // `None` if the message arrived before the reply with the ticket's number
-                let waited =
-                    queue.and_then(|queue| queue.waited_at(handoff.number, handoff.ticket));
-                // all requests of this process have at least this presence
-                let presence = timing.least_presence();
-                (waited.unwrap_or(Moment::ZERO), lease.min(presence))
-            }
-        };
-        let input = Input::Handoff {
-            handoff,
-            from,
-            lease,
-        };
-        Some((Arc::clone(acquisition), input))
     }
 
     // --- the watchdog's thread

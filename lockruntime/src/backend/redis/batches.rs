@@ -279,7 +279,6 @@ mod tests {
             token: FencingToken::new(1),
             lease: Duration::from_secs(lease),
             timeout: Duration::from_secs(1),
-            is_near_expiry: false,
         }
     }
 

@@ -271,7 +271,6 @@ impl RedisShared {
                 token: *token,
                 lease: request.lease,
                 timeout: request.valid,
-                is_near_expiry: false,
             };
             let renewal = Renewal::of(&self.scripts, &renew);
             let confirmed = replicas.confirm(connection, &renewal, request.valid).await;

@@ -101,7 +101,6 @@ async fn hold_and_wait(
         token,
         lease: LEASE,
         timeout: TIMEOUT,
-        is_near_expiry: false,
     };
     if reply(|replies| backend.renew(vec![renew], replies)).await? != Renewed::Renewed {
         return Err(wrong(backend, "lost a test lock before its first renewal"));

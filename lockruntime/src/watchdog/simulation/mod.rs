@@ -358,7 +358,6 @@ impl World {
                     token,
                     lease,
                     timeout: limit,
-                    is_near_expiry: false,
                 };
                 Some(Input::RenewReply {
                     reply: Ok(self.store.renew(&renew, now)),
@@ -460,12 +459,14 @@ impl World {
                 replies,
             } => self.execute(&acquisition, request, sender, sent, replies),
             Happening::Step(acquisition, input) => self.step(&acquisition, input),
-            Happening::Handoff(handoff, whole) => {
-                if let Some(process) = receiver {
-                    let table = &self.processes[process].table;
-                    if let Some((acquisition, input)) = table.handoff(handoff, whole, &timing()) {
-                        self.step(&acquisition, input);
-                    }
+            Happening::Handoff(handoff, released) => {
+                let table = receiver.map(|process| &self.processes[process].table);
+                if let Some(acquisition) = table.and_then(|table| table.get(handoff.ticket)) {
+                    let input = match released {
+                        Some(sent) => Input::Handoff { handoff, sent },
+                        None => Input::HandoffMessage(handoff),
+                    };
+                    self.step(&acquisition, input);
                 }
             }
             Happening::Heartbeat {

@@ -294,8 +294,8 @@ impl Thread {
     }
 
     fn handoff(&mut self, handoff: Handoff) {
-        if let Some((acquisition, input)) = self.shared.handoff(handoff) {
-            self.step(&acquisition, input);
+        if let Some(acquisition) = self.shared.table.get(handoff.ticket) {
+            self.step(&acquisition, Input::HandoffMessage(handoff));
         }
     }
 

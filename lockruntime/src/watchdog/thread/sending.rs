@@ -35,7 +35,6 @@ impl Thread {
                     token,
                     lease,
                     timeout,
-                    is_near_expiry: (sent..sent + timeout * 3).contains(&acquisition.deadline()),
                 };
                 self.renewals.push((acquisition, sent, renew));
                 return;

@@ -213,7 +213,8 @@ impl Quorum {
             let outcome = votes.outcome(self.nodes.len(), young, |tally| self.no_quorum(tally));
             match outcome {
                 AttemptOutcome::Held => {
-                    let lease = self.extend(request, token, until).await;
+                    self.extend(request, token).await?;
+                    let lease = request.lease;
                     return Ok(Acquired::Held { token, lease });
                 }
                 AttemptOutcome::Failed(error) => return Err(error),
@@ -268,17 +269,18 @@ impl Quorum {
         (node.asked_for() + JUST_STARTED / 2).clamp(JUST_STARTED, SLOWEST_START)
     }
 
-    /// Gives a lock that a majority has granted its full lease (rule 3). Returns the lease that a majority has.
+    /// Gives a lock that a majority has granted its full lease (rule 3).
     async fn extend(
         self: &Arc<Self>,
         request: &AcquireRequest,
         token: FencingToken,
-        until: Moment,
-    ) -> Duration {
-        let short = short_lease(request);
-        if short == request.lease {
-            return short;
+    ) -> Result<(), BackendError> {
+        if short_lease(request) == request.lease {
+            return Ok(());
         }
+        // This round has its own timeout, because a far quorum spends half of one on the votes. It
+        // creates no lock, so it may be executed after the request's deadline.
+        let until = clock::now() + request.valid;
         let shared = Arc::new(request.clone());
         let mut round = self.all(|node| {
             let request = Arc::clone(&shared);
@@ -295,12 +297,15 @@ impl Quorum {
             }
         }
         (self.background).add(async move { while round.rest().await.is_some() {} });
-        // otherwise the first renewal sets it
         if tally.verdict() == Verdict::Won {
-            request.lease
-        } else {
-            short
+            return Ok(());
         }
+        if tally.is_quorate() {
+            let message = "a majority of the masters granted the lock, but didn't confirm its \
+                           lease in time; check their load, or raise presence_timeout";
+            return Err(BackendError::new(BackendErrorKind::NoQuorum, message));
+        }
+        Err(self.no_quorum(&tally))
     }
 
     /// When the call began, by the nodes' clocks. All queues are sorted by this (rule 2).
