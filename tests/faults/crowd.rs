@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -459,4 +459,35 @@ impl Queued {
         self.raw.run::<()>(&["PUBLISH", &self.end, "end"]);
         self.follower.join().unwrap()
     }
+}
+
+/// The retries of all calls take longer than their pauses, so the watchdog always has work. The
+/// backend only recovers through a task and a timer of the watchdog's runtime.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watchdog_runs_its_timers_while_all_calls_fail_at_once() {
+    const CALLS: usize = 1_000;
+    static REFUSALS: AtomicUsize = AtomicUsize::new(0);
+    static HAS_RECOVERED: AtomicBool = AtomicBool::new(false);
+    let backend = FaultyBackend::around(MemoryBackend::new()).refusing_while(|| {
+        if HAS_RECOVERED.load(Ordering::Relaxed) {
+            return false;
+        }
+        if REFUSALS.fetch_add(1, Ordering::Relaxed) == 2 * CALLS {
+            tokio::spawn(async {
+                timing::pass(timing::tick()).await;
+                HAS_RECOVERED.store(true, Ordering::Relaxed);
+            });
+        }
+        timing::block(Duration::from_millis(1));
+        true
+    });
+    let locks = patient(LockManager::builder().backend(backend));
+    let locks = locks.heartbeat(Duration::from_millis(20)).build().unwrap();
+    let mut calls = JoinSet::new();
+    for call in 0..CALLS {
+        let locks = locks.clone();
+        calls.spawn(async move { locks.lock(&format!("boleto:{call}")).run(async {}).await });
+    }
+    let outcomes = timing::soon("the backend recovers", calls.join_all()).await;
+    assert!(outcomes.iter().all(Result::is_ok));
 }

@@ -18,6 +18,7 @@ pub struct FaultyBackend<B> {
     cut: watch::Sender<bool>,
     congested: Option<&'static str>,
     loses_reply: Arc<AtomicBool>,
+    is_refusing: fn() -> bool,
 }
 
 impl<B: Backend + Clone> FaultyBackend<B> {
@@ -28,6 +29,7 @@ impl<B: Backend + Clone> FaultyBackend<B> {
             cut: watch::Sender::new(false),
             congested: None,
             loses_reply: Arc::default(),
+            is_refusing: || false,
         }
     }
 
@@ -35,6 +37,13 @@ impl<B: Backend + Clone> FaultyBackend<B> {
     #[must_use]
     pub fn congested_by(mut self, keys: &'static str) -> Self {
         self.congested = Some(keys);
+        self
+    }
+
+    /// Acquire requests fail at once while `is_refusing` returns true, as on a closed connection.
+    #[must_use]
+    pub fn refusing_while(mut self, is_refusing: fn() -> bool) -> Self {
+        self.is_refusing = is_refusing;
         self
     }
 
@@ -88,6 +97,10 @@ impl<B: Backend + Clone> Backend for FaultyBackend<B> {
             .is_some_and(|keys| request.record.contains(keys))
         {
             return Box::pin(std::future::pending());
+        }
+        if (self.is_refusing)() {
+            let error = BackendError::new(BackendErrorKind::NotReady, "the test refuses it");
+            return Box::pin(std::future::ready(AcquireReply::new(Err(error), 0)));
         }
         let (reach, inner) = (self.reach(request.valid), self.inner.clone());
         let loses_reply = self.loses_reply.swap(false, Ordering::Relaxed);

@@ -29,6 +29,8 @@ use shutdown::{BackendEnd, Shutdown};
 
 /// How many messages are received before timers are checked.
 const MESSAGES: usize = 256;
+/// How long the thread works before it lets its runtime read sockets and fire timers.
+const LONGEST_TURN: Duration = Duration::from_millis(5);
 /// How often to check for locks and waits that take longer than `warn_after`: after this fraction of it.
 const STUCK_SHARE: u32 = 8;
 const STUCK_CHECKS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(30));
@@ -131,6 +133,7 @@ impl Thread {
         let channel = &self.shared.settings.channel;
         let mut backend = Some(self.backend.run(channel, notifier));
         let mut messages = Vec::with_capacity(MESSAGES);
+        let mut turn_ends = clock::now() + LONGEST_TURN;
         while self.open || !self.shared.table.is_empty() || self.backend_end != BackendEnd::Finished
         {
             self.wait(&mut backend, &mut messages).await;
@@ -140,6 +143,12 @@ impl Thread {
             self.send_renewals();
             self.finish_backend();
             self.advance_shutdown();
+            // While thousands of requests fail at once, `wait` never returns to the runtime. The
+            // backend could then neither reconnect nor renew a lease.
+            if clock::now() >= turn_ends {
+                tokio::task::yield_now().await;
+                turn_ends = clock::now() + LONGEST_TURN;
+            }
         }
     }
 

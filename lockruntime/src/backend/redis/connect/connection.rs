@@ -126,6 +126,11 @@ impl Connection {
         self.liveness.is_unusable() || self.liveness.silent.load(Ordering::Relaxed)
     }
 
+    /// Whether nothing can be sent any more.
+    pub(super) fn is_closed(&self) -> bool {
+        self.liveness.is_closed()
+    }
+
     /// The error for a reply that doesn't fit its request. Usually a proxy has lost a message, and each request gets the reply to the next
     /// one. So the connection is replaced, and its requests count as unanswered: they may have been executed, and can be repeated.
     #[cold]

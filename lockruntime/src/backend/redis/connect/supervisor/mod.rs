@@ -194,11 +194,14 @@ impl Supervisor {
         limit: Duration,
     ) -> Result<Arc<Connection>, Failure> {
         let before = match &*self.state.borrow() {
+            // Requests would fail at once, and their calls would spin until it is replaced.
+            ConnectionState::Up(connection) if connection.is_closed() => 0,
             ConnectionState::Up(connection) => return Ok(Arc::clone(connection)),
             ConnectionState::Down { attempts, .. } => *attempts,
         };
         self.demand.notify_one();
         let outcome = self.watchers.find(&self.state, |state| match state {
+            ConnectionState::Up(connection) if connection.is_closed() => None,
             ConnectionState::Up(connection) => Some(Ok(Arc::clone(connection))),
             ConnectionState::Down { attempts, failure } => {
                 (*attempts > before).then(|| Err(failure.clone()))
@@ -316,15 +319,15 @@ impl Supervisor {
     /// An attempt failed, or takes long.
     fn failed(&self, latest: Failure, current: Option<&Current>) {
         self.emit_lost(&latest);
+        if let Some(current) = current {
+            self.drop_closed(current);
+        }
         self.state.send_modify(|state| {
             if let ConnectionState::Down { attempts, failure } = state {
                 *attempts += 1;
                 *failure = latest;
             }
         });
-        if let Some(current) = current {
-            self.drop_closed(current);
-        }
     }
 
     /// Waits before the next attempt, unless an earlier one succeeds meanwhile.
