@@ -1,9 +1,25 @@
 //! The times of the protocol: heartbeats, presence, timeouts of requests, and the margin for clocks.
+//!
+//! A slow backend is not a dead one. On Redis and PostgreSQL, an acquire request, a release or a
+//! withdrawal that misses its timeout is only *late*, and the manager keeps waiting for its reply:
+//! see `backend/patience.rs`. Each time protects something else:
+//!
+//! | time | default | what it protects |
+//! |---|---|---|
+//! | [`Timing::waiting_request_timeout`], [`Timing::request_timeout`] | 400, 500 ms | The server, because late replies shrink the windows. Calls, because lateness starts the checks for a lost request and a cluster's new map. They also end a request to a quorum or a custom backend, and a wait for replicas or for a mutex in PostgreSQL |
+//! | [`Timing::renewal_timeout`], [`Timing::interval`] | 1 s, 500 ms | A lease and a place in a queue, because these requests are repeated in time |
+//! | [`Timing::reply_timeout`], [`Timing::first_reply_timeout`] | 1 s | The caller, who stops waiting for a release or a single attempt |
+//! | the lease | 30 s | The caller in an outage, because a request without a reply ends then |
+//! | [`LONGEST_VALIDITY`] | 20 s | The server, because a request in doubt is withdrawn until it has expired |
+//! | `LONGEST_SILENCE` in `backend/patience.rs` | 5 s | Every call, from a connection that has died silently |
 
 use std::time::Duration;
 
 /// The longest presence of a process after a heartbeat. The servers keep queues for twice this time.
 pub(crate) const LONGEST_PRESENCE: Duration = Duration::from_secs(60);
+
+/// For how long the server may execute an acquire request, at most.
+pub(crate) const LONGEST_VALIDITY: Duration = Duration::from_secs(20);
 
 /// From this round trip on, timeouts may have to be longer: those of the shortest lease, 100 ms, are twice as long.
 pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(10);
@@ -73,7 +89,7 @@ impl Timing {
         self.heartbeat.min(self.presence().min(lease) * 2 / 5)
     }
 
-    /// The timeout of an acquire request in queue mode. The server doesn't execute the request later than that.
+    /// The timeout of an acquire request in queue mode.
     pub(crate) fn waiting_request_timeout(&self, lease: Duration) -> Duration {
         (self.presence().min(lease) / 5).max(self.round_trip * 2)
     }

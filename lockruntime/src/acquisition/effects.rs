@@ -28,9 +28,13 @@ pub(crate) enum Input {
         backlog: Duration,
         known: bool,
     },
-    /// The caller's own connection gave no reply. The watchdog sends the request again.
+    /// The call starts later, because an earlier one is still releasing its key (invariant 9).
+    Gated,
+    /// The caller's own connection gave no usable reply. The watchdog sends the request again.
+    /// `is_in_doubt`: the server may still execute it.
     NoReply {
         sent: Moment,
+        is_in_doubt: bool,
     },
     /// A request of this manager, sent at `sent`, gave this ticket the lock for its whole lease.
     Handoff {
@@ -112,6 +116,11 @@ pub(crate) enum Request {
         keep: Option<Duration>,
     },
     Withdraw,
+    /// Nothing to send: the request that the caller sent itself at `sent` is late. The watchdog
+    /// answers with [`Input::NoReply`] if that isn't because of a slow server.
+    WatchDirect {
+        sent: Moment,
+    },
 }
 
 impl Request {

@@ -7,7 +7,7 @@
 //!  +--> due ---> sent ---> confirmed ---> done
 //!  |              |            |
 //!  +-- failed ----+            | `min_hold` isn't over: release again at its end
-//!  +---------------------------+ a request is in doubt: withdraw again when it can't be executed any more
+//!  +---------------------------+ a request is in doubt: withdraw again until it can't be executed any more
 //! ```
 //!
 //! One request is under way at a time, and none while an acquire request has no reply (invariant 2 of [`acquisition`](super)). Repeating is
@@ -19,6 +19,7 @@ use super::delivery::Delivery;
 use super::effects::Request;
 use super::renewals::retry_pause;
 use crate::backend::Renewed;
+use crate::backend::patience::LONGEST_SILENCE;
 use crate::clock::Moment;
 use crate::error::BackendError;
 
@@ -45,41 +46,10 @@ pub(super) enum Cleanup {
     Withdraw,
 }
 
-/// Requests without a reply that the server may still execute (invariant 2).
-#[derive(Debug, Default)]
-pub(super) struct InDoubt {
-    /// Until when the server may execute them, by its clock in milliseconds. 0 if there are none.
-    last: u64,
-    /// The same by this process's clock, as an estimate.
-    pub(super) until: Moment,
-}
-
-impl InDoubt {
-    pub(super) fn add(&mut self, last: u64, until: Moment) {
-        if last > 0 {
-            self.last = self.last.max(last);
-            self.until = self.until.max(until);
-        }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.last == 0
-    }
-
-    /// A withdrawal was executed at `server_now`. If the requests can't be executed after that, none of them is in doubt any more.
-    pub(super) fn withdrawn(&mut self, server_now: u64, now: Moment) {
-        if server_now > self.last {
-            *self = Self::default();
-        } else {
-            self.until = now + Duration::from_millis(self.last - server_now + 1);
-        }
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct Leaving {
     pub(super) cleanup: Cleanup,
-    /// When a request without a reply was sent, and until when we wait for it.
+    /// When a request without a reply was sent, and when it is late if the caller has sent it.
     flight: Option<(Moment, Moment)>,
     /// When to send the next request.
     due: Moment,
@@ -93,6 +63,8 @@ pub(super) struct Leaving {
     kept: bool,
     /// Until when the caller waits for the reply.
     pub(super) awaited_until: Option<Moment>,
+    /// When to report a release that still has no reply. Its request fails much later.
+    warn_at: Moment,
     tries: u8,
     /// More than one request was sent, so an earlier one may have released the lock.
     pub(super) repeated: bool,
@@ -119,6 +91,10 @@ impl Leaving {
             keep_until: None,
             kept: false,
             awaited_until: None,
+            warn_at: match cleanup {
+                Cleanup::Release => now + LONGEST_SILENCE,
+                Cleanup::Withdraw => Moment::END,
+            },
             tries: 0,
             repeated: false,
             reported: false,
@@ -145,10 +121,11 @@ impl Leaving {
         };
         let delivery = self.delivery.as_ref().filter(|_| !blocked);
         let renewal = delivery.map_or(Moment::END, Delivery::due);
-        (next.min(renewal)).min(self.awaited_until.unwrap_or(Moment::END))
+        let awaited = self.awaited_until.unwrap_or(Moment::END);
+        next.min(renewal).min(awaited).min(self.warn_at)
     }
 
-    fn gives_up(&self) -> Moment {
+    pub(super) fn gives_up(&self) -> Moment {
         self.expires.max(self.needed_until)
     }
 
@@ -161,8 +138,23 @@ impl Leaving {
         self.awaited_until.take_if(|until| now >= *until).is_some()
     }
 
-    /// The request to send now, if there is one. `until`: when it times out if the caller sends it.
+    /// Whether the release has just become so late that it has to be reported.
+    pub(super) fn is_overdue(&mut self, now: Moment) -> bool {
+        if now < self.warn_at {
+            return false;
+        }
+        self.warn_at = Moment::END;
+        !std::mem::replace(&mut self.reported, true)
+    }
+
+    /// The request to send now, if there is one. `until`: when it is late if the caller sends it.
     pub(super) fn request(&mut self, now: Moment, until: Moment) -> Option<Request> {
+        if let Some((sent, late)) = &mut self.flight
+            && now >= *late
+        {
+            *late = Moment::END;
+            return Some(Request::WatchDirect { sent: *sent });
+        }
         if self.flight.is_some() || now < self.due {
             return None;
         }
@@ -179,10 +171,18 @@ impl Leaving {
         Some(request)
     }
 
-    /// The request that was sent at `sent` got no reply in time. The next one follows at once, over another connection.
-    pub(super) fn no_reply(&mut self, sent: Option<Moment>, now: Moment) {
-        let is_it = |(at, until): &(Moment, Moment)| sent.map_or(now >= *until, |sent| sent == *at);
-        if self.flight.take_if(|flight| is_it(flight)).is_some() {
+    /// Whether the request that was sent at `sent` still has no reply.
+    pub(super) fn awaits(&self, sent: Moment) -> bool {
+        self.flight.is_some_and(|(at, _)| at == sent)
+    }
+
+    pub(super) fn awaits_withdrawal(&self) -> bool {
+        self.flight.is_some() && self.cleanup == Cleanup::Withdraw
+    }
+
+    /// The request that was sent at `sent` got no reply. The next one follows at once, over another connection.
+    pub(super) fn no_reply(&mut self, sent: Moment, now: Moment) {
+        if self.flight.take_if(|(at, _)| *at == sent).is_some() {
             self.tries = self.tries.saturating_add(1);
             self.due = now;
         }
@@ -228,10 +228,15 @@ impl Leaving {
         self.kept && self.keep_until.is_some()
     }
 
+    /// Sends the next request at `at`, or sooner.
+    pub(super) fn send_by(&mut self, at: Moment) {
+        self.due = self.due.min(at);
+    }
+
     /// The storage can be reached again.
     pub(super) fn hurry(&mut self, now: Moment) {
         if !self.keeps() {
-            self.due = self.due.min(now);
+            self.send_by(now);
         }
         if let Some(delivery) = &mut self.delivery {
             delivery.reconnected(now);

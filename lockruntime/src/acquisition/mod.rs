@@ -31,9 +31,10 @@
 //!    `deadline`. `deadline` is an atomic outside the mutex. `LockedCall::poll_function` in `call/run.rs` checks it before each poll.
 //!    A function can opt out, with `on_lost = "continue"` or by releasing its lock early.
 //! 2. **The release comes last.** While an acquire request has no reply, nothing is released or withdrawn. So the server executes the
-//!    withdrawal or release of a ticket after all its acquire requests. A request that timed out is *in doubt*: the server may still execute
-//!    it, until a limit that the request contains. The watchdog repeats the withdrawal until the server has executed a withdrawal after that
-//!    limit, or until the ticket's lease and presence are over.
+//!    withdrawal or release of a ticket after all its acquire requests. A request whose reply was given up is *in doubt*: the server may
+//!    still execute it, until a limit that the request contains. The watchdog repeats the withdrawal
+//!    after each heartbeat, until the server has executed one after that limit, or until the ticket's
+//!    lease and presence are over. A shutdown only waits for the request's timeout.
 //! 3. **Only a reply grants the lock.** A handoff message only causes another acquire request. The
 //!    reply to this manager's own release grants it too, if it has a token and the number under
 //!    which the ticket waits now. Numbers are never reused, so that holds even for a late reply.
@@ -48,7 +49,7 @@
 //! 8. **Renewed until dropped.** If `max_hold` or a shutdown stops a function, its acquisition stays in `Held`, and the lease is renewed
 //!    until the function's locals are dropped. A destructor may block for longer than the lease.
 //! 9. **No call overtakes a release.** While a release or withdrawal runs in the background, new calls of this manager for the key wait
-//!    for its first reply or timeout: `Gate` in `watchdog/table.rs`.
+//!    for its first reply or failure, and for a lease at most: `Gate` in `watchdog/table.rs`.
 //! 10. **Marked before begun.** A function with `once` only begins after an acquire request has set its [mark](crate::backend#marks). So
 //!     for such a call a handoff only causes another acquire request. That request also finds the marks of earlier attempts, and a result.
 //!     Only the call's own release or withdrawal removes the mark, and only if the function returned or never began.
@@ -75,6 +76,7 @@
 
 mod delivery;
 mod effects;
+mod in_doubt;
 mod lease;
 mod leaving;
 mod renewals;
@@ -91,6 +93,7 @@ use std::time::Duration;
 use tokio::runtime::Id;
 use tokio::sync::Notify;
 
+use crate::backend::Patience;
 use crate::clock::Moment;
 use crate::error::{BackendError, LockError, LossReason};
 use crate::identity::Origin;
@@ -106,7 +109,7 @@ pub(crate) use spec::CallSpec;
 pub(crate) use state::watchdog_ended;
 use state::{State, Step};
 
-/// When an acquire request times out that the caller sends itself at `sent`. Rounded up, so that many timers are due together.
+/// When an acquire request is late that the caller sends itself at `sent`. Rounded up, so that many timers are due together.
 fn times_out(sent: Moment, valid: Duration) -> Moment {
     let step = Duration::from_millis(20);
     (sent + valid + (step - Duration::from_nanos(1))).floor(step)
@@ -170,7 +173,7 @@ impl Acquisition {
         }
     }
 
-    /// Sets the timer for a request that the caller is about to send itself, and that is `valid` for this long. The caller must add it to
+    /// Sets the timer for a request that the caller is about to send itself, and that is late after `valid`. The caller must add it to
     /// the table together with this acquisition.
     pub(crate) fn expect_reply(&mut self, now: Moment, valid: Duration) -> Moment {
         let due = times_out(now, valid);
@@ -185,6 +188,26 @@ impl Acquisition {
         let mut step = Step::new(self, &mut state, now, timing);
         step.take(input);
         step.end()
+    }
+
+    /// The limits of an acquire request that is sent now. The backend last served another at `served`.
+    pub(crate) fn patience(&self, served: Moment, now: Moment, timing: &Timing) -> Patience {
+        Step::new(self, &mut lock(&self.state), now, timing).patience(served)
+    }
+
+    /// The limits of a release or withdrawal that is sent now.
+    pub(crate) fn patience_to_leave(&self, now: Moment, timing: &Timing) -> Patience {
+        Step::new(self, &mut lock(&self.state), now, timing).patience_to_leave()
+    }
+
+    /// How long the backend can stay silent before something is lost.
+    pub(crate) fn time_left(&self, now: Moment, timing: &Timing) -> Duration {
+        Step::new(self, &mut lock(&self.state), now, timing).time_left()
+    }
+
+    /// Whether the request that was sent at `sent` still has no reply.
+    pub(crate) fn awaits(&self, sent: Moment) -> bool {
+        lock(&self.state).awaits(sent)
     }
 
     /// Checks whether the lock was acquired, and begins to hold it. `reply` is the reply to the request that this caller sent itself, if it

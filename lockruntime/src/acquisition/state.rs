@@ -8,21 +8,23 @@ use std::time::Duration;
 
 use super::delivery::Delivery;
 use super::effects::PendingEvent;
-use super::leaving::{Cleanup, InDoubt, Leaving};
+use super::in_doubt::InDoubt;
+use super::leaving::{Cleanup, Leaving};
 use super::renewals::{Extensions, Renewals};
 use super::{
     AcquirePoll, Acquisition, CallSpec, Effects, Input, QueueChange, ReleaseOutcome, Request,
 };
 use crate::acquisition::lease::Lease;
 use crate::backend::{
-    AcquireReply, Acquired, BackendError, BackendErrorKind, Handoff, Released, Renewed, Withdrawn,
+    AcquireReply, Acquired, BackendError, BackendErrorKind, Handoff, Patience, Released, Renewed,
+    Withdrawn,
 };
 use crate::backoff::Backoff;
 use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
 use crate::options::Mode;
 use crate::stored::{AttemptEnd, LARGE_RESULT};
-use crate::timing::Timing;
+use crate::timing::{LONGEST_VALIDITY, Timing};
 use crate::token::FencingToken;
 
 /// The shortest pause between two requests of one ticket.
@@ -69,7 +71,7 @@ enum Phase {
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
     sent: Moment,
-    /// When the request times out. The watchdog reports its own timeouts, so this is only for requests of callers.
+    /// When a request of the caller is late. The watchdog's own requests need no timer here.
     until: Moment,
     /// Until when the server may execute it, by its own clock.
     last: u64,
@@ -88,6 +90,8 @@ pub(super) struct State {
     phase: Phase,
     /// The request without a reply. There is at most one.
     acquiring: Option<InFlight>,
+    /// Since when the call needs a reply, and the backend hasn't served anybody. `END` after a reply.
+    unserved_since: Moment,
     in_doubt: InDoubt,
     /// The server may have stored this ticket.
     stored: bool,
@@ -132,6 +136,7 @@ impl State {
         Self {
             phase: Phase::Acquiring { next: Moment::END },
             acquiring: None,
+            unserved_since: Moment::END,
             in_doubt: InDoubt::default(),
             stored: false,
             marked: false,
@@ -273,6 +278,12 @@ impl State {
     pub(super) fn release_error(&self) -> Option<&BackendError> {
         self.release_error.as_deref()
     }
+
+    /// Whether the request that was sent at `sent` still has no reply.
+    pub(super) fn awaits(&self, sent: Moment) -> bool {
+        self.acquiring.is_some_and(|flight| flight.sent == sent)
+            || matches!(&self.phase, Phase::Leaving(leaving) if leaving.awaits(sent))
+    }
 }
 
 /// One step: its input, the state, and the effects.
@@ -320,7 +331,8 @@ impl<'a> Step<'a> {
                 }
                 self.acquire_reply(reply, step, sent, known);
             }
-            Input::NoReply { sent } => self.no_reply(sent),
+            Input::Gated => self.gated(),
+            Input::NoReply { sent, is_in_doubt } => self.no_reply(sent, is_in_doubt),
             Input::Handoff { handoff, sent } => self.handoff(handoff, sent),
             Input::HandoffMessage(handoff) => self.ask_after(handoff),
             Input::AlreadyDone { result } => self.already_done(result),
@@ -484,7 +496,18 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// The release before this call can take as long as an outage, so the call needs its timers.
+    fn gated(&mut self) {
+        if let Phase::Acquiring { next } = &mut self.state.phase
+            && *next == Moment::END
+        {
+            *next = self.now + self.acquisition.spec.lease;
+            self.state.unserved_since = self.now;
+        }
+    }
+
     fn send_acquire(&mut self, until: Moment, last: u64) {
+        self.state.unserved_since = self.state.unserved_since.min(self.now);
         self.state.acquiring = Some(InFlight {
             sent: self.now,
             until,
@@ -494,30 +517,30 @@ impl<'a> Step<'a> {
         self.effects.request = Some(Request::Acquire);
     }
 
-    fn no_reply(&mut self, sent: Moment) {
+    /// The watchdog repeats the request that the caller has sent itself.
+    fn no_reply(&mut self, sent: Moment, is_in_doubt: bool) {
         if let Some(flight) = self.state.acquiring.take_if(|flight| flight.sent == sent) {
-            return self.mark_in_doubt(flight);
+            self.state.stored = true;
+            if is_in_doubt {
+                let timed_out = sent + self.acquisition.acquire_timeout(self.timing);
+                self.state.in_doubt.add_direct(flight.last, sent, timed_out);
+            }
+        } else if let Phase::Leaving(leaving) = &mut self.state.phase {
+            leaving.no_reply(sent, self.now);
         }
-        if let Phase::Leaving(leaving) = &mut self.state.phase {
-            leaving.no_reply(Some(sent), self.now);
-        }
-    }
-
-    /// A request got no reply in time. It is in doubt (invariant 2), and the watchdog sends the next one.
-    fn mark_in_doubt(&mut self, flight: InFlight) {
-        self.state.stored = true;
-        self.state.in_doubt.add(flight.last, flight.until);
     }
 
     fn acquire_reply(&mut self, reply: AcquireReply, step: Moment, sent: Moment, known: bool) {
-        if self
-            .state
-            .acquiring
-            .take_if(|flight| flight.sent == step)
-            .is_none()
-        {
+        let flight = self.state.acquiring.take_if(|flight| flight.sent == step);
+        if flight.is_none() {
+            // A withdrawal that is under way may have been executed before this request.
+            if !matches!(&self.state.phase, Phase::Leaving(leaving) if leaving.awaits_withdrawal())
+            {
+                self.state.in_doubt.answered(step);
+            }
             return;
         }
+        let unserved_since = std::mem::replace(&mut self.state.unserved_since, Moment::END);
         let AcquireReply {
             outcome,
             last,
@@ -531,7 +554,7 @@ impl<'a> Step<'a> {
             last > 0 || matches!(outcome, Ok(Acquired::Held { .. } | Acquired::Queued { .. }));
         let waits = self.state.waits();
         match outcome {
-            Err(error) if waits => self.acquire_failed(error, sent, known),
+            Err(error) if waits => self.acquire_failed(error, (unserved_since, sent), known),
             Ok(Acquired::Held { token, lease }) => {
                 self.marked(interrupted);
                 self.acquired(token, sent, lease);
@@ -741,10 +764,16 @@ impl<'a> Step<'a> {
         }
     }
 
-    fn acquire_failed(&mut self, error: BackendError, sent: Moment, known: bool) {
+    fn acquire_failed(
+        &mut self,
+        error: BackendError,
+        (unserved_since, sent): (Moment, Moment),
+        known: bool,
+    ) {
         let spec = &self.acquisition.spec;
         let before = self.state.failures.take();
-        let (since, tries) = before.map_or((sent, 0), |failures| (failures.since, failures.tries));
+        let first = (unserved_since.min(sent), 0);
+        let (since, tries) = before.map_or(first, |failures| (failures.since, failures.tries));
         let kind = error.kind();
         let unbounded = self.wait().is_none();
         // if the storage has never replied, the address is probably wrong
@@ -798,6 +827,61 @@ impl<'a> Step<'a> {
         (since + wait).max(silent_since + self.timing.first_reply_timeout())
     }
 
+    /// The limits of an acquire request that is sent now. The backend last served another at `served`.
+    pub(super) fn patience(&mut self, served: Moment) -> Patience {
+        let lease = self.acquisition.spec.lease;
+        let mut since = self.state.unserved_since.max(served).min(self.now);
+        self.state.unserved_since = since;
+        if self.wait().is_some() {
+            since = self.now;
+        } else if let Some(failures) = &self.state.failures {
+            // The call gives up after a lease of outage, which has begun before this request.
+            since = since.min(failures.since).max(served);
+        }
+        let timeout = self.acquisition.acquire_timeout(self.timing);
+        let reply_by = (since + lease).max(self.now + timeout);
+        let valid_until = reply_by.min(self.now + LONGEST_VALIDITY.max(timeout));
+        Patience {
+            reply_by,
+            valid_until: Some(valid_until.min(self.wait_ends())),
+        }
+    }
+
+    /// The limits of a release or withdrawal that is sent now.
+    pub(super) fn patience_to_leave(&self) -> Patience {
+        let mut reply_by = self.now + self.acquisition.spec.lease;
+        if let Phase::Leaving(leaving) = &self.state.phase {
+            reply_by = reply_by.min(leaving.gives_up());
+        }
+        Patience {
+            reply_by,
+            valid_until: None,
+        }
+    }
+
+    /// How long the backend can stay silent before something is lost: the lease, a place in the
+    /// queue, or a call that has a deadline.
+    pub(super) fn time_left(&self) -> Duration {
+        let lease = self.acquisition.spec.lease;
+        match &self.state.phase {
+            Phase::Acquiring { .. } | Phase::Queued { .. } => {
+                let left = self.wait_ends().since(self.now).min(lease);
+                if self.state.was_queued() {
+                    left.min(self.timing.presence() / 2)
+                } else {
+                    left
+                }
+            }
+            Phase::Granted { lease, .. } => lease.deadline().since(self.now),
+            Phase::Held { renewals, .. } => renewals.lease.deadline().since(self.now),
+            // Other calls wait for it, or a shutdown does. A reject call only has a second.
+            Phase::Leaving(_) if self.state.blocks_key || self.state.shutting_down => {
+                lease.min(Duration::from_secs(1))
+            }
+            Phase::Lost { .. } | Phase::Leaving(_) | Phase::Done(_) => lease / 2,
+        }
+    }
+
     fn timed_out(&mut self) -> LockError {
         let spec = &self.acquisition.spec;
         let request = self.timing.request_timeout(spec.lease);
@@ -805,9 +889,11 @@ impl<'a> Step<'a> {
         // a call that waited in the queue until the end has timed out, even if the storage failed at the last moment
         let lasts =
             |failures: &Failures| !self.state.replied || self.now.since(failures.since) >= request;
+        let is_silent =
+            !self.state.is_queued() && self.now.since(self.state.unserved_since) >= request;
         match failures {
             Some(failures) if lasts(&failures) => spec.failed(failures.error),
-            _ if !self.state.replied => {
+            _ if !self.state.replied || is_silent => {
                 let storage = &self.acquisition.observer.storage;
                 let message =
                     format!("timed out waiting for a reply from the backend at {storage}");
@@ -1135,7 +1221,12 @@ impl<'a> Step<'a> {
                     self.effects.event = Some(PendingEvent::Withdrawn);
                 }
                 let was_ours = released != Released::NotHeld || leaving.repeated;
-                self.state.in_doubt.withdrawn(now, self.now);
+                let interval = self.timing.heartbeat;
+                self.state.in_doubt.withdrawn(now, self.now, interval);
+                if self.state.shutting_down && self.now >= self.state.in_doubt.timed_out {
+                    // The process ends, so a request that is still delayed can cost one lease.
+                    self.state.in_doubt = InDoubt::default();
+                }
                 self.settled(if was_ours {
                     ReleaseOutcome::Released
                 } else {
@@ -1162,7 +1253,10 @@ impl<'a> Step<'a> {
         }
         let lease = self.acquisition.spec.lease;
         let expires = self.now + lease + self.timing.request_timeout(lease);
-        leaving.settle(self.state.in_doubt.until.max(self.now), expires);
+        leaving.settle(self.state.in_doubt.next.max(self.now), expires);
+        if self.state.shutting_down {
+            leaving.send_by(self.state.in_doubt.timed_out);
+        }
         self.effects.changed = true;
         self.block_key(false);
     }
@@ -1171,7 +1265,7 @@ impl<'a> Step<'a> {
 
     fn shut_down(&mut self) {
         self.state.shutting_down = true;
-        match &self.state.phase {
+        match &mut self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } | Phase::Granted { .. } => {
                 if !self.acquisition.spec.inner {
                     self.refuse(self.acquisition.spec.shutting_down());
@@ -1182,6 +1276,9 @@ impl<'a> Step<'a> {
                 let (held, dropped) = (leaving.held, leaving.dropped);
                 self.effects.event = Some(PendingEvent::Released { held, dropped });
                 self.finish(ReleaseOutcome::Released);
+            }
+            Phase::Leaving(leaving) if !self.state.in_doubt.is_empty() => {
+                leaving.send_by(self.state.in_doubt.timed_out);
             }
             Phase::Held { .. } | Phase::Lost { .. } | Phase::Leaving(_) | Phase::Done(_) => {}
         }
@@ -1239,9 +1336,11 @@ impl<'a> Step<'a> {
     /// Does everything that is due now. `direct`: the caller can send a release over its own connection.
     fn advance(&mut self, direct: bool) {
         let now = self.now;
-        let late = |flight: &mut InFlight| now >= flight.until;
-        if let Some(flight) = self.state.acquiring.take_if(late) {
-            self.mark_in_doubt(flight);
+        if let Some(flight) = &mut self.state.acquiring
+            && now >= flight.until
+        {
+            flight.until = Moment::END;
+            self.effects.request = Some(Request::WatchDirect { sent: flight.sent });
         }
         let idle = self.state.acquiring.is_none();
         let spec = &self.acquisition.spec;
@@ -1285,10 +1384,14 @@ impl<'a> Step<'a> {
                 }
             }
             Phase::Leaving(leaving) => {
-                leaving.no_reply(None, now);
                 if leaving.wait_is_over(now) {
                     leaving.outcome = leaving.outcome.or(Some(ReleaseOutcome::Unconfirmed));
                     self.effects.changed = true;
+                }
+                if leaving.is_overdue(now) {
+                    let message = "the backend hasn't replied yet, so the manager keeps waiting";
+                    let error = BackendError::new(BackendErrorKind::Timeout, message);
+                    self.effects.event = Some(PendingEvent::ReleaseFailed(Box::new(error)));
                 }
                 // invariant 2; a renewal may still be under way (invariant 5)
                 if !idle {

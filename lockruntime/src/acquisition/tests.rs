@@ -454,28 +454,111 @@ fn a_request_without_a_reply_is_withdrawn_after_its_last_moment() {
     assert!(bench.done);
 }
 
-/// The caller's own connection times out, or fails.
+/// The reply on the caller's own connection is late, and the watchdog finds that connection stuck.
+fn stuck() -> Bench {
+    let started = Input::Started { last: Some(29_000) };
+    let (mut bench, first) = Bench::begin(spec(Mode::Queue, None), started);
+    assert_eq!(first, Some(Request::Acquire));
+    assert_eq!(bench.tick(400), Some(Request::WatchDirect { sent: at(0) }));
+    assert_eq!(bench.tick(450), None);
+    assert_eq!(bench.step(no_reply(0), 450), Some(Request::Acquire));
+    assert_eq!(bench.reply(held(9), 450, 452), None);
+    assert!(matches!(bench.poll(453), Poll::Ready(AcquirePoll::Held(_))));
+    bench
+}
+
+fn no_reply(sent: u64) -> Input {
+    Input::NoReply {
+        sent: at(sent),
+        is_in_doubt: true,
+    }
+}
+
 #[test]
 fn the_watchdog_sends_again_what_a_caller_got_no_reply_to() {
-    for says_so in [false, true] {
-        let started = Input::Started { last: Some(9_000) };
-        let (mut bench, first) = Bench::begin(spec(Mode::Queue, None), started);
-        assert_eq!(first, Some(Request::Acquire));
-        assert_eq!(bench.timer, Some(at(400)));
-        let again = if says_so {
-            bench.step(Input::NoReply { sent: at(0) }, 10)
-        } else {
-            bench.tick(400)
+    let mut bench = stuck();
+    assert_eq!(bench.reply(held(8), 0, 460), None, "too late");
+    assert_eq!(bench.leave(500), RELEASE);
+    assert_eq!(bench.released(Released::Free, 501), Some(Request::Withdraw));
+    bench.withdrawn(9_501, 502);
+    assert!(bench.done, "the late reply has ended the doubt");
+}
+
+#[test]
+fn a_late_reply_on_the_callers_connection_counts() {
+    let started = Input::Started { last: Some(29_000) };
+    let (mut bench, _) = Bench::begin(spec(Mode::Queue, None), started);
+    assert_eq!(bench.tick(400), Some(Request::WatchDirect { sent: at(0) }));
+    assert_eq!(bench.tick(3_000), None);
+    assert_eq!(bench.reply(held(9), 0, 3_000), None);
+    assert!(matches!(
+        bench.poll(3_001),
+        Poll::Ready(AcquirePoll::Held(_))
+    ));
+    assert_eq!(bench.leave(3_002), RELEASE);
+    assert_eq!(bench.released(Released::Free, 3_003), None);
+    assert!(bench.done);
+}
+
+/// Invariant 2.
+#[test]
+fn a_request_in_doubt_is_withdrawn_after_each_heartbeat_until_it_expires() {
+    let mut bench = stuck();
+    bench.leave(500);
+    assert_eq!(bench.released(Released::Free, 500), Some(Request::Withdraw));
+    for now in (500..=20_000).step_by(500) {
+        assert_eq!(bench.withdrawn(9_000 + now, now), None);
+        assert_eq!(bench.tick(now + 500), Some(Request::Withdraw), "{now}");
+    }
+    bench.withdrawn(29_500, 20_500);
+    assert!(bench.done);
+}
+
+#[test]
+fn a_shutdown_does_not_wait_until_a_request_in_doubt_expires() {
+    let mut bench = stuck();
+    bench.leave(500);
+    bench.released(Released::Free, 500);
+    bench.withdrawn(9_500, 501);
+    assert_eq!(
+        bench.step(Input::ShuttingDown, 502),
+        Some(Request::Withdraw)
+    );
+    bench.withdrawn(9_502, 503);
+    assert!(bench.done);
+}
+
+#[test]
+fn a_request_is_never_valid_beyond_its_call() {
+    for (mode, wait, valid_until) in [
+        (Mode::Queue, None, 20_100),
+        (Mode::Queue, Some(2_000), 2_000),
+        (Mode::Reject, None, 1_000),
+    ] {
+        let bench = Bench::new(spec(mode, wait));
+        let patience = bench.acquisition.patience(at(0), at(100), &bench.timing);
+        assert_eq!(patience.valid_until, Some(at(valid_until)), "{mode}");
+    }
+}
+
+/// The request is sent after 25 s, because earlier ones have filled the window.
+#[test]
+fn a_call_gives_up_after_a_lease_in_which_nobody_was_served() {
+    for (served, reply_by) in [(0, 30_000), (20_000, 50_000)] {
+        let mut bench = Bench::queue();
+        let patience = bench
+            .acquisition
+            .patience(at(served), at(25_000), &bench.timing);
+        assert_eq!(patience.reply_by, at(reply_by));
+        let input = Input::AcquireReply {
+            reply: AcquireReply::new(Err(timeout()), 0),
+            step: at(0),
+            sent: at(25_000),
+            backlog: Duration::ZERO,
+            known: true,
         };
-        assert_eq!(again, Some(Request::Acquire));
-        let sent = if says_so { 10 } else { 400 };
-        assert_eq!(bench.reply(held(8), 0, 401), None, "too late");
-        assert_eq!(bench.reply(held(9), sent, 402), None);
-        assert!(matches!(bench.poll(403), Poll::Ready(AcquirePoll::Held(_))));
-        assert_eq!(bench.leave(500), RELEASE);
-        assert_eq!(bench.released(Released::Free, 501), Some(Request::Withdraw));
-        bench.withdrawn(9_001, 502);
-        assert!(bench.done);
+        bench.step(input, reply_by);
+        assert!(matches!(bench.refusal(reply_by), LockError::Backend { .. }));
     }
 }
 
@@ -484,10 +567,10 @@ fn a_release_without_a_reply_is_sent_again_at_once() {
     let mut bench = Bench::held(spec(Mode::Queue, None));
     let (awaited, direct) = (true, true);
     assert_eq!(bench.step(Input::Left { awaited, direct }, 5), RELEASE);
-    assert_eq!(bench.timer, Some(at(505)));
-    assert_eq!(bench.tick(505), RELEASE);
+    assert_eq!(bench.tick(505), Some(Request::WatchDirect { sent: at(5) }));
+    assert_eq!(bench.step(no_reply(5), 555), RELEASE);
     // the first request had released the lock
-    bench.released(Released::NotHeld, 506);
+    bench.released(Released::NotHeld, 556);
     assert_eq!(bench.acquisition.outcome(), Some(ReleaseOutcome::Released));
     assert!(bench.done);
 }

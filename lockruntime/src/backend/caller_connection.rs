@@ -1,12 +1,14 @@
 //! Requests over a connection of the caller's own tokio runtime. This saves two thread switches a call.
 //!
-//! If a request gets no reply in time, the watchdog repeats it over its own connection.
+//! If such a connection fails or stands still, the watchdog repeats its requests over its own.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{AcquireReply, AcquireRequest, BackendError, BoxFuture, ReleaseRequest, Released};
+use crate::clock::Moment;
+use crate::token::OwnerToken;
 
 /// The connections of all runtimes. Only backends of this crate have them.
 #[doc(hidden)]
@@ -22,6 +24,10 @@ impl fmt::Debug for CallerConnections {
 pub(crate) trait FindConnection: Send + Sync {
     /// The connection of the current runtime, if it has one. Never waits.
     fn here(&self) -> Option<Arc<dyn CallerConnection>>;
+
+    /// Whether the runtimes' connections stand still while the server works. The ticket has sent a
+    /// request over one of them at `sent`. Ask repeatedly, because finding out takes a round trip.
+    fn is_stuck(&self, ticket: OwnerToken, sent: Moment) -> bool;
 }
 
 /// The connection of one runtime. Only for locks that nobody shares.
@@ -36,13 +42,26 @@ pub(crate) trait CallerConnection: Send + Sync {
     fn release(self: Arc<Self>, request: ReleaseRequest)
     -> Pending<Result<Released, BackendError>>;
 
-    /// Reports that a request got no reply in time.
+    /// Reports that the watchdog has given up on a request.
     fn timed_out(&self);
 }
 
-/// A reply, now or later. The reply `None` means that the connection failed, and that the watchdog has to repeat the request. There is no
-/// timeout here.
+/// A reply, now or later. There is no timeout here.
 pub(crate) enum Pending<T> {
     Now(T),
-    Later(BoxFuture<Option<T>>),
+    Later(BoxFuture<Result<T, Repeat>>),
+}
+
+/// Why the watchdog has to repeat a request over its own connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(
+    dead_code,
+    clippy::allow_attributes,
+    reason = "only optional backends return it"
+)]
+pub(crate) enum Repeat {
+    /// The server has answered, so it won't execute the request later.
+    Answered,
+    /// The connection has failed.
+    InDoubt,
 }

@@ -159,6 +159,7 @@ mod listing;
 pub mod memory;
 pub(crate) mod none;
 mod notifier;
+pub(crate) mod patience;
 #[cfg(feature = "postgres-no-provider")]
 pub mod postgres;
 #[cfg(feature = "redis")]
@@ -174,10 +175,11 @@ use std::pin::Pin;
 use std::time::Duration;
 
 pub use caller_connection::CallerConnections;
-pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending};
+pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Repeat};
 pub use capability::Capabilities;
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
 pub use notifier::{Handoff, Notification, Notifier};
+pub(crate) use patience::Patience;
 pub use reply::{AcquireReply, Acquired, HeartbeatReply, Released, Renewed, Withdrawn};
 pub use request::{
     AcquireRequest, HeartbeatRequest, ReleaseRequest, RenewRequest, Replies, WithdrawRequest,

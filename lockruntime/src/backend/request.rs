@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{BackendError, Holder};
+use super::{BackendError, Holder, Patience};
 use crate::clock;
 use crate::options::{Defaults, Mode, Sharing};
 use crate::stored::{AttemptEnd, StoredResult};
@@ -44,6 +44,12 @@ pub struct AcquireRequest {
     pub channel: Arc<str>,
     /// Information about the caller, for people who read the record.
     pub holder: Holder,
+    #[allow(
+        dead_code,
+        clippy::allow_attributes,
+        reason = "only optional backends read it"
+    )]
+    pub(crate) patience: Patience,
 }
 
 impl AcquireRequest {
@@ -72,6 +78,7 @@ impl AcquireRequest {
                 created: clock::wall_time(),
                 ..Holder::default()
             },
+            patience: Patience::default(),
         }
     }
 
@@ -169,6 +176,12 @@ pub struct ReleaseRequest {
     pub attempt: Option<AttemptEnd>,
     /// The timeout for the reply.
     pub timeout: Duration,
+    #[allow(
+        dead_code,
+        clippy::allow_attributes,
+        reason = "only optional backends read it"
+    )]
+    pub(crate) patience: Patience,
 }
 
 impl ReleaseRequest {
@@ -183,6 +196,7 @@ impl ReleaseRequest {
             result: None,
             attempt: None,
             timeout: acquire.valid,
+            patience: Patience::default(),
         }
     }
 }
@@ -204,6 +218,12 @@ pub struct WithdrawRequest {
     pub timeout: Duration,
     /// The same value as in the ticket's acquire request. The ticket's name is built from this value.
     pub holder: Holder,
+    #[allow(
+        dead_code,
+        clippy::allow_attributes,
+        reason = "only optional backends read it"
+    )]
+    pub(crate) patience: Patience,
 }
 
 impl WithdrawRequest {
@@ -217,6 +237,7 @@ impl WithdrawRequest {
             unmark: acquire.mark.is_some(),
             timeout: acquire.valid,
             holder: acquire.holder.clone(),
+            patience: Patience::default(),
         }
     }
 

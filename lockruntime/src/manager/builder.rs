@@ -303,6 +303,7 @@ impl LockManagerBuilder {
     fn build_with(self, start: Start) -> Result<LockManager, ConfigError> {
         self.check()?;
         let defaults = self.defaults;
+        let is_patient = self.storage.backend.is_none();
         let (backend, url) = self.storage.open()?;
         let has_storage = url.as_ref().is_none_or(|url| url.scheme != NO_STORAGE);
         let (url_app, url_environment) = url.map_or((None, None), |url| (url.app, url.environment));
@@ -342,6 +343,7 @@ impl LockManagerBuilder {
             timing: defaults.timing,
             observer: Arc::new(Observer::new(storage, self.hook, warn_after, warn_queue)),
             direct: self.direct.unwrap_or(cfg!(panic = "unwind")),
+            is_patient,
             longest_lease: longest.min(LONGEST_LEASE),
         };
         let watchdog = match has_storage {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 use crate::backend::Held;
-use crate::backend::{ReleaseRequest, Released};
+use crate::backend::{Patience, ReleaseRequest, Released};
 use crate::error::LockError;
 use crate::manager::LockManager;
 use crate::options::{Mode, Sharing};
@@ -50,6 +50,7 @@ impl LockManager {
                 result: None,
                 attempt: None,
                 timeout: EVICTION,
+                patience: Patience::default(),
             };
             let released = self
                 .watchdog()

@@ -4,7 +4,8 @@
 //! requests go through the watchdog's thread, and so does each repetition. The thread also sends:
 //!
 //! - all requests of calls with `once`, and of calls that share their lock;
-//! - the first acquire request, if too many requests have no reply yet (`window.rs`), or if an earlier call still releases the key.
+//! - the first acquire request, if too many requests have no reply yet (`window.rs`), or if an earlier call still releases the key;
+//! - everything, while a request on a caller's connection is late (`thread/direct.rs`).
 //!
 //! The futures of [`Watchdog::acquire`] and [`Watchdog::release`] can be dropped at any point: [`WaitingCaller`] withdraws the ticket,
 //! and [`DirectRequest`] makes the thread wait for its reply.
@@ -24,7 +25,7 @@ use super::window::DirectPermit;
 use crate::acquisition::{
     AcquirePoll, Acquisition, CallSpec, Input, ReleaseOutcome, Request, watchdog_ended,
 };
-use crate::backend::{AcquireReply, BackendError, CallerConnection, Pending};
+use crate::backend::{AcquireReply, BackendError, CallerConnection, Patience, Pending, Repeat};
 use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::options::Mode;
@@ -109,16 +110,21 @@ impl Watchdog {
         let mut request = None;
         match admission {
             Admission::Starts => {
+                let validity = || {
+                    let patience = shared.patience(&acquisition, now, (now, &timing));
+                    patience.valid_until.map_or(valid, |until| until.since(now))
+                };
                 let last = direct
                     .as_ref()
-                    .map(|(connection, _)| connection.last_execution(valid));
+                    .map(|(connection, _)| connection.last_execution(validity()));
                 let mut effects = acquisition.step(Input::Started { last }, now, &timing);
                 let own = effects
                     .request
                     .take_if(|request| direct.is_some() && *request == Request::Acquire);
                 self.apply(&acquisition, &mut effects, now);
                 if let (Some(_), Some((connection, permit)), Some(last)) = (own, direct, last) {
-                    let acquire = shared.acquire_request(&acquisition, &timing);
+                    let acquire =
+                        shared.acquire_request(&acquisition, Patience::default(), &timing);
                     request = Some(DirectRequest {
                         watchdog: self,
                         acquisition: Arc::clone(&acquisition),
@@ -130,7 +136,7 @@ impl Watchdog {
                     });
                 }
             }
-            Admission::Waits => {}
+            Admission::Waits => self.step(&acquisition, Input::Gated),
             Admission::Refused(TableState::Ended) => {
                 return Err(refused(
                     &acquisition,
@@ -201,6 +207,11 @@ impl Watchdog {
 fn refused(acquisition: &Acquisition, error: LockError) -> LockError {
     acquisition.emit(&Event::refused(acquisition.subject(), &error));
     error
+}
+
+fn no_reply(repeat: Repeat, sent: Moment) -> Input {
+    let is_in_doubt = repeat == Repeat::InDoubt;
+    Input::NoReply { sent, is_in_doubt }
 }
 
 fn acquire_reply(reply: AcquireReply, sent: Moment) -> Input {
@@ -274,12 +285,12 @@ impl<T> DirectRequest<'_, T> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Input> {
         let reply = match &mut self.reply {
             Some(Pending::Later(later)) => ready!(later.as_mut().poll(context)),
-            Some(Pending::Now(_)) | None => None,
+            Some(Pending::Now(_)) | None => Err(Repeat::InDoubt),
         };
         let sent = self.sent;
         let input = match (self.reply.take(), reply) {
-            (Some(Pending::Now(reply)), _) | (_, Some(reply)) => (self.to_input)(reply, sent),
-            _ => Input::NoReply { sent },
+            (Some(Pending::Now(reply)), _) | (_, Ok(reply)) => (self.to_input)(reply, sent),
+            (_, Err(repeat)) => no_reply(repeat, sent),
         };
         let shared = &self.watchdog.0.shared;
         if let Some((next, input)) = shared.next_holder(&self.acquisition, &input, sent) {
@@ -304,7 +315,10 @@ impl<T> Drop for DirectRequest<'_, T> {
             self.watchdog.leave(&self.acquisition);
         }
         let reply = Box::pin(async move {
-            (reply.await).map_or(Input::NoReply { sent }, |reply| to_input(reply, sent))
+            match reply.await {
+                Ok(reply) => to_input(reply, sent),
+                Err(repeat) => no_reply(repeat, sent),
+            }
         });
         // fails if the thread has ended; then there is nothing to release
         self.watchdog.post(Message::AwaitReply {

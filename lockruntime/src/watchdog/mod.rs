@@ -67,6 +67,8 @@ pub(crate) struct Settings {
     pub(crate) observer: Arc<Observer>,
     /// Whether callers may send requests over connections of their own runtimes.
     pub(crate) direct: bool,
+    /// Whether requests wait for late replies. Those of a custom backend don't.
+    pub(crate) is_patient: bool,
     /// The longest lease that the backend supports.
     pub(crate) longest_lease: Duration,
 }

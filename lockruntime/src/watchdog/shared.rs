@@ -12,8 +12,8 @@ use super::table::{Changed, Table};
 use super::window::Windows;
 use crate::acquisition::{Acquisition, CallSpec, Effects, Input};
 use crate::backend::{
-    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, ReleaseRequest,
-    WithdrawRequest,
+    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, Patience,
+    ReleaseRequest, WithdrawRequest,
 };
 use crate::clock::{self, Moment};
 use crate::timing::Timing;
@@ -27,7 +27,9 @@ pub(super) struct Shared {
     pub(super) table: Table,
     /// Becomes true when a shutdown stops the running functions.
     pub(super) stopped: watch::Sender<bool>,
-    connections: Option<CallerConnections>,
+    pub(super) connections: Option<CallerConnections>,
+    /// Each late request on a caller's connection has a clone.
+    pub(super) late_direct: Arc<()>,
     /// The round trip in nanoseconds, if it is long. Otherwise 0.
     round_trip: AtomicU64,
     /// When the round trip last became longer, in nanoseconds of the boot-time clock.
@@ -51,6 +53,7 @@ impl Shared {
         let in_memory = connections.is_some() && !backend.capabilities().across_processes;
         Self {
             connections: connections.filter(|_| settings.direct),
+            late_direct: Arc::default(),
             tickets: in_memory.then(AtomicU64::default),
             settings,
             table: Table::default(),
@@ -116,7 +119,9 @@ impl Shared {
         if !spec.sharing.is_alone() || spec.once.is_some() {
             return None;
         }
-        connections.0.here()
+        // While one request is late, the next ones wait in the windows and not at the server.
+        let connection = connections.0.here();
+        connection.filter(|_| Arc::strong_count(&self.late_direct) == 1)
     }
 
     pub(super) fn acquisition(&self, spec: CallSpec, since: Moment) -> Acquisition {
@@ -175,9 +180,35 @@ impl Shared {
 
     // --- requests
 
+    /// The limits of an acquire request that is sent now. The backend last served another at `served`.
+    pub(super) fn patience(
+        &self,
+        acquisition: &Acquisition,
+        served: Moment,
+        (now, timing): (Moment, &Timing),
+    ) -> Patience {
+        // Always, because the acquisition also counts its outage from `served`.
+        let patience = acquisition.patience(served, now, timing);
+        if self.settings.is_patient {
+            patience
+        } else {
+            Patience::default()
+        }
+    }
+
+    /// The limits of a release or withdrawal that the watchdog sends now.
+    pub(super) fn patience_to_leave(&self, acquisition: &Acquisition, timing: &Timing) -> Patience {
+        if self.settings.is_patient {
+            acquisition.patience_to_leave(clock::now(), timing)
+        } else {
+            Patience::default()
+        }
+    }
+
     pub(super) fn acquire_request(
         &self,
         acquisition: &Acquisition,
+        patience: Patience,
         timing: &Timing,
     ) -> AcquireRequest {
         let spec = &acquisition.spec;
@@ -195,6 +226,7 @@ impl Shared {
             valid: acquisition.acquire_timeout(timing),
             channel: Arc::clone(&self.settings.channel),
             holder: spec.holder.clone(),
+            patience,
         }
     }
 
@@ -213,6 +245,7 @@ impl Shared {
             result: acquisition.result_to_store(clock::now()),
             attempt: acquisition.attempt_end(),
             timeout: timing.request_timeout(spec.lease),
+            patience: Patience::default(),
         }
     }
 
@@ -229,6 +262,7 @@ impl Shared {
             unmark: acquisition.attempt_end() == Some(AttemptEnd::Failed),
             timeout: timing.request_timeout(spec.lease),
             holder: spec.holder.clone(),
+            patience: self.patience_to_leave(acquisition, timing),
         }
     }
 }

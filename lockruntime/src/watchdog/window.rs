@@ -1,7 +1,8 @@
 //! How many requests may wait for their replies at the same time.
 //!
-//! With thousands of callers, a busy server would reply to all of their requests too late, and each request would be sent again. So each late
-//! reply makes the window smaller by one request, until the server keeps up. Replies in time make it larger again.
+//! With thousands of callers, renewals and releases would wait behind all of their requests at a busy server. So each late reply makes the
+//! window one request smaller than what is under way, and the backlog waits in this process instead.
+//! Replies in time make it larger again.
 //!
 //! Requests get their permits in the order of their calls. A caller with a connection of its own bypasses the window, but only while the
 //! window has room. Otherwise new calls would overtake the waiting ones for as long as the server is busy.
@@ -31,7 +32,7 @@ const LARGEST_IF_SLOW: usize = 500;
 const GROWS_AFTER: usize = 8;
 /// The number of windows for one kind of request.
 const PARTS: usize = 16;
-/// How many requests may bypass the window at the same time. They don't count in it, because the thread repeats them if they get no reply.
+/// How many requests may bypass the window at the same time. They don't count in it, because a blocked runtime would keep their permits.
 /// There can be more than in the window, because they go to the server in groups.
 const DIRECT: usize = 512;
 /// How many bytes of large results may be on their way at once. A larger one goes alone.
@@ -57,7 +58,8 @@ impl Windows {
         self.parts.get(part % PARTS).unwrap_or(first)
     }
 
-    /// Adapts the windows to the network. They grow at once, and shrink with the next replies.
+    /// Adapts the windows to the network. They grow at once, and shrink with the next replies. One that
+    /// late replies have shrunk grows slowly, because a backlog at the server looks like a slow network.
     pub(super) fn set_round_trip(&self, time: Duration) {
         let largest = if time < SLOW_ROUND_TRIP {
             LARGEST
@@ -65,8 +67,12 @@ impl Windows {
             LARGEST_IF_SLOW
         };
         for window in &self.parts {
-            let raised = largest.saturating_sub(window.largest.swap(largest, Ordering::Relaxed));
-            let more = raised.min(largest.saturating_sub(window.size.load(Ordering::Relaxed)));
+            let before = window.largest.swap(largest, Ordering::Relaxed);
+            let size = window.size.load(Ordering::Relaxed);
+            if size < before {
+                continue;
+            }
+            let more = largest.saturating_sub(size);
             window.size.fetch_add(more, Ordering::Relaxed);
             window.permits.add_permits(more);
         }
@@ -98,6 +104,8 @@ pub(super) struct Window {
     in_time: AtomicUsize,
     /// When the latest reply in time came, by the boot-time clock in nanoseconds.
     last_in_time: AtomicU64,
+    /// The same for the latest request that was served, however late.
+    last_served: AtomicU64,
     /// The number of requests that were served, minus those that failed.
     served: AtomicI64,
 }
@@ -118,6 +126,7 @@ impl Window {
             largest: AtomicUsize::new(LARGEST),
             in_time: AtomicUsize::new(0),
             last_in_time: AtomicU64::new(0),
+            last_served: AtomicU64::new(0),
             served: AtomicI64::new(0),
         }
     }
@@ -125,6 +134,14 @@ impl Window {
     /// Records whether a request was served or has failed.
     pub(super) fn count(&self, is_served: bool) {
         (self.served).fetch_add(if is_served { 1 } else { -1 }, Ordering::Relaxed);
+        if is_served {
+            let now = clock::now().as_nanos();
+            self.last_served.store(now, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn last_served(&self) -> Moment {
+        Moment::from_nanos(self.last_served.load(Ordering::Relaxed))
     }
 
     /// Returns a function that tells whether most requests were served since this call. One isn't enough, because a window of a cluster can
@@ -140,7 +157,7 @@ impl Window {
         Some(self.permit(now + limit))
     }
 
-    /// Waits for a permit, in the order of the calls. Fails if no request got a reply in time for as long as the lease.
+    /// Waits for a permit, in the order of the calls. Fails if no request got a reply for as long as the lease.
     pub(super) async fn enter(
         &self,
         limit: Duration,
@@ -157,7 +174,7 @@ impl Window {
                 return Ok(self.permit(clock::now() + limit));
             }
             let last = Moment::from_nanos(self.last_in_time.load(Ordering::Relaxed));
-            if clock::now().since(last) >= lease {
+            if clock::now().since(last.max(self.last_served())) >= lease {
                 let message = "the backend hasn't replied to earlier requests";
                 return Err(BackendError::new(BackendErrorKind::Timeout, message));
             }
@@ -172,7 +189,12 @@ impl Window {
         call: impl FnOnce() -> BoxFuture<Result<T, BackendError>>,
     ) -> (Moment, Result<T, BackendError>) {
         match self.enter(limit, lease).await {
-            Ok(_permit) => (clock::now(), call().await),
+            Ok(_permit) => {
+                let sent = clock::now();
+                let reply = call().await;
+                self.count(reply.is_ok());
+                (sent, reply)
+            }
             Err(error) => (due, Err(error)),
         }
     }
@@ -207,6 +229,11 @@ impl Drop for WindowPermit<'_> {
         let largest = window.largest.load(Ordering::Relaxed);
         if now < self.late {
             window.last_in_time.store(now.as_nanos(), Ordering::Relaxed);
+        }
+        if now >= self.late {
+            // Unused permits would let the backlog at the server grow for many more replies.
+            let unused = window.permits.forget_permits(size.saturating_sub(SMALLEST));
+            window.size.fetch_sub(unused, Ordering::Relaxed);
         }
         if now >= self.late || size > largest {
             if !window.resize(|size| (size > SMALLEST).then(|| size - 1)) {
@@ -244,6 +271,13 @@ mod tests {
         let mut sizes = (0..100).map(|_| round(&window, false));
         assert!(sizes.any(|size| size == LARGEST));
         assert_eq!(round(&window, false), LARGEST);
+    }
+
+    #[test]
+    fn one_late_reply_takes_the_unused_permits() {
+        let window = Window::new();
+        drop(window.try_enter(clock::now(), Duration::ZERO));
+        assert_eq!(round(&window, true), SMALLEST);
     }
 
     #[test]

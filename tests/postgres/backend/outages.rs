@@ -1,10 +1,14 @@
 //! Errors that last for a while, and cost neither a result nor the manager.
 
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use lockruntime::{BackendErrorKind, LockManager};
-use tests::fault::Proxy;
+use tests::fault::{Flow, Proxy};
 use tests::postgres::{DATABASE, url};
 use tests::timing;
+use tests::wire::Verb;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -155,4 +159,41 @@ async fn a_manager_that_may_not_read_the_servers_activity_reconnects() {
     sql.until(&format!("(SELECT count(*) {own}) = 2"));
     sql.run(&format!("SELECT pg_terminate_backend(pid, 60000) {own}"));
     assert_works(&locks).await;
+}
+
+/// The network stalls during a call's acquire request, and again during its release.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_stall_repeats_no_request() {
+    let proxy = Proxy::before(&SERVER.address());
+    let locks = manager(&url(&proxy.address(), DATABASE));
+    assert_works(&locks).await;
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&requests);
+    proxy.swallow_requests(move |request| {
+        seen.lock().unwrap().extend(Verb::of(request));
+        false
+    });
+    let stall = async || {
+        timing::pass(Duration::from_secs(3)).await;
+        proxy.flow(Flow::Pass, Flow::Pass);
+    };
+
+    proxy.flow(Flow::Hold, Flow::Hold);
+    let (guard, ()) = tokio::join!(locks.lock("boleto:stalled").acquire(), stall());
+    proxy.flow(Flow::Hold, Flow::Hold);
+    let (released, ()) = tokio::join!(guard.unwrap().release(), stall());
+
+    released.unwrap();
+    locks.shutdown(LONG).await;
+    assert_eq!(*requests.lock().unwrap(), [Verb::Acquire, Verb::Release]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn dead_connections_are_replaced_even_if_nothing_is_at_stake() {
+    let proxy = Proxy::before(&SERVER.address());
+    let builder = builder(&url(&proxy.address(), DATABASE));
+    let locks = builder.lease(LONG * 60).wait(LONG * 60).build().unwrap();
+    assert_works(&locks).await;
+    proxy.forget(None);
+    timing::soon("a call gets its lock", assert_works(&locks)).await;
 }

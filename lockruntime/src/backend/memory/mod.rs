@@ -152,6 +152,11 @@ impl FindConnection for MemoryBackend {
         // with virtual time all requests must go through the watchdog's task
         (!clock::is_virtual()).then(|| Arc::clone(&self.store) as _)
     }
+
+    fn is_stuck(&self, _: crate::token::OwnerToken, _: clock::Moment) -> bool {
+        // Every request has its reply at once.
+        false
+    }
 }
 
 impl CallerConnection for Mutex<Store> {

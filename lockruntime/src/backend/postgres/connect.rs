@@ -27,7 +27,7 @@ const GREETING: &str = "
 const STILL_WORKING: &str = "
     SELECT CASE WHEN set_config('role', 'none', true) <> '' THEN EXISTS (
         SELECT FROM pg_stat_get_activity(NULL) WHERE state = 'active' AND starts_with(query, $1)
-        AND wait_event_type IS DISTINCT FROM 'Client' AND query_start < now() - interval '1 second') END AS working";
+        AND wait_event_type IS DISTINCT FROM 'Client' AND query_start <= clock_timestamp() - $2 * interval '1 second') END AS working";
 /// Other databases that report a version of PostgreSQL, by a part of `version()`. The algorithm relies on PostgreSQL's own snapshots,
 /// advisory locks and `ctid`.
 const LOOKALIKES: [(&str, &str); 2] = [("-YB-", "YugabyteDB"), ("CockroachDB", "CockroachDB")];
@@ -39,6 +39,10 @@ pub(super) enum Purpose<'a> {
     /// `replaces`: the comment in the statements of the connection before it.
     Requests {
         replaces: Option<&'a str>,
+    },
+    /// It replaces the silent connection with this tag, unless the server works on its statement.
+    Spare {
+        of: &'a str,
     },
     Other,
 }
@@ -219,8 +223,11 @@ impl Connector {
         login: &Config,
         purpose: Purpose<'_>,
     ) -> Result<Connection, Refusal> {
-        let Purpose::Requests { replaces } = purpose else {
-            return Ok(self.greet(server, login).await?.0);
+        // The statement of a broken connection may take a moment to notice that.
+        let (replaces, seconds) = match purpose {
+            Purpose::Requests { replaces } => (replaces, 1),
+            Purpose::Spare { of } => (Some(of), 0),
+            Purpose::Other => return Ok(self.greet(server, login).await?.0),
         };
         let mut corrected = login.clone();
         corrected.options(format!(
@@ -246,7 +253,7 @@ impl Connector {
         }
         // invariant 7
         if let Some(tag) = replaces
-            && self.still_works(&mut connection, tag).await?
+            && self.still_works(&mut connection, tag, seconds).await?
         {
             let message = "an earlier request still hangs; check the server's disk, its synchronous replicas, and pg_stat_activity";
             return Err(server.error(Kind::NotReady, message).into());
@@ -254,14 +261,20 @@ impl Connector {
         Ok(connection)
     }
 
-    /// Whether the server still works on a statement with this comment. A role that may not look has to reconnect all the same.
+    /// Whether the server still works on a statement with this comment, of at least this age.
+    /// A role that may not look has to reconnect all the same.
     async fn still_works(
         &self,
         connection: &mut Connection,
         tag: &str,
+        seconds: u64,
     ) -> Result<bool, BackendError> {
         match connection
-            .row(STILL_WORKING, &[Value::text(tag)], self.timeout)
+            .row(
+                STILL_WORKING,
+                &[Value::text(tag), Value::number(seconds)],
+                self.timeout,
+            )
             .await
         {
             Err(error) if !error.kind().is_transient() => Ok(false),

@@ -30,12 +30,13 @@
 //!    request, which makes it durable. A message that can't be sent is dropped, and a heartbeat
 //!    finds the handoff.
 //! 5. **No deadlocks.** A batch takes its mutexes in the order of the keys' hashes, and waits for
-//!    them only until its requests time out.
+//!    them only until its requests are late.
 //! 6. **No state in a session**, except the listener's. So a pooler may give each statement to
 //!    another server process.
 //! 7. **A fixed number of connections.** One of them only serves renewals and heartbeats, unless it
 //!    is the last. An unresponsive connection is only replaced when the server is no longer running
-//!    its last statement, so a server whose commits hang doesn't fill up with them.
+//!    its last statement, so a server whose commits hang doesn't fill up with them. One spare
+//!    connection at a time finds that out.
 //! 8. **Requests of one kind for one key keep their order**, because a key is on one connection at
 //!    a time.
 //! 9. **No request depends on a sweep.** Each one checks expiry times itself.

@@ -3,11 +3,13 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use super::failure::Failure;
 use super::value::{Id, Row, Value};
+use crate::backend::patience::Stake;
 use crate::clock::Moment;
 
 /// Each key takes an advisory lock, and by default the server has room for 64 locks per connection.
@@ -55,11 +57,19 @@ pub(super) struct Job {
     pub(super) queued: Moment,
     /// When its caller gives up.
     pub(super) deadline: Moment,
+    /// How long after it was sent its reply is late.
+    pub(super) timeout: Duration,
+    pub(super) stake: Stake,
     pub(super) sent: Arc<AtomicBool>,
     pub(super) reply: oneshot::Sender<Result<Vec<Row>, Failure>>,
 }
 
 impl Job {
+    /// When its reply is late, if it is sent at `sent`.
+    pub(super) fn late_at(&self, sent: Moment) -> Moment {
+        self.deadline.min(sent + self.timeout)
+    }
+
     pub(super) fn size(&self) -> usize {
         self.values.iter().map(Value::size).sum()
     }
@@ -81,6 +91,13 @@ impl Queue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.lines.iter().all(VecDeque::is_empty)
+    }
+
+    /// What the requests have at stake that still wait for a connection.
+    pub(super) fn stakes(&self) -> Vec<Stake> {
+        let jobs = self.lines.iter().flatten();
+        let waiting = jobs.filter(|job| !job.reply.is_closed());
+        waiting.map(|job| job.stake).collect()
     }
 
     /// The next batch, sorted by id (invariant 5). It is empty if nothing can be sent. Call [`done`](Self::done) after it.
@@ -120,7 +137,7 @@ impl Queue {
         batch
     }
 
-    /// The batch has its reply, or its callers have given up.
+    /// The batch has its reply, or it is late.
     pub(super) fn done(&mut self, batch: &[Job]) {
         for job in batch.iter().filter(|job| job.kind.is_ordered()) {
             self.busy.remove(&job.id);
@@ -145,6 +162,8 @@ mod tests {
                 values: Vec::new(),
                 queued: Moment::from_nanos(place),
                 deadline: Moment::END,
+                timeout: Duration::MAX,
+                stake: Stake::Nothing,
                 sent: Arc::default(),
                 reply,
             });

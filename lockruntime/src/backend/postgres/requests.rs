@@ -5,23 +5,34 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use super::pool::Pool;
+use super::pool::{Pool, Wait};
 use super::queue::Kind;
 use super::value::{Id, Row, Value, id, odd};
 use super::{caller, listener};
+use crate::backend::patience::{Patience, Stake};
 use crate::backend::{
     AcquireReply, AcquireRequest, Acquired, AttemptEnd, Handoff, HeartbeatReply, HeartbeatRequest,
     ReleaseRequest, Released, RenewRequest, Renewed, Replies, WithdrawRequest, Withdrawn,
 };
 use crate::error::{BackendError, BackendErrorKind};
 use crate::options::Mode;
-use crate::token::FencingToken;
+use crate::token::{FencingToken, OwnerToken};
+
+/// The wait of an acquire request, a release or a withdrawal.
+fn wait_of(ticket: OwnerToken, timeout: Duration, patience: Patience) -> Wait {
+    Wait {
+        timeout,
+        reply_by: patience.reply_by,
+        stake: Stake::Call(ticket),
+    }
+}
 
 pub(super) async fn acquire(pool: &Pool, request: &AcquireRequest) -> AcquireReply {
     if let Err(error) = pool.ready().await {
         return AcquireReply::new(Err(error), 0);
     }
-    let (id, latest) = (id(&request.record), pool.server_time_after(request.valid));
+    let id = id(&request.record);
+    let latest = pool.server_time_after(request.patience.validity(request.valid));
     let values = vec![
         Value::bytes(&*request.record),
         Value::text(request.ticket),
@@ -38,7 +49,8 @@ pub(super) async fn acquire(pool: &Pool, request: &AcquireRequest) -> AcquireRep
         Value::bytes(caller::write(&request.holder)),
     ];
     let last = latest.div_ceil(1_000);
-    let row = match pool.request(Kind::Acquire, id, values, request.valid).await {
+    let wait = wait_of(request.ticket, request.valid, request.patience);
+    let row = match pool.request(Kind::Acquire, id, values, wait).await {
         Ok(row) => row,
         Err(failure) => {
             return AcquireReply::new(Err(failure.error), if failure.in_doubt { last } else { 0 });
@@ -110,13 +122,10 @@ pub(super) async fn heartbeat(
         Value::text(request.process),
         Value::time(request.presence_timeout),
     ];
-    let row = (pool.request(
-        Kind::Heartbeat,
-        id(&request.record),
-        values,
-        request.timeout,
-    ))
-    .await?;
+    let wait = Wait::new(request.timeout, Stake::Within(request.presence_timeout / 2));
+    let row = pool
+        .request(Kind::Heartbeat, id(&request.record), values, wait)
+        .await?;
     let left = row.left("remaining")?.unwrap_or_default();
     Ok(HeartbeatReply::new(
         row.optional("head")?,
@@ -131,7 +140,10 @@ pub(super) async fn renew(pool: &Pool, request: &RenewRequest) -> Result<Renewed
         Value::number(request.token.get()),
         Value::time(request.lease),
     ];
-    let row = (pool.request(Kind::Renew, id(&request.record), values, request.timeout)).await?;
+    let wait = Wait::new(request.timeout, Stake::Lease(request.ticket));
+    let row = pool
+        .request(Kind::Renew, id(&request.record), values, wait)
+        .await?;
     Ok(if row.get("renewed")? {
         Renewed::Renewed
     } else {
@@ -165,7 +177,12 @@ pub(super) async fn release(
         Value::Bytes(result.map(|result| Arc::clone(&result.text))),
         Value::time(result.map(|result| result.keep)),
     ];
-    released(&(pool.request(Kind::Release, id(&request.record), values, request.timeout)).await?)
+    let wait = wait_of(request.ticket, request.timeout, request.patience);
+    released(
+        &pool
+            .request(Kind::Release, id(&request.record), values, wait)
+            .await?,
+    )
 }
 
 pub(super) async fn withdraw(
@@ -181,7 +198,10 @@ pub(super) async fn withdraw(
         Value::Bytes(None),
         Value::Int(None),
     ];
-    let row = (pool.request(Kind::Release, id(&request.record), values, request.timeout)).await?;
+    let wait = wait_of(request.ticket, request.timeout, request.patience);
+    let row = pool
+        .request(Kind::Release, id(&request.record), values, wait)
+        .await?;
     Ok(Withdrawn::new(released(&row)?, row.number("now")? / 1_000))
 }
 

@@ -10,9 +10,10 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::{Cmd, RedisWrite, Value};
 
-use super::connect::Connection;
+use super::connect::{Connection, Wait};
 use super::reply::{self, HeartbeatPart};
-use super::{RedisShared, keys, no_reply, record, renewal, server_error};
+use super::{RedisShared, keys, no_reply, record, server_error};
+use crate::backend::patience::Stake;
 use crate::backend::{
     BackendError, BackendErrorKind, HeartbeatReply, HeartbeatRequest, RenewRequest, Renewed,
     Replies,
@@ -122,6 +123,7 @@ impl RedisShared {
             return Some(rest);
         };
         let mut route = self.short_route(&longest.record, longest.timeout);
+        route.stake = Stake::Within(longest.presence_timeout / 2);
         let (script, count) = if shares {
             (&self.scripts.heartbeat.shared, keys::SHARED)
         } else {
@@ -210,12 +212,17 @@ impl RedisShared {
             }
         };
         let script = &self.scripts.renew_many;
+        let sent = clock::now();
         let mut call = pin!(script.call(&connection, false, renewals.len(), write));
-        let urgent = renewals.iter().any(|(_, renew)| renewal::is_urgent(renew));
-        match connection
-            .within_urgent(urgent, first.timeout, &mut call)
-            .await
-        {
+        // A batch has one length of lease, but some locks may have missed renewals already.
+        let tickets = renewals.iter().map(|(_, renew)| renew.ticket);
+        let wait = Wait::new(first.timeout, Stake::Lease(first.ticket));
+        let report_others = || {
+            for ticket in tickets.clone() {
+                connection.report_silence(sent, Stake::Lease(ticket));
+            }
+        };
+        match connection.await_reply(wait, &mut call, report_others).await {
             Some(Ok(value)) => report(&connection, &value, renewals, replies),
             Some(Err(error)) => {
                 self.refuses_batches(server_error::kind_of(&error));

@@ -9,12 +9,13 @@ use super::connect::{Connection, Member, Outcome, RuntimeConnections, Supervisor
 use super::recent::RecentRelease;
 use super::script::{ARGUMENTS, SIZE, Script};
 use super::{RedisShared, arguments, keys, reply, server_error};
+use crate::backend::patience::Stake;
 use crate::backend::{
     AcquireReply, AcquireRequest, Acquired, BackendError, CallerConnection, CallerConnections,
-    FindConnection, Pending, ReleaseRequest, Released,
+    FindConnection, Pending, ReleaseRequest, Released, Repeat,
 };
-use crate::clock::{self, millis_up};
-use crate::token::FencingToken;
+use crate::clock::{self, Moment, millis_up};
+use crate::token::{FencingToken, OwnerToken};
 
 struct RedisCallerConnections {
     shared: Arc<RedisShared>,
@@ -77,22 +78,33 @@ impl FindConnection for RedisCallerConnections {
         })?;
         Some(connection)
     }
+
+    fn is_stuck(&self, ticket: OwnerToken, sent: Moment) -> bool {
+        // Without the watchdog's connection, no reply on another one counts.
+        let Some(main) = self.shared.topology.single().and_then(Supervisor::current) else {
+            return true;
+        };
+        main.overtakes(sent.max(self.connections.last_reply()), Stake::Call(ticket))
+    }
 }
 
 impl RedisCallerConnection {
-    /// The error of a request that wasn't executed. `None` if the server may have executed it.
-    fn failed(&self, error: RedisError) -> Option<BackendError> {
-        let settled = !server_error::may_have_run(&error);
-        settled.then(|| server_error::failed(self.connection.address(), error))
+    /// The error of a request that wasn't executed. If the server may have executed it, it is repeated.
+    fn failed(&self, error: RedisError) -> Result<BackendError, Repeat> {
+        if server_error::may_have_run(&error) {
+            return Err(Repeat::InDoubt);
+        }
+        Ok(server_error::failed(self.connection.address(), error))
     }
 
-    /// `None`, so that the watchdog repeats the request: the lock is shared and needs another script. Any other reply here belongs to
-    /// another request, so the connection is replaced.
-    fn not_for_us<T>(&self, value: &Value) -> Option<T> {
-        if !reply::is_shared(value) {
-            drop(self.connection.unreadable_reply());
+    /// The watchdog repeats the request, because the lock is shared and needs another script. Any other
+    /// reply here belongs to another request, so the connection is replaced.
+    fn not_for_us(&self, value: &Value) -> Repeat {
+        if reply::is_shared(value) {
+            return Repeat::Answered;
         }
-        None
+        drop(self.connection.unreadable_reply());
+        Repeat::InDoubt
     }
 
     /// How many keys a request names: `few` if the server allows that.
@@ -110,7 +122,7 @@ impl RedisCallerConnection {
         script: &Script,
         keys: usize,
         write: impl Fn(&mut Cmd),
-    ) -> Option<Result<Reply, BackendError>> {
+    ) -> Result<Result<Reply, BackendError>, Repeat> {
         let connection = &*self.connection;
         if keys < keys::ALONE && connection.is_crowded() && self.shared.takes_batches() {
             let joined = {
@@ -124,17 +136,21 @@ impl RedisCallerConnection {
                 })
             };
             match joined.await {
-                Outcome::Usual(micros) => return Some(Ok(Reply::Usual(micros))),
-                Outcome::Own(value) => return Some(Ok(Reply::Value(value))),
+                Outcome::Usual(micros) => return Ok(Ok(Reply::Usual(micros))),
+                Outcome::Own(value) => return Ok(Ok(Reply::Value(value))),
                 // not by the watchdog, which assumes that the request before its own may have released the lock
                 Outcome::Failed(error) if server_error::is_before_a_script(&error) => {
                     self.shared.refuses_batches(server_error::kind_of(&error));
                 }
-                Outcome::Again | Outcome::Failed(_) => return None,
-                Outcome::Unreadable => return self.not_for_us(&Value::Nil),
+                Outcome::Again => return Err(Repeat::Answered),
+                Outcome::Failed(error) => {
+                    self.failed(error)?;
+                    return Err(Repeat::Answered);
+                }
+                Outcome::Unreadable => return Err(self.not_for_us(&Value::Nil)),
             }
         }
-        Some(match script.call(connection, false, keys, write).await {
+        Ok(match script.call(connection, false, keys, write).await {
             Ok(value) => Ok(Reply::Value(value)),
             Err(error) => Err(self.failed(error)?),
         })
@@ -162,10 +178,10 @@ impl CallerConnection for RedisCallerConnection {
             };
             let reply = match self.send(script, count, write).await? {
                 Ok(reply) => reply,
-                Err(error) => return Some(AcquireReply::new(Err(error), 0)),
+                Err(error) => return Ok(AcquireReply::new(Err(error), 0)),
             };
             if !self.is_current() {
-                return None;
+                return Err(Repeat::Answered);
             }
             let (now, acquired) = match reply {
                 Reply::Usual(micros) => {
@@ -173,11 +189,11 @@ impl CallerConnection for RedisCallerConnection {
                     (micros / 1_000, Some(Acquired::Held { token, lease }))
                 }
                 Reply::Value(value) => reply::acquired(&value, request.ticket, request.lease)
-                    .or_else(|| self.not_for_us(&value))?,
+                    .ok_or_else(|| self.not_for_us(&value))?,
             };
             // if the request came too late, the watchdog sends it again
             connection.clock.set(now, clock::now());
-            Some(AcquireReply::new(Ok(acquired?), 0))
+            Ok(AcquireReply::new(Ok(acquired.ok_or(Repeat::Answered)?), 0))
         }))
     }
 
@@ -203,18 +219,18 @@ impl CallerConnection for RedisCallerConnection {
                         (script, count) = (&scripts.shared, keys::SHARED);
                     }
                     Ok(Reply::Value(value)) => {
-                        break reply::released(&value).or_else(|| self.not_for_us(&value))?;
+                        break reply::released(&value).ok_or_else(|| self.not_for_us(&value))?;
                     }
                     Ok(Reply::Usual(_)) => break Released::Free,
-                    Err(error) => return Some(Err(error)),
+                    Err(error) => return Ok(Err(error)),
                 }
             };
             // a server that is no longer the master can't hand the lock off
             if !self.is_current() {
-                return None;
+                return Err(Repeat::Answered);
             }
             self.shared.recent.add(RecentRelease::Lock(request));
-            Some(Ok(released))
+            Ok(Ok(released))
         }))
     }
 

@@ -40,15 +40,17 @@ use futures_util::future;
 use redis::{Cmd, Value};
 use tokio::sync::{Notify, Semaphore};
 
+use super::patience::{Patience, Stake};
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture,
     CallerConnections, Capabilities, HeartbeatReply, HeartbeatRequest, Inventory, Listing,
     Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
     WithdrawRequest, Withdrawn,
 };
-use crate::clock::{self, millis_up};
+use crate::clock::{self, Moment, millis_up};
 use crate::health::Health;
 use crate::options::Sharing;
+use crate::token::OwnerToken;
 use connect::{Connection, Route, Topology};
 #[cfg(feature = "quorum")]
 pub(crate) use node::{Node, NodeReply};
@@ -106,9 +108,18 @@ struct NoReply {
 }
 
 impl RedisShared {
-    /// The route of a request that somebody waits for. It may take `limit`, and before that the time to connect.
-    fn route<'a>(&'a self, record: &'a str, limit: Duration) -> Route<'a> {
-        Route::new(&self.topology, record, CONNECT_LIMIT, limit)
+    /// The route of a ticket's request. It is late after `limit`, and before that it may connect.
+    fn route<'a>(
+        &'a self,
+        record: &'a str,
+        ticket: OwnerToken,
+        limit: Duration,
+        patience: Patience,
+    ) -> Route<'a> {
+        let mut route = Route::new(&self.topology, record, CONNECT_LIMIT, limit);
+        route.stake = Stake::Call(ticket);
+        route.reply_by = patience.reply_by;
+        route
     }
 
     /// The route of a request that is soon repeated, so it also waits no longer than `limit` for a connection.
@@ -118,8 +129,8 @@ impl RedisShared {
 
     /// The route of an operator's request, which isn't repeated.
     fn query_route<'a>(&'a self, record: &'a str) -> Route<'a> {
-        let mut route = self.route(record, SNAPSHOT_TIMEOUT);
-        route.urgent = false;
+        let mut route = Route::new(&self.topology, record, CONNECT_LIMIT, SNAPSHOT_TIMEOUT);
+        route.stake = Stake::Nothing;
         route
     }
 
@@ -142,10 +153,7 @@ impl RedisShared {
             })?;
             let write = |command: &mut Cmd| write(&connection, command);
             let sent = script.call(&connection, route.is_asking(), keys, write);
-            match connection
-                .within_urgent(route.urgent, route.time_left(), sent)
-                .await
-            {
+            match route.await_reply(&connection, sent).await {
                 Some(Ok(value)) => return Ok((connection, value)),
                 Some(Err(error)) => {
                     may_have_run |= server_error::may_have_run(&error);
@@ -158,9 +166,8 @@ impl RedisShared {
                     });
                 }
                 None => {
-                    route.timed_out();
                     return Err(NoReply {
-                        error: no_reply(&connection, route.limit),
+                        error: no_reply(&connection, route.waited()),
                         may_have_run: true,
                     });
                 }
@@ -208,7 +215,8 @@ impl RedisShared {
     async fn acquire(&self, request: &AcquireRequest) -> AcquireReply {
         let last = AtomicU64::new(0);
         let arguments = |connection: &Connection, command: &mut Cmd| {
-            let until = connection.clock.now() + millis_up(request.valid);
+            let until =
+                connection.clock.now() + millis_up(request.patience.validity(request.valid));
             last.store(until, Ordering::Relaxed);
             arguments::acquire(request, connection, until, command);
             if request.once {
@@ -222,7 +230,12 @@ impl RedisShared {
         };
         for _ in 0..=CORRECTIONS {
             let mut called = {
-                let mut route = self.route(&request.record, request.valid);
+                let mut route = self.route(
+                    &request.record,
+                    request.ticket,
+                    request.valid,
+                    request.patience,
+                );
                 self.call_either(&mut route, scripts, request.sharing, &arguments)
                     .await
             };
@@ -247,21 +260,25 @@ impl RedisShared {
             };
             connection.clock.set(now, clock::now());
             if let Some(acquired) = acquired {
-                let mut reply = self.confirm(&connection, request, acquired, last).await;
+                let mut reply = self.confirm(&connection, request, acquired, now).await;
                 reply.interrupted = once::found_mark(&value);
                 return reply;
+            }
+            if request.patience.validity(request.valid).is_zero() {
+                return AcquireReply::new(Err(expired(&connection)), 0);
             }
         }
         AcquireReply::new(Err(clock_jumps(self.topology.name())), 0)
     }
 
-    /// Waits until the replicas have the lock. Otherwise the watchdog releases it.
+    /// Waits until the replicas have the lock. Otherwise the watchdog releases it. The server executed
+    /// the request at `executed`, by its own clock.
     async fn confirm(
         &self,
         connection: &Connection,
         request: &AcquireRequest,
         acquired: Acquired,
-        last: u64,
+        executed: u64,
     ) -> AcquireReply {
         if let (Some(replicas), Acquired::Held { token, .. }) = (&self.replicas, &acquired) {
             let renew = RenewRequest {
@@ -273,9 +290,14 @@ impl RedisShared {
                 timeout: request.valid,
             };
             let renewal = Renewal::of(&self.scripts, &renew);
-            let confirmed = replicas.confirm(connection, &renewal, request.valid).await;
-            if let Err(error) = confirmed {
-                return AcquireReply::new(Err(error), last);
+            let confirmed = replicas.confirm(
+                connection,
+                &renewal,
+                request.valid,
+                request.patience.reply_by,
+            );
+            if let Err(error) = confirmed.await {
+                return AcquireReply::new(Err(error), executed);
             }
         }
         AcquireReply::new(Ok(acquired), 0)
@@ -286,6 +308,7 @@ impl RedisShared {
         let report = |result| replies.report(index, result);
         let renewal = Renewal::of(&self.scripts, request);
         let mut route = self.short_route(&request.record, request.timeout);
+        route.stake = Stake::Lease(request.ticket);
         let read = |connection: &Connection, value: &Value| {
             reply::renewed(value, request.token).ok_or_else(|| connection.unreadable_reply())
         };
@@ -295,16 +318,17 @@ impl RedisShared {
                 Err(error) => return report(Err(error)),
             };
             let mut call = pin!(renewal.call(&connection, route.is_asking()));
-            let urgent = renewal::is_urgent(request);
-            match connection
-                .within_urgent(urgent, route.time_left(), &mut call)
-                .await
-            {
+            match route.await_reply(&connection, &mut call).await {
                 Some(Ok(value)) => {
                     let renewed = read(&connection, &value);
                     // the replicas must have the renewal, or the lease would be shorter after a failover
                     if let (Ok(Renewed::Renewed), Some(replicas)) = (&renewed, &self.replicas) {
-                        let confirmed = replicas.confirm(&connection, &renewal, route.time_left());
+                        let confirmed = replicas.confirm(
+                            &connection,
+                            &renewal,
+                            route.time_left(),
+                            Moment::ZERO,
+                        );
                         return report(confirmed.await.and(renewed));
                     }
                     return report(renewed);
@@ -315,7 +339,6 @@ impl RedisShared {
                     }
                 }
                 None => {
-                    route.timed_out();
                     report(Err(no_reply(&connection, request.timeout)));
                     if self.replicas.is_none()
                         && let Some(Ok(value)) = clock::within(request.lease, call).await
@@ -332,7 +355,12 @@ impl RedisShared {
         let (connection, value) = if request.result.is_some() || request.attempt.is_some() {
             self.end_attempt(request).await?
         } else {
-            let mut route = self.route(&request.record, request.timeout);
+            let mut route = self.route(
+                &request.record,
+                request.ticket,
+                request.timeout,
+                request.patience,
+            );
             let write = |_: &Connection, command: &mut Cmd| arguments::release(request, command);
             let called =
                 self.call_either(&mut route, &self.scripts.release, request.sharing, write);
@@ -343,7 +371,12 @@ impl RedisShared {
     }
 
     async fn withdraw(&self, request: &WithdrawRequest) -> Result<Withdrawn, BackendError> {
-        let mut route = self.route(&request.record, request.timeout);
+        let mut route = self.route(
+            &request.record,
+            request.ticket,
+            request.timeout,
+            request.patience,
+        );
         let write = |_: &Connection, command: &mut Cmd| arguments::withdraw(request, command);
         let scripts = if request.unmark {
             &self.scripts.withdraw_once
@@ -386,6 +419,14 @@ fn no_reply(connection: &Connection, limit: Duration) -> BackendError {
     let message = format!(
         "Redis at {address} didn't reply within {} ms",
         limit.as_millis()
+    );
+    BackendError::new(BackendErrorKind::Timeout, message)
+}
+
+fn expired(connection: &Connection) -> BackendError {
+    let message = format!(
+        "the request reached Redis at {} after its deadline; check the server's load and the network",
+        connection.address()
     );
     BackendError::new(BackendErrorKind::Timeout, message)
 }

@@ -60,7 +60,12 @@ impl RedisShared {
     ) -> Result<(Arc<Connection>, Value), NoReply> {
         // the semaphore is never closed
         let _room = self.large_results.acquire_many(room).await;
-        let mut route = self.route(&request.record, request.valid);
+        let mut route = self.route(
+            &request.record,
+            request.ticket,
+            request.valid,
+            request.patience,
+        );
         let write = |connection: &Connection, command: &mut Cmd| {
             arguments(connection, command);
             command.arg("large");
@@ -90,8 +95,13 @@ impl RedisShared {
         });
         let mut searched = 0;
         loop {
-            let mut route = self.route(&request.record, request.timeout);
-            route.urgent = text.len() <= SLOW_TO_SEND;
+            let mut route = self.route(
+                &request.record,
+                request.ticket,
+                request.timeout,
+                request.patience,
+            );
+            route.is_large = text.len() > SLOW_TO_SEND;
             let write = |_: &Connection, command: &mut Cmd| {
                 arguments::release(request, command);
                 command.arg(ending).arg(text).arg(keep).arg(searched);

@@ -102,11 +102,11 @@ impl Recent {
 
 /// Notifies `again` of each new connection, before the manager uses it.
 pub(super) fn before_reconnecting(notifier: Notifier, again: Arc<Notify>) -> Notifier {
-    Notifier::new(move |notification| {
+    notifier.filter_map(move |notification| {
         if let Notification::Reconnected = notification {
             again.notify_one();
         }
-        notifier.notify(notification);
+        Some(notification)
     })
 }
 
@@ -144,6 +144,7 @@ mod tests {
             result,
             attempt: None,
             timeout: Duration::ZERO,
+            patience: crate::backend::Patience::default(),
         })
     }
 

@@ -8,13 +8,6 @@ use super::{keys, record};
 use crate::backend::RenewRequest;
 use crate::clock::millis_up;
 
-/// Whether a silent connection must be replaced before the renewal times out. Usually two timeouts
-/// fit into the rest of a lease. They don't if a long round trip makes them longer. In a cluster,
-/// that can be the round trip to another master.
-pub(super) fn is_urgent(request: &RenewRequest) -> bool {
-    request.timeout > request.lease / 6
-}
-
 /// A request with its script.
 pub(super) struct Renewal<'a> {
     pub(super) request: &'a RenewRequest,

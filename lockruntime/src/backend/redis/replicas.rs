@@ -10,7 +10,9 @@ use super::connect::Connection;
 use super::renewal::Renewal;
 use super::reply;
 use super::script::Script;
+use crate::backend::patience::Stake;
 use crate::backend::{BackendError, BackendErrorKind, Handoff, Notification, Notifier, Renewed};
+use crate::clock::Moment;
 use crate::token::FencingToken;
 
 /// How many replicas must have a grant.
@@ -28,19 +30,21 @@ impl Replicas {
     }
 
     /// Waits until the replicas have the renewal. The renewal runs again on the connection that waits, because `WAIT` only covers
-    /// that connection's own writes.
+    /// that connection's own writes. A slow master is awaited until `reply_by`.
     pub(super) async fn confirm(
         &self,
         connection: &Connection,
         renewal: &Renewal<'_>,
         limit: Duration,
+        reply_by: Moment,
     ) -> Result<(), BackendError> {
         let touch = self.touch.whole(1, |command| {
             command.arg(&*renewal.request.record);
         });
         let commands = [renewal.whole(), touch];
+        let patience = (reply_by, Stake::Call(renewal.request.ticket));
         let have = match connection
-            .replicated(&commands, self.count, limit / 2)
+            .replicated(&commands, self.count, limit / 2, patience)
             .await
         {
             Some((replies, have)) if is_done(&replies, renewal.request.token) => have,
@@ -73,10 +77,12 @@ pub(super) fn without_grant(handoff: Handoff) -> Handoff {
 
 /// The same for all handoff messages.
 pub(super) fn without_grants(notifier: Notifier) -> Notifier {
-    Notifier::new(move |notice| match notice {
-        Notification::Handoff(handoff) => notifier.handoff(without_grant(handoff)),
-        Notification::TryNow(_) | Notification::Reconnected | Notification::RoundTrip(_) => {
-            notifier.notify(notice)
-        }
+    notifier.filter_map(|notice| {
+        Some(match notice {
+            Notification::Handoff(handoff) => Notification::Handoff(without_grant(handoff)),
+            Notification::TryNow(_) | Notification::Reconnected | Notification::RoundTrip(_) => {
+                notice
+            }
+        })
     })
 }

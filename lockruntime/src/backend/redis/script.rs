@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Cmd, RedisError, ServerErrorKind, Value};
+use redis::{Cmd, ErrorKind, RedisError, ServerErrorKind, Value};
 
 use super::connect::{Connection, GroupScript};
 use super::script_texts as texts;
@@ -45,8 +45,13 @@ impl Script {
             };
             match send(connection, asking, &command).await {
                 // the server doesn't have the script, so it has not run
-                Err(error) if by_hash && error.kind() == ServerErrorKind::NoScript.into() => {
-                    by_hash = false;
+                Err(error) if error.kind() == ServerErrorKind::NoScript.into() => {
+                    if !std::mem::take(&mut by_hash) {
+                        // This is the reply to the check that follows a late request, so the
+                        // script may well have run.
+                        drop(connection.unreadable_reply());
+                        return Err((ErrorKind::Io, "a proxy has lost a request or a reply").into());
+                    }
                 }
                 reply => return reply,
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::backend::{
     AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture, HeartbeatRequest,
-    Holder, ReleaseRequest, Released, RenewRequest, Renewed, Replies, WithdrawRequest,
+    Holder, Patience, ReleaseRequest, Released, RenewRequest, Renewed, Replies, WithdrawRequest,
 };
 use crate::health::Finding;
 use crate::mutex::lock;
@@ -51,6 +51,7 @@ pub(crate) async fn run(backend: &dyn Backend, record: &str) -> Result<(), Backe
         valid: TIMEOUT,
         channel: "".into(),
         holder: Holder::default(),
+        patience: Patience::default(),
     };
     let (holder, waiter) = (request(Mode::Reject), request(Mode::Queue));
     let withdraw = |request: &AcquireRequest| {
@@ -61,6 +62,7 @@ pub(crate) async fn run(backend: &dyn Backend, record: &str) -> Result<(), Backe
             unmark: false,
             timeout: TIMEOUT,
             holder: Holder::default(),
+            patience: Patience::default(),
         })
     };
     let used = hold_and_wait(backend, &holder, &waiter).await;
@@ -112,6 +114,7 @@ async fn hold_and_wait(
         keep: None,
         result: None,
         attempt: None,
+        patience: Patience::default(),
         timeout: TIMEOUT,
     };
     if backend.release(release).await? == Released::NotHeld {

@@ -25,8 +25,8 @@ use crate::acquisition::{AcquirePoll, Acquisition, CallSpec, Effects, Input, Req
 use crate::backend::memory::Store;
 use crate::backend::{
     AcquireReply, AcquireRequest, AttemptEnd, BackendError, BackendErrorKind, Handoff,
-    HeartbeatReply, HeartbeatRequest, Holder, Notification, Notifier, ReleaseRequest, Released,
-    RenewRequest, WithdrawRequest, Withdrawn,
+    HeartbeatReply, HeartbeatRequest, Holder, Notification, Notifier, Patience, ReleaseRequest,
+    Released, RenewRequest, WithdrawRequest, Withdrawn,
 };
 use crate::clock::Moment;
 use crate::error::LockError;
@@ -233,6 +233,9 @@ impl World {
     }
 
     fn send(&mut self, acquisition: &Arc<Acquisition>, request: Request, sender: Sender) {
+        if let Request::WatchDirect { sent } = request {
+            return self.no_reply_later(acquisition, sent, LEASE / 2);
+        }
         let sent = self.now;
         let execute = |replies| Happening::Execute {
             acquisition: Arc::clone(acquisition),
@@ -258,10 +261,21 @@ impl World {
         }
     }
 
+    /// The watchdog gives up on a caller's own connection, within `most` ms.
+    fn no_reply_later(&mut self, acquisition: &Arc<Acquisition>, sent: Moment, most: u64) {
+        let delay = self.rng.random_range(0..most);
+        let input = Input::NoReply {
+            sent,
+            is_in_doubt: true,
+        };
+        self.later(delay, Happening::Step(Arc::clone(acquisition), input));
+    }
+
     /// How long a request may take.
     fn limit(acquisition: &Acquisition, request: Request) -> Duration {
         match request {
             Request::Acquire => acquisition.acquire_timeout(&timing()),
+            Request::WatchDirect { .. } => unreachable!(),
             Request::Renew { .. } | Request::Release { .. } | Request::Withdraw => {
                 timing().request_timeout(ms(LEASE))
             }
@@ -278,11 +292,7 @@ impl World {
         if sender == Sender::Caller {
             // sometimes the caller never notices the missing reply
             if self.rng.random_range(0..2) == 0 {
-                let delay = self.delay();
-                self.later(
-                    delay,
-                    Happening::Step(Arc::clone(acquisition), Input::NoReply { sent }),
-                );
+                self.no_reply_later(acquisition, sent, LEASE / 10);
             }
             return;
         }
@@ -301,6 +311,7 @@ impl World {
                 sent,
             },
             Request::Release { .. } => Input::ReleaseReply(Err(error)),
+            Request::WatchDirect { .. } => unreachable!(),
             Request::Withdraw => Input::WithdrawReply(Err(error)),
         };
         let wait = u64::try_from(until.since(self.now).as_millis()).unwrap() + 1;
@@ -325,9 +336,11 @@ impl World {
         let limit = Self::limit(acquisition, request);
         let mut next = None;
         let input = match request {
+            Request::WatchDirect { .. } => unreachable!(),
             Request::Acquire if now > sent + limit => None,
             Request::Acquire => {
                 let acquire = AcquireRequest {
+                    patience: Patience::default(),
                     record,
                     ticket,
                     mode: acquisition.spec.request_mode(),
@@ -366,6 +379,7 @@ impl World {
             }
             Request::Release { keep } => {
                 let release = ReleaseRequest {
+                    patience: Patience::default(),
                     record,
                     ticket,
                     sharing,
@@ -383,6 +397,7 @@ impl World {
             }
             Request::Withdraw => {
                 let withdraw = WithdrawRequest {
+                    patience: Patience::default(),
                     record,
                     ticket,
                     sharing,

@@ -3,6 +3,7 @@
 //! The thread turns each timer, reply and message into a step of an [`Acquisition`]. Requests run concurrently, each with its own timeout,
 //! so a slow key doesn't delay the others.
 
+mod direct;
 mod sending;
 mod shutdown;
 
@@ -128,6 +129,15 @@ impl Thread {
             let acquisition = shared.upgrade().and_then(|shared| shared.table.get(ticket));
             acquisition.is_some_and(|acquisition| acquisition.waits())
         });
+        let shared = Arc::downgrade(&self.shared);
+        let notifier = notifier.with_time_left(move |ticket| {
+            let left = shared.upgrade().and_then(|shared| {
+                let acquisition = shared.table.get(ticket)?;
+                Some(acquisition.time_left(clock::now(), &shared.general_timing()))
+            });
+            // Requests without an acquisition, such as those of operators, lose nothing.
+            left.unwrap_or(Duration::MAX)
+        });
         let observer = Arc::clone(&self.shared.settings.observer);
         let notifier = notifier.on_event(move |event| observer.emit(event));
         let channel = &self.shared.settings.channel;
@@ -211,22 +221,7 @@ impl Thread {
                 connection,
                 sent,
                 reply,
-            } => {
-                // this only saves time, because the acquisition has its own timer
-                let limit = self
-                    .shared
-                    .timing(&acquisition)
-                    .request_timeout(acquisition.spec.lease);
-                self.requests.push(Box::pin(async move {
-                    match clock::within(limit, reply).await {
-                        Some(input) => Some(Message::Reply(acquisition, input, sent)),
-                        None => {
-                            connection.timed_out();
-                            None
-                        }
-                    }
-                }));
-            }
+            } => self.await_direct(acquisition, connection, sent, reply),
             Message::Notification(Notification::Handoff(handoff)) => self.handoff(handoff),
             Message::Notification(Notification::TryNow(ticket)) => {
                 if let Some(acquisition) = self.shared.table.get(ticket) {
@@ -372,6 +367,7 @@ mod tests {
             timing: Timing::default(),
             observer: Arc::default(),
             direct: false,
+            is_patient: false,
             longest_lease: Duration::MAX,
         };
         let (watchdog, mut thread) = Watchdog::new(Arc::new(MemoryBackend::new()), settings);

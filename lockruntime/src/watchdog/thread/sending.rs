@@ -39,6 +39,7 @@ impl Thread {
                 self.renewals.push((acquisition, sent, renew));
                 return;
             }
+            Request::WatchDirect { sent } => self.watch_direct(acquisition, sent),
             Request::Acquire => Box::pin(async move {
                 let valid = acquisition.acquire_timeout(&shared.timing(&acquisition));
                 let windows = if acquisition.may_have_lock() {
@@ -60,8 +61,10 @@ impl Thread {
                 let asks = own_result.is_none() || acquisition.is_queued();
                 let outcome = match permit {
                     Ok(_permit) if asks && acquisition.waits() => {
-                        let request =
-                            shared.acquire_request(&acquisition, &shared.timing(&acquisition));
+                        let timing = shared.timing(&acquisition);
+                        let served = window.last_served();
+                        let patience = shared.patience(&acquisition, served, (begun, &timing));
+                        let request = shared.acquire_request(&acquisition, patience, &timing);
                         let reply = backend.acquire(request).await;
                         window.count(reply.outcome.is_ok());
                         Ok(reply)
@@ -112,6 +115,7 @@ impl Thread {
                 let call = || {
                     let mut request = shared.release_request(&acquisition, keep, &timing);
                     request.timeout += transfer;
+                    request.patience = shared.patience_to_leave(&acquisition, &timing);
                     backend.release(request)
                 };
                 let limits = (timing.request_timeout(lease) + transfer, lease);

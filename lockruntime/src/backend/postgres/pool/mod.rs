@@ -3,6 +3,7 @@
 //! The pool is *up* while it has a connection. While it is down, only the first connection tries to connect, and requests get its error.
 
 mod session;
+mod spare;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,6 +19,7 @@ use super::queue::{Job, Kind, Queue};
 use super::server_clock::ServerClock;
 use super::value::{Id, Row, Value, odd};
 use crate::backend::Notifier;
+use crate::backend::patience::Stake;
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind};
@@ -41,6 +43,29 @@ pub(super) struct Pool {
     work: Notify,
     state: watch::Sender<State>,
     clock: Mutex<ServerClock>,
+    /// Held while a spare connection is being opened.
+    spare: tokio::sync::Mutex<()>,
+}
+
+/// How one request waits for its reply.
+#[derive(Clone, Copy)]
+pub(super) struct Wait {
+    /// After this time the reply is late.
+    pub(super) timeout: Duration,
+    /// A late reply is still awaited until then.
+    pub(super) reply_by: Moment,
+    pub(super) stake: Stake,
+}
+
+impl Wait {
+    /// A wait that ends with its timeout.
+    pub(super) fn new(timeout: Duration, stake: Stake) -> Self {
+        Self {
+            timeout,
+            reply_by: Moment::ZERO,
+            stake,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -48,6 +73,8 @@ struct State {
     open: usize,
     /// Why the last attempt to connect failed, and since when attempts fail, while the pool is down.
     outage: Option<(BackendError, Moment)>,
+    /// Since when the server is reported as unreachable, although connections are open.
+    silent_since: Option<Moment>,
     /// How many connections were lost so far, and how many of those the manager knows of.
     losses: u64,
     reported_losses: Option<u64>,
@@ -62,6 +89,7 @@ impl Pool {
             work: Notify::new(),
             state: watch::Sender::default(),
             clock: Mutex::default(),
+            spare: tokio::sync::Mutex::new(()),
         }
     }
 
@@ -108,24 +136,28 @@ impl Pool {
         kind: Kind,
         id: Id,
         values: Vec<Value>,
-        timeout: Duration,
+        wait: Wait,
     ) -> Result<Vec<Row>, Failure> {
         let ((reply, replied), sent) = (oneshot::channel(), Arc::<AtomicBool>::default());
         let queued = clock::now();
+        let limit = wait.timeout.max(wait.reply_by.since(queued));
         lock(&self.queue).push(Job {
             kind,
             id,
             values,
             queued,
-            deadline: queued + timeout,
+            deadline: queued + limit,
+            timeout: wait.timeout,
+            stake: wait.stake,
             sent: Arc::clone(&sent),
             reply,
         });
         self.work.notify_waiters();
-        if let Some(Ok(reply)) = clock::within(timeout, replied).await {
+        if let Some(Ok(reply)) = clock::within(limit, replied).await {
             return reply;
         }
-        let message = format!("no reply within {} ms", timeout.as_millis());
+        let waited = clock::now().since(queued).min(limit);
+        let message = format!("no reply within {} ms", waited.as_millis());
         Err(Failure {
             error: self.error(BackendErrorKind::Timeout, &message),
             in_doubt: sent.load(Ordering::Relaxed),
@@ -138,7 +170,7 @@ impl Pool {
         kind: Kind,
         id: Id,
         mut values: Vec<Value>,
-        timeout: Duration,
+        wait: Wait,
     ) -> Result<Row, Failure> {
         let unexecuted = |error| Failure {
             error,
@@ -146,7 +178,7 @@ impl Pool {
         };
         self.ready().await.map_err(unexecuted)?;
         values.insert(0, Value::bytes(id));
-        let row = self.submit(kind, id, values, timeout).await?.pop();
+        let row = self.submit(kind, id, values, wait).await?.pop();
         let row = row.ok_or_else(|| Failure {
             error: odd("row"),
             in_doubt: true,
@@ -170,8 +202,8 @@ impl Pool {
         bytes: u64,
     ) -> Result<Vec<Row>, BackendError> {
         self.ready().await?;
-        let timeout = OPERATOR_TIMEOUT + transfer_time(bytes);
-        Ok((self.submit(Kind::Single(sql), Id::default(), values, timeout)).await?)
+        let wait = Wait::new(OPERATOR_TIMEOUT + transfer_time(bytes), Stake::Nothing);
+        Ok((self.submit(Kind::Single(sql), Id::default(), values, wait)).await?)
     }
 
     /// Runs a statement of its own that returns one row.
@@ -200,7 +232,7 @@ impl Pool {
                 pauses.reset();
             }
             let began = clock::now();
-            match self.connect(replaces, notifier).await {
+            match self.connect(Purpose::Requests { replaces }, notifier).await {
                 Ok(connection) => {
                     self.opened(notifier);
                     let mut session = Session::new(self, connection, &tag, notifier);
@@ -222,13 +254,10 @@ impl Pool {
 
     async fn connect(
         &self,
-        replaces: Option<&str>,
+        purpose: Purpose<'_>,
         notifier: &Notifier,
     ) -> Result<Connection, BackendError> {
-        let mut connection = self
-            .connector
-            .connect(Purpose::Requests { replaces })
-            .await?;
+        let mut connection = self.connector.connect(purpose).await?;
         self.read_clock(&mut connection, OPERATOR_TIMEOUT, notifier)
             .await?;
         Ok(connection)
@@ -261,7 +290,9 @@ impl Pool {
         let (mut outage, mut known, mut losses) = (None, None, 0);
         self.state.send_modify(|state| {
             state.open += 1;
-            outage = (state.outage.take()).map(|(_, since)| clock::now().since(since));
+            let since = state.outage.take().map(|(_, since)| since);
+            let since = since.or(state.silent_since.take());
+            outage = since.map(|since| clock::now().since(since));
             (known, losses) = (state.reported_losses.replace(state.losses), state.losses);
         });
         if outage.is_some() || known.is_none() {
@@ -286,6 +317,7 @@ impl Pool {
             return;
         }
         let since = self.state.borrow().outage.as_ref().map(|(_, since)| *since);
+        let since = since.or(self.state.borrow().silent_since);
         if since.is_none() {
             notifier.unreachable(self.connector.name(), &error);
         }

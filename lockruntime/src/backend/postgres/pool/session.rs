@@ -3,10 +3,13 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::{self, Either};
 use tokio_postgres::types::{ToSql, Type};
 
+use super::spare::Late;
 use super::{IDLE_CHECKS, Pool};
 use crate::backend::Notifier;
+use crate::backend::patience::{IDLE, LONGEST_SILENCE, Stake};
 use crate::backend::postgres::connection::{Connection, show_warnings};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::queue::{Job, Kind};
@@ -16,8 +19,8 @@ use crate::error::BackendErrorKind;
 use crate::mutex::lock;
 use crate::timing::transfer_time;
 
-/// How long a connection may stay silent after its requests have timed out.
-const SILENCE: Duration = Duration::from_secs(1);
+/// How long the check of an idle connection may take. Dropping it leaves no request in doubt.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Session<'a> {
     pool: &'a Pool,
@@ -26,6 +29,7 @@ pub(super) struct Session<'a> {
     notifier: &'a Notifier,
     /// An acquire request has checked the role's rights.
     has_rights: bool,
+    last_reply: Moment,
 }
 
 impl<'a> Session<'a> {
@@ -41,6 +45,7 @@ impl<'a> Session<'a> {
             tag,
             notifier,
             has_rights: false,
+            last_reply: clock::now(),
         }
     }
 
@@ -76,7 +81,7 @@ impl<'a> Session<'a> {
     }
 
     async fn check(&mut self) -> bool {
-        let checked = (self.pool).read_clock(&mut self.connection, SILENCE * 2, self.notifier);
+        let checked = (self.pool).read_clock(&mut self.connection, CHECK_TIMEOUT, self.notifier);
         checked.await.is_ok()
     }
 
@@ -86,11 +91,18 @@ impl<'a> Session<'a> {
         let Some(kind) = batch.first().map(|job| job.kind) else {
             return true;
         };
-        let last = batch.iter().map(|job| job.deadline).max().unwrap_or(sent);
-        let bytes = batch.iter().map(|job| job.size() as u64).sum();
+        let late_at = batch
+            .iter()
+            .map(|job| job.late_at(sent))
+            .max()
+            .unwrap_or(sent);
+        let losses = pool.state.borrow().losses;
+        let was_idle = sent.since(self.last_reply) >= IDLE;
+        let tag = self.tag;
+        let notifier = self.notifier;
         let reply = {
             let mut reply = pin!(self.send(kind, &batch));
-            let in_time = clock::within(last.since(sent), &mut reply).await;
+            let in_time = clock::within(late_at.since(sent), &mut reply).await;
             let queue_has_more = || {
                 let mut queue = lock(&pool.queue);
                 queue.done(&batch);
@@ -100,9 +112,31 @@ impl<'a> Session<'a> {
                 pool.work.notify_waiters();
             }
             match in_time {
-                Some(reply) => Some(reply),
-                None => clock::within(SILENCE + transfer_time(bytes), reply).await,
+                Some(reply) => Some(Ok(reply)),
+                None => {
+                    let stakes = batch.iter().map(|job| job.stake);
+                    let idle = was_idle.then_some(Stake::Within(Duration::ZERO));
+                    let late = Late {
+                        tag,
+                        sent,
+                        stakes: stakes.chain(idle).collect(),
+                        losses,
+                    };
+                    Box::pin(await_late(pool, &late, &batch, reply, notifier)).await
+                }
             }
+        };
+        self.last_reply = clock::now();
+        let reply = match reply {
+            Some(Ok(reply)) => Some(reply),
+            Some(Err(spare)) => {
+                *self = Self::new(pool, spare, tag, notifier);
+                pool.lost();
+                pool.opened(notifier);
+                // Dropping the batch tells its callers that their requests are in doubt.
+                return true;
+            }
+            None => None,
         };
         match reply {
             Some(Ok(rows)) => {
@@ -177,10 +211,39 @@ impl<'a> Session<'a> {
     }
 }
 
+/// Waits for a late reply (rule 1 of `backend/patience.rs`). Returns a spare connection as the error
+/// if this one is dead, and `None` if the server has answered neither for too long.
+async fn await_late<T>(
+    pool: &Pool,
+    late: &Late<'_>,
+    batch: &[Job],
+    reply: impl Future<Output = T> + Unpin,
+    notifier: &Notifier,
+) -> Option<Result<T, Connection>> {
+    let transfer = transfer_time(batch.iter().map(|job| job.size() as u64).sum());
+    let deadlines = batch.iter().map(|job| job.deadline);
+    let until = deadlines.fold(late.sent + LONGEST_SILENCE, Moment::max) + transfer;
+    let spare = pin!(async {
+        // The server doesn't show a statement that it is still receiving.
+        clock::sleep(transfer).await;
+        pool.spare_for(late, notifier).await
+    });
+    let first = future::select(reply, spare);
+    Some(
+        match clock::within(until.since(clock::now()), first).await? {
+            Either::Left((reply, _)) => {
+                pool.answered(notifier);
+                Ok(reply)
+            }
+            Either::Right((spare, _)) => Err(spare),
+        },
+    )
+}
+
 /// How long a batch may wait for mutexes (invariant 5); the SQL calls this argument `patience`. With several keys, one that is stuck
 /// leaves time for the others.
 fn mutex_wait(batch: &[Job], now: Moment) -> Duration {
-    let deadlines = batch.iter().map(|job| job.deadline);
+    let deadlines = batch.iter().map(|job| job.late_at(now));
     if batch.first().map(|job| job.id) == batch.last().map(|job| job.id) {
         deadlines.max().unwrap_or(now).since(now)
     } else {

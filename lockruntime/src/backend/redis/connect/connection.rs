@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{self, Either};
 #[cfg(feature = "cluster")]
 use redis::Pipeline;
 use redis::aio::MultiplexedConnection;
@@ -13,23 +12,23 @@ use redis::{Cmd, ErrorKind, RedisError, Value};
 use tokio::sync::Notify;
 
 use super::group::{Member, Outcome};
-use super::liveness::{LEAST_SILENCE, Liveness, SILENT_PAUSE, Silence};
+use super::liveness::Liveness;
 use super::server_clock::ServerClock;
+use super::silence::Silence;
 use super::slowdown::{Slowdown, nanos};
 use super::strict_proxy::StrictProxy;
 use super::transport::Transport;
 use super::wait_connection::WaitConnection;
+use crate::backend::Notifier;
+use crate::backend::patience::{SHORTEST_SILENCE, Stake};
 use crate::backend::redis::server_error;
-use crate::clock;
+use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Finding;
 use crate::timing::SLOW_ROUND_TRIP;
 
-/// A connection also counts as silent if an urgent request has waited this long, and no other request got a reply meanwhile. A `reject`
-/// call has only a second to reconnect. Shorter pauses happen on a busy machine.
-const LONG_SILENCE: Duration = Duration::from_millis(300);
-/// After this time without requests, a NAT gateway, load balancer or proxy may have dropped the connection. The next request is urgent.
-const IDLE: Duration = Duration::from_secs(1);
+/// How often a caller looks whether the connection for `WAIT` is stuck.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A server's address, and the connection to it.
 pub(super) type Addressed = (Arc<str>, Result<Arc<Connection>, BackendError>);
@@ -41,11 +40,18 @@ pub(in crate::backend::redis) struct Connection {
     /// A second connection for `WAIT`, which blocks every request behind it.
     wait_connection: Option<WaitConnection>,
     wait_silence: Silence,
-    liveness: Arc<Liveness>,
+    pub(super) liveness: Arc<Liveness>,
+    /// Tells how urgent a ticket's request is.
+    pub(super) notifier: Notifier,
+    /// Notified when a request is late, so that `upkeep` checks the connection.
+    check_requested: Notify,
+    /// When the latest check was sent, and when one was last answered, in nanoseconds.
+    pub(super) check_sent: AtomicU64,
+    pub(super) check_answered: AtomicU64,
     pub(in crate::backend::redis) clock: ServerClock,
     /// The shortest round trip since the network last became slower, in nanoseconds.
     round_trip: AtomicU64,
-    slowdown: Slowdown,
+    pub(super) slowdown: Slowdown,
     /// Notified when the network has become slower, or much faster.
     round_trip_changed: Notify,
     /// One bit for each script whose text was sent on this connection.
@@ -83,6 +89,10 @@ impl Connection {
             wait_connection: wait_connection.map(WaitConnection::new),
             wait_silence: Silence::default(),
             liveness,
+            notifier: Notifier::new(|_| {}),
+            check_requested: Notify::new(),
+            check_sent: AtomicU64::new(0),
+            check_answered: AtomicU64::new(0),
             clock: ServerClock::default(),
             round_trip: AtomicU64::new(nanos(round_trip)),
             slowdown: Slowdown::default(),
@@ -121,9 +131,9 @@ impl Connection {
         sibling
     }
 
-    /// Whether the connection is silent, suspect or closed.
+    /// Whether the connection is suspect or closed.
     pub(super) fn is_broken(&self) -> bool {
-        self.liveness.is_unusable() || self.liveness.silent.load(Ordering::Relaxed)
+        self.liveness.is_unusable()
     }
 
     /// Whether nothing can be sent any more.
@@ -145,9 +155,16 @@ impl Connection {
         BackendError::new(BackendErrorKind::Timeout, message)
     }
 
-    /// Completes after a timeout.
-    pub(super) async fn doubted(&self) {
-        self.liveness.doubt.notified().await;
+    pub(super) fn request_check(&self) {
+        self.check_requested.notify_one();
+    }
+
+    /// Completes when a check is due, and notes it as sent.
+    pub(super) async fn next_check(&self) -> Moment {
+        self.check_requested.notified().await;
+        let now = clock::now();
+        self.check_sent.store(now.as_nanos(), Ordering::Relaxed);
+        now
     }
 
     /// Completes after the server has refused a write because of its own state.
@@ -160,9 +177,15 @@ impl Connection {
         self.proxy.find().await
     }
 
-    /// Reports that a request got no reply in time.
+    /// Ends a runtime's connection on which a request was given up, unless others get replies.
     pub(in crate::backend::redis) fn timed_out(&self) {
-        self.liveness.timed_out();
+        if self.liveness.silence.lasts(SHORTEST_SILENCE) {
+            self.liveness.suspect();
+        }
+    }
+
+    pub(in crate::backend::redis) fn last_reply(&self) -> Moment {
+        self.liveness.silence.last_reply()
     }
 
     /// `host:port` of the server.
@@ -240,33 +263,41 @@ impl Connection {
     /// Sends `commands`, then waits until `replicas` replicas have everything that was written before.
     ///
     /// Returns the replies, and how many replicas have it. `None` if the server isn't a master, doesn't reply, or if there is no
-    /// connection for `WAIT`.
+    /// connection for `WAIT`. If the server itself is slow, its reply is awaited until `reply_by`.
     pub(in crate::backend::redis) async fn replicated(
         &self,
         commands: &[Cmd],
         replicas: usize,
         limit: Duration,
+        (reply_by, stake): (Moment, Stake),
     ) -> Option<(Vec<Value>, u64)> {
         let wait_connection = self.wait_connection.as_ref()?;
-        let confirmed = wait_connection.confirm(commands, replicas, limit);
-        match clock::within(limit * 2, confirmed).await {
-            Some(Ok(confirmed)) => {
-                self.wait_silence.end();
-                confirmed.filter(|_| !self.is_retired())
-            }
-            // whatever ended this connection may have ended the other one too
-            Some(Err(_)) => {
-                self.liveness.suspect();
-                None
-            }
-            // one timeout can also mean that other callers waited first
-            None => {
-                if self.wait_silence.timed_out(LEAST_SILENCE.max(limit * 2)) {
-                    self.liveness.suspect();
+        let sent = clock::now();
+        let mut confirmed = pin!(wait_connection.confirm(commands, replicas, limit));
+        let mut pause = limit * 2;
+        loop {
+            match clock::within(pause, &mut confirmed).await {
+                Some(Ok(confirmed)) => {
+                    self.wait_silence.end();
+                    return confirmed.filter(|_| !self.is_retired());
                 }
-                None
+                // whatever ended this connection may have ended the other one too
+                Some(Err(_)) => break,
+                None => {}
             }
+            // An earlier caller may have waited already.
+            let since = self.wait_silence.unanswered_since(sent);
+            if self.overtakes(since, stake) {
+                break;
+            }
+            let is_over = pause == POLL_INTERVAL && clock::now() >= reply_by;
+            if is_over || self.was_replaced() || self.is_retired() {
+                return None;
+            }
+            pause = POLL_INTERVAL;
         }
+        self.liveness.suspect();
+        None
     }
 
     /// Marks the connection as one to a server that is no longer the master.
@@ -284,7 +315,7 @@ impl Connection {
         if reply.is_err() || self.is_retired() {
             return self.check_closely(reply);
         }
-        self.liveness.replied();
+        self.liveness.silence.end();
         reply
     }
 
@@ -305,7 +336,7 @@ impl Connection {
                 return void("the credentials had expired");
             }
             Err(error) => {
-                self.liveness.replied();
+                self.liveness.silence.end();
                 if server_error::message(error).is_some_and(|it| server_error::refuses_writes(&it))
                 {
                     self.refused.notify_one();
@@ -330,7 +361,7 @@ impl Connection {
         self.round_trip() >= SLOW_ROUND_TRIP
     }
 
-    fn round_trip(&self) -> Duration {
+    pub(super) fn round_trip(&self) -> Duration {
         Duration::from_nanos(self.round_trip.load(Ordering::Relaxed))
     }
 
@@ -349,11 +380,15 @@ impl Connection {
         }
     }
 
-    /// Adds the round trip of the check after a timeout.
-    pub(super) fn add_check(&self, took: Duration) {
-        if let Some(time) = self.slowdown.checked(took) {
+    /// Takes the reply to the check that was sent at `sent`.
+    pub(super) fn add_check(&self, sent: Moment) {
+        let now = clock::now();
+        self.check_answered.store(now.as_nanos(), Ordering::Relaxed);
+        if let Some(time) = self.slowdown.checked(now.since(sent)) {
             self.round_trip.fetch_max(nanos(time), Ordering::Relaxed);
             self.round_trip_changed.notify_one();
+        } else if self.slowdown.is_suspected() {
+            self.request_check();
         }
     }
 
@@ -366,57 +401,5 @@ impl Connection {
     /// Whether a new connection is in use.
     pub(in crate::backend::redis) fn was_replaced(&self) -> bool {
         self.liveness.replaced.load(Ordering::Acquire)
-    }
-
-    /// Waits for a call that isn't urgent: it may be slow, or nobody repeats it. See [`within_urgent`](Self::within_urgent).
-    pub(in crate::backend::redis) fn within<T>(
-        &self,
-        limit: Duration,
-        call: impl Future<Output = T>,
-    ) -> impl Future<Output = Option<T>> {
-        self.within_urgent(false, limit, call)
-    }
-
-    /// Waits for a call for `limit`, and one [`SILENT_PAUSE`] more. Returns `None` on a timeout.
-    ///
-    /// If the call is `urgent` or the connection was idle, the connection counts as silent after [`LONG_SILENCE`]. As soon as the new
-    /// connection is there, this returns `None`, so that the caller can repeat the call on it.
-    pub(in crate::backend::redis) async fn within_urgent<T>(
-        &self,
-        urgent: bool,
-        limit: Duration,
-        call: impl Future<Output = T>,
-    ) -> Option<T> {
-        let mut call = pin!(call);
-        let early = LONG_SILENCE.max(self.round_trip() * 2);
-        let reply = if early < limit && (urgent || self.liveness.silence.lasts(IDLE)) {
-            match clock::within(early, &mut call).await {
-                Some(reply) => {
-                    self.slowdown.met(early);
-                    return Some(reply);
-                }
-                None if self.liveness.silence.lasts(early) => self.liveness.mark_silent(),
-                // other requests got replies, so the server is only busy
-                None => {}
-            }
-            let reply = clock::within(limit - early, &mut call);
-            match future::select(pin!(reply), pin!(self.liveness.replacement())).await {
-                Either::Left((reply, _)) => reply,
-                Either::Right(((), _)) => None,
-            }
-        } else {
-            clock::within(limit, &mut call).await
-        };
-        if reply.is_some() {
-            self.slowdown.met(limit);
-            return reply;
-        }
-        // after a pause of this thread, the timer fires before the connection's task has read the reply from the socket
-        let reply = clock::within(SILENT_PAUSE, call).await;
-        if reply.is_none() {
-            self.slowdown.missed(limit);
-            self.liveness.timed_out();
-        }
-        reply
     }
 }

@@ -18,6 +18,7 @@ use tokio::net::{TcpStream, lookup_host};
 
 use super::failure::Failure;
 use super::framing::Limited;
+use super::liveness::Liveness;
 use super::login::{self, Login, Session};
 use super::plain_connection::{PlainConnection, Socket};
 use super::transport::Transport;
@@ -159,12 +160,13 @@ impl Endpoint {
         self.login.supplier.as_ref()?.finding()
     }
 
-    /// Connects and logs in.
+    /// Connects and logs in. Each reply on the socket ends the silence of `liveness`.
     pub(super) async fn connect(
         &self,
         config: AsyncConnectionConfig,
+        liveness: Option<&Arc<Liveness>>,
     ) -> Result<(MultiplexedConnection, Session), Failure> {
-        let open = |settings| self.multiplexed(settings, config.clone());
+        let open = |settings| self.multiplexed(settings, config.clone(), liveness);
         self.login.open(open).await
     }
 
@@ -177,7 +179,9 @@ impl Endpoint {
         let open = |settings| async move {
             Ok(match catch_panic(self.socket()).await? {
                 Some(socket) => Transport::Plain(plain(socket, &settings).await?),
-                None => Transport::Multiplexed(self.multiplexed(settings, config.clone()).await?),
+                None => {
+                    Transport::Multiplexed(self.multiplexed(settings, config.clone(), None).await?)
+                }
             })
         };
         self.login.open_now(open).await
@@ -201,8 +205,9 @@ impl Endpoint {
         &self,
         settings: RedisConnectionInfo,
         config: AsyncConnectionConfig,
+        liveness: Option<&Arc<Liveness>>,
     ) -> Result<MultiplexedConnection, Failure> {
-        let opened = self.open(settings.clone(), config).await;
+        let opened = self.open(settings.clone(), config, liveness).await;
         self.explained(&settings, opened).await
     }
 
@@ -243,6 +248,7 @@ impl Endpoint {
         &self,
         settings: RedisConnectionInfo,
         config: AsyncConnectionConfig,
+        liveness: Option<&Arc<Liveness>>,
     ) -> Result<MultiplexedConnection, Failure> {
         catch_panic(async {
             let Some(socket) = self.socket().await? else {
@@ -250,7 +256,8 @@ impl Endpoint {
                 let connecting = client.get_multiplexed_async_connection_with_config(&config);
                 return Ok(connecting.await?);
             };
-            let opened = MultiplexedConnection::new_with_config(&settings, Limited::new(socket), config).await;
+            let socket = Limited::reporting_to(socket, liveness.cloned());
+            let opened = MultiplexedConnection::new_with_config(&settings, socket, config).await;
             let (connection, driver) = opened.map_err(|error| self.handshake_failure(error))?;
             #[expect(
                 clippy::disallowed_methods,

@@ -4,9 +4,12 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::liveness::Liveness;
 
 /// The limits of one reply. `docs/errors.md` states them.
 const MOST_BYTES: usize = 64 * 1_024 * 1_024;
@@ -171,12 +174,25 @@ impl Framing {
 pub(super) struct Limited<S> {
     stream: S,
     framing: Framing,
+    /// Whether the value that is arriving is a pushed message. `None` between two values.
+    is_push: Option<bool>,
+    liveness: Option<Arc<Liveness>>,
 }
 
 impl<S> Limited<S> {
     pub(super) fn new(stream: S) -> Self {
-        let framing = Framing::default();
-        Self { stream, framing }
+        Self::reporting_to(stream, None)
+    }
+
+    /// Any part of a reply counts as a sign of life, even if nobody awaits it any more. A pushed
+    /// message doesn't, because it also arrives if the network only loses our requests.
+    pub(super) fn reporting_to(stream: S, liveness: Option<Arc<Liveness>>) -> Self {
+        Self {
+            stream,
+            framing: Framing::default(),
+            is_push: None,
+            liveness,
+        }
     }
 }
 
@@ -189,14 +205,23 @@ impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let mut checked = before;
-        while let Some(piece @ [_, ..]) = buffer.filled().get(checked..) {
+        let mut has_reply = false;
+        while let Some(piece @ [first, ..]) = buffer.filled().get(checked..) {
+            has_reply |= !*self.is_push.get_or_insert(*first == b'>');
             match self.framing.advance(piece) {
-                Ok(length) => checked += length.unwrap_or(piece.len()),
+                Ok(Some(length)) => {
+                    checked += length;
+                    self.is_push = None;
+                }
+                Ok(None) => checked += piece.len(),
                 Err(bad) => {
                     buffer.set_filled(before);
                     return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, bad)));
                 }
             }
+        }
+        if has_reply && let Some(liveness) = &self.liveness {
+            liveness.silence.end();
         }
         Poll::Ready(Ok(()))
     }

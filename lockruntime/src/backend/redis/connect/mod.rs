@@ -11,6 +11,7 @@ mod failure;
 mod framing;
 mod group;
 pub(super) mod health_check;
+mod late;
 mod liveness;
 mod login;
 mod plain_connection;
@@ -21,6 +22,7 @@ mod runtime_connections;
 #[cfg(feature = "sentinel")]
 mod sentinel;
 mod server_clock;
+mod silence;
 mod slowdown;
 mod strict_proxy;
 mod subscriber;
@@ -37,6 +39,7 @@ pub(super) use connection::Connection;
 pub(super) use endpoint::Endpoint;
 pub(super) use framing::BadReply;
 pub(super) use group::{GroupScript, Member, Outcome};
+pub(super) use late::Wait;
 pub(super) use route::Route;
 pub(super) use runtime_connections::{RuntimeConnections, is_same};
 #[cfg(feature = "sentinel")]

@@ -14,7 +14,8 @@
 //! | "not a master" | after a pause, on the new master |
 //! | anything else | none: the caller gets the error |
 //!
-//! Retrying is safe because every script may run twice. All attempts together have one time limit.
+//! Retrying is safe because every script may run twice. All attempts together have one time
+//! limit, but the reply to one of them may be awaited for longer: see `late.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +25,10 @@ use redis::RedisError;
 #[cfg(feature = "cluster")]
 use super::cluster::{Cluster, slot_of};
 use super::connection::Connection;
+use super::late::Wait;
 use super::topology::Topology;
 use crate::backend::BackendError;
+use crate::backend::patience::Stake;
 use crate::backend::redis::server_error;
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
@@ -42,8 +45,11 @@ pub(in crate::backend::redis) struct Route<'a> {
     pub(in crate::backend::redis) record: &'a str,
     connect: Duration,
     pub(in crate::backend::redis) limit: Duration,
-    /// The call is fast, and is repeated if it fails. So it doesn't wait long on a connection that seems dead.
-    pub(in crate::backend::redis) urgent: bool,
+    pub(in crate::backend::redis) stake: Stake,
+    /// A late reply is still awaited until then.
+    pub(in crate::backend::redis) reply_by: Moment,
+    /// The request is so large that sending it may take all of `limit`.
+    pub(in crate::backend::redis) is_large: bool,
     until: Option<Moment>,
     retries: u32,
     /// The server that an `ASK` named.
@@ -64,7 +70,9 @@ impl<'a> Route<'a> {
             record,
             connect,
             limit,
-            urgent: true,
+            stake: Stake::Within(limit),
+            reply_by: Moment::ZERO,
+            is_large: false,
             until: None,
             retries: 0,
             #[cfg(feature = "cluster")]
@@ -105,8 +113,36 @@ impl<'a> Route<'a> {
             .map_or(self.limit, |until| until.since(clock::now()))
     }
 
-    /// Reports that there was no reply. In a cluster another server may have the key now.
-    pub(in crate::backend::redis) fn timed_out(&self) {
+    /// For how long the call has waited, after it was given up.
+    pub(in crate::backend::redis) fn waited(&self) -> Duration {
+        let late = self
+            .until
+            .map(|until| self.reply_by.min(clock::now()).since(until));
+        self.limit + late.unwrap_or_default()
+    }
+
+    /// Waits for the reply to one attempt. `None` if it is given up.
+    pub(in crate::backend::redis) fn await_reply<T>(
+        &self,
+        connection: &Connection,
+        call: impl Future<Output = T>,
+    ) -> impl Future<Output = Option<T>> {
+        let is_patient = self.reply_by > Moment::ZERO;
+        let wait = Wait {
+            timeout: if is_patient {
+                self.limit
+            } else {
+                self.time_left()
+            },
+            reply_by: self.reply_by,
+            stake: self.stake,
+            is_large: self.is_large,
+        };
+        connection.await_reply(wait, call, || self.refresh())
+    }
+
+    /// In a cluster, another server may have the key by now.
+    fn refresh(&self) {
         match self.topology {
             Topology::Single(_) => {}
             #[cfg(feature = "cluster")]

@@ -179,6 +179,16 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
         drop(handle.spawn(task.run(Arc::downgrade(&main), server(), make)));
         None
     }
+
+    /// When any of the connections last got a reply.
+    pub(in crate::backend::redis) fn last_reply(&self) -> Moment {
+        let entries = lock(&self.entries);
+        let open = entries
+            .iter()
+            .filter_map(|entry| entry.own.as_ref()?.open.as_ref());
+        let replies = open.map(|(connection, _)| connection.last_reply());
+        replies.max().unwrap_or_default()
+    }
 }
 
 /// Whether both are the same connection.
@@ -216,7 +226,7 @@ impl<D: Clone + Send + Sync + 'static> KeepOpen<D> {
             let made = make(&server, Arc::clone(&connection), main);
             drop(server);
             this.enter(connection, made);
-            future::select(pin!(liveness.broken()), pin!(session.outdated())).await;
+            future::select(pin!(liveness.unusable()), pin!(session.outdated())).await;
         };
         future::select(pin!(end.notified()), pin!(work)).await;
         self.completed = true;

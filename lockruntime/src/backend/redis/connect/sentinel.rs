@@ -315,7 +315,7 @@ impl Sentinels {
     }
 
     async fn query(&self, sentinel: &Endpoint) -> Result<Option<Reply>, Failure> {
-        let (mut connection, _) = sentinel.connect(endpoint::without_timeouts()).await?;
+        let (mut connection, _) = sentinel.connect(endpoint::without_timeouts(), None).await?;
         let mut all = Pipeline::new();
         // during a failover, the leading sentinel already names the new master
         all.cmd("SENTINEL")
@@ -427,7 +427,11 @@ impl Sentinels {
             if let Some(Ok((connection, session))) = clock::within(limit, connecting).await {
                 self.add(&sentinel);
                 let each = |message: &Msg| self.receive(message);
-                let listening = pin!(subscriber::listen(connection, Some(CHECK), each));
+                let listening = pin!(subscriber::listen(
+                    connection,
+                    Some((CHECK, subscriber::SILENCE)),
+                    each
+                ));
                 // RESP2 allows no AUTH after SUBSCRIBE, so other credentials need a new connection
                 if let Either::Right(_) = future::select(listening, pin!(session.outdated())).await
                 {

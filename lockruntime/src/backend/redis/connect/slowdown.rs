@@ -38,6 +38,11 @@ impl Slowdown {
         }
     }
 
+    /// Whether the latest check was slow, so that more are needed.
+    pub(super) fn is_suspected(&self) -> bool {
+        !lock(&self.checks).is_empty()
+    }
+
     /// A check took this long. Returns the new round trip if the network has become slower.
     pub(super) fn checked(&self, took: Duration) -> Option<Duration> {
         let mut checks = lock(&self.checks);

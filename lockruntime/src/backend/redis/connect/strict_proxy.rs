@@ -38,7 +38,10 @@ impl StrictProxy {
             return Some(false);
         };
         let trial = || async {
-            let (mut connection, _) = endpoint.connect(without_timeouts()).await.map_err(drop)?;
+            let (mut connection, _) = endpoint
+                .connect(without_timeouts(), None)
+                .await
+                .map_err(drop)?;
             let mut info = redis::cmd("INFO");
             // an error of the server is a reply too
             let reply = connection.send_packed_command(info.arg("server")).await;

@@ -24,7 +24,9 @@ use crate::clock;
 
 /// How often a second connection is checked with `PING`, and how long the reply may take.
 const CHECK: Duration = Duration::from_secs(5);
-const SILENCE: Duration = Duration::from_secs(1);
+pub(super) const SILENCE: Duration = Duration::from_secs(1);
+/// A lost message only costs a heartbeat, so a stall of the server must not end the subscription.
+const LONGEST_PING: Duration = Duration::from_secs(10);
 /// Pauses between attempts to subscribe, doubling.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LAST_PAUSE: Duration = Duration::from_secs(60);
@@ -134,7 +136,11 @@ pub(super) async fn subscribe_separately(
             let checked = second.refused.is_none();
             is_active.store(checked, Ordering::Relaxed);
             let each = |message: &Msg| receive(&notifier, message.get_payload_bytes());
-            let listening = listen(second.connection, checked.then_some(CHECK), each);
+            let listening = listen(
+                second.connection,
+                checked.then_some((CHECK, LONGEST_PING)),
+                each,
+            );
             let (session, endpoint, channel) = (second.session, &endpoint, &channel);
             let next = async move {
                 session.outdated().await;
@@ -183,8 +189,13 @@ async fn open_second(endpoint: &Endpoint, channel: &str) -> Result<Second, Failu
     })
 }
 
-/// Calls `each` for every message, until the connection ends. With `check`, also until it doesn't reply to a `PING`.
-pub(super) async fn listen(connection: PubSub, check: Option<Duration>, each: impl Fn(&Msg)) {
+/// Calls `each` for every message, until the connection ends. With `check`, also until it doesn't reply to a `PING`,
+/// which it sends after the first time and awaits for the second.
+pub(super) async fn listen(
+    connection: PubSub,
+    check: Option<(Duration, Duration)>,
+    each: impl Fn(&Msg),
+) {
     let (mut sink, mut messages) = connection.split();
     let receiving = async {
         while let Some(message) = messages.next().await {
@@ -193,8 +204,9 @@ pub(super) async fn listen(connection: PubSub, check: Option<Duration>, each: im
     };
     let checking = async {
         loop {
-            clock::sleep(check.unwrap_or(CHECK)).await;
-            match clock::within(SILENCE, sink.ping::<Value>()).await {
+            let (pause, limit) = check.unwrap_or((CHECK, SILENCE));
+            clock::sleep(pause).await;
+            match clock::within(limit, sink.ping::<Value>()).await {
                 // an error from the server is a reply too
                 Some(Ok(_)) => {}
                 Some(Err(_)) | None if check.is_some() => return,

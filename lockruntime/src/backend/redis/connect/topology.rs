@@ -53,7 +53,7 @@ impl Topology {
                 0
             }
             #[cfg(feature = "cluster")]
-            Self::Cluster(_) => usize::from(slot_of(record) / 1_024),
+            Self::Cluster(cluster) => cluster.part(slot_of(record)),
         }
     }
 

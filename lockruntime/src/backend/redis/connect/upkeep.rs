@@ -12,18 +12,17 @@ use crate::clock;
 /// How often a server that refuses writes is asked again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// After each timeout, checks that replies still belong to their requests, forever.
+/// Whenever a reply is late, checks that replies still belong to their requests, forever.
 ///
 /// If a proxy has lost a request or a reply, each request gets the reply to the next one. `unknown_script` calls a script that doesn't
 /// exist, so any reply but an error is another request's.
 pub(super) async fn keep_in_step(connection: &Connection, unknown_script: impl Fn() -> Cmd) {
     loop {
-        connection.doubted().await;
-        let sent = clock::now();
+        let sent = connection.next_check().await;
         if connection.send(&unknown_script()).await.is_ok() {
             drop(connection.unreadable_reply());
         }
-        connection.add_check(clock::now().since(sent));
+        connection.add_check(sent);
     }
 }
 

@@ -37,8 +37,8 @@ use futures_util::future::join_all;
 use crate::backend::redis::Node;
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, HeartbeatReply,
-    HeartbeatRequest, Holder, Inventory, Listing, Notifier, ReleaseRequest, Released, RenewRequest,
-    Renewed, Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
+    HeartbeatRequest, Holder, Inventory, Listing, Notifier, Patience, ReleaseRequest, Released,
+    RenewRequest, Renewed, Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, Moment};
 use crate::error::ConfigError;
@@ -327,6 +327,7 @@ impl Quorum {
             valid: renew.timeout,
             channel: "".into(),
             holder: Holder::default(),
+            patience: Patience::default(),
         };
         let (shared, token) = (Arc::clone(self), renew.token);
         self.background.add(async move {

@@ -64,20 +64,24 @@ impl Notifications {
     /// Creates the notifier for one node.
     pub(super) fn notifier_of(self: &Arc<Self>, node: usize, notifier: Notifier) -> Notifier {
         let all = Arc::clone(self);
-        Notifier::new(move |notification| match notification {
-            Notification::Handoff(handoff) => all.forward(node, handoff, &notifier),
-            Notification::TryNow(_) => notifier.notify(notification),
-            // as long as a majority was always reachable, locks can't have been lost
-            Notification::Reconnected => {
-                if lock(&all.state).is_back(node, clock::now()) {
-                    notifier.reconnected();
+        notifier
+            .clone()
+            .filter_map(move |notification| match notification {
+                Notification::Handoff(handoff) => {
+                    all.forward(node, handoff, &notifier);
+                    None
                 }
-            }
-            Notification::RoundTrip(time) => {
-                let time = lock(&all.state).round_trip(node, time);
-                notifier.round_trip(time);
-            }
-        })
+                Notification::TryNow(_) => Some(notification),
+                // as long as a majority was always reachable, locks can't have been lost
+                Notification::Reconnected => {
+                    let is_back = lock(&all.state).is_back(node, clock::now());
+                    is_back.then_some(notification)
+                }
+                Notification::RoundTrip(time) => {
+                    let time = lock(&all.state).round_trip(node, time);
+                    Some(Notification::RoundTrip(time))
+                }
+            })
     }
 
     fn forward(self: &Arc<Self>, node: usize, handoff: Handoff, notifier: &Notifier) {

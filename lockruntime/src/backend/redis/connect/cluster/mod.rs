@@ -98,6 +98,14 @@ impl Cluster {
         &self.name
     }
 
+    /// The slot's range of 1,024. Where another master begins within a range, its slots go with the
+    /// next one, because requests to a silent master would keep that range's window full.
+    pub(super) fn part(&self, slot: u16) -> usize {
+        let slots = self.slots.borrow();
+        let begins_here = slots.master_of(slot) != slots.master_of(slot - slot % 1_024);
+        (usize::from(slot / 1_024) + usize::from(begins_here)).min(15)
+    }
+
     /// The connection to the master of a slot.
     pub(super) async fn connection(
         &self,

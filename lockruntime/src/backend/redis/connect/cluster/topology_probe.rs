@@ -63,7 +63,7 @@ impl TopologyProbe {
             Some(connection) => connection,
             None => {
                 let endpoint = endpoint_at(address, server)?;
-                endpoint.connect(without_timeouts()).await?
+                endpoint.connect(without_timeouts(), None).await?
             }
         };
         let reply = connection

@@ -31,19 +31,27 @@ pub(super) struct Connected {
 }
 
 impl Supervisor {
+    /// A spare reports no round trip, because it is usually opened during a stall and then dropped.
     pub(super) async fn connect(
         &self,
         channel: &str,
         notifier: &Notifier,
+        is_spare: bool,
     ) -> Result<Connected, Failure> {
         match &self.source {
-            Source::Server(endpoint) => self.connect_to(endpoint, channel, notifier).await,
+            // This future is so large that its copies would overflow the stack of a debug build.
+            Source::Server(endpoint) => {
+                Box::pin(self.connect_to(endpoint, channel, notifier, is_spare)).await
+            }
             #[cfg(feature = "sentinel")]
             Source::Master(sentinels) => {
                 let connect = |endpoint: Endpoint| -> BoxFuture<'_, _> {
-                    Box::pin(async move { self.connect_to(&endpoint, channel, notifier).await })
+                    Box::pin(async move {
+                        self.connect_to(&endpoint, channel, notifier, is_spare)
+                            .await
+                    })
                 };
-                sentinels.connect(connect).await
+                Box::pin(sentinels.connect(connect)).await
             }
         }
     }
@@ -54,7 +62,13 @@ impl Supervisor {
         endpoint: &Endpoint,
         channel: &str,
         notifier: &Notifier,
+        is_spare: bool,
     ) -> Result<Connected, Failure> {
+        let report_round_trip = |time| {
+            if !is_spare {
+                self.report_round_trip(time, notifier);
+            }
+        };
         let liveness = Arc::new(Liveness::default());
         let mut config = endpoint::without_timeouts();
         if endpoint.pushes {
@@ -64,7 +78,7 @@ impl Supervisor {
         // first, because the time that this takes says nothing about the network
         endpoint.prepare().await?;
         let begun = clock::now();
-        let (inner, session) = endpoint.connect(config).await?;
+        let (inner, session) = endpoint.connect(config, Some(&liveness)).await?;
         // servers that others announce have no proxy of that kind, and the known ones speak only RESP2
         let is_in_url = self.refresh.is_none() && !self.source.must_be_master();
         let suspected = is_in_url && (!endpoint.pushes || self.info_failed.load(Ordering::Relaxed));
@@ -72,11 +86,11 @@ impl Supervisor {
         // more than one round trip, but callers need an estimate before they time out
         let connecting = clock::now().since(begun);
         if connecting >= CONNECT_TIMEOUT {
-            self.report_round_trip(connecting, notifier);
+            report_round_trip(connecting);
         } else if connecting >= CONNECT_TIMEOUT * 2 / 5 {
             // A first call may time out during the checks below. After this report it tries again, instead of blaming the address.
             // Report only a quarter, so that a server that is slow while it loads its data doesn't lengthen the waits.
-            self.report_round_trip(connecting / 4, notifier);
+            report_round_trip(connecting / 4);
         }
         let [by_hash, script] = self.rights_requests(channel);
         let sent = clock::now();
@@ -114,7 +128,7 @@ impl Supervisor {
         let (wait, subscription) = (wait?, subscription?);
         let mut rights = rights::evaluate(channel, by_hash, script)?;
         // not before the errors: a server that loads its data replies late, whatever the network
-        self.report_round_trip(round_trip, notifier);
+        report_round_trip(round_trip);
         if let Some((_, _, Some(refused))) = &wait {
             rights.add_missing("wait", refused, channel);
         }
@@ -138,6 +152,7 @@ impl Supervisor {
             no_handoff_messages(rights.unpublished, subscription.refused),
         );
         (connection.proxy, connection.has_supplier) = (proxy, endpoint.has_supplier());
+        connection.notifier = notifier.clone();
         connection.clock.set(rights.now.unwrap_or(0), received);
         #[cfg(feature = "quorum")]
         connection.clock.bound(rights.now.unwrap_or(0), sent);
@@ -195,7 +210,7 @@ impl Supervisor {
         if !endpoint.confirms_replicas {
             return Ok(None);
         }
-        let (connection, session) = endpoint.connect(endpoint::without_timeouts()).await?;
+        let (connection, session) = endpoint.connect(endpoint::without_timeouts(), None).await?;
         // for 0 replicas; a replica refuses this too, but with an error that isn't about rights
         let reply = send(&connection, redis::cmd("WAIT").arg(0).arg(1)).await;
         let refused = reply.err().filter(server_error::is_withheld);

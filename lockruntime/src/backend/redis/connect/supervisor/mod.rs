@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!              an attempt succeeds
-//!   ┌─► Down ───────────────────────► Up ─┐ suspect: stays in use until
+//!   ┌─► Down ───────────────────────► Up ─┐ silent or suspect: stays in use until
 //!   │   │  ▲                          │ ▲ │ the next connection is open
 //!   │   └──┘ an attempt fails         │ └─┘
 //!   └─────────────────────────────────┘
@@ -17,6 +17,7 @@
 //! 3. An attempt that takes longer than [`CONNECT_TIMEOUT`] continues while the next one begins: over a slow network the first one
 //!    succeeds. The others are dropped then.
 //! 4. If connections end soon after they were opened, the pauses between them double like those between failed attempts.
+//! 5. A silent connection is only replaced by a spare that answers first: see `spare.rs`.
 //!
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
@@ -24,6 +25,7 @@ mod handshake;
 mod health;
 mod round_trip;
 mod source;
+mod spare;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -219,33 +221,16 @@ impl Supervisor {
     }
 
     async fn supervise(&self, channel: &str, notifier: &Notifier) {
-        let mut pause = PAUSES;
         // `None` if the last connection has worked
         let mut pause_after_short_life = None;
         let mut current: Option<Current> = None;
         let mut reported = Vec::new();
-        let mut attempts = FuturesUnordered::new();
+        let mut spare = None;
         loop {
-            attempts.push(clock::within(
-                LONGEST_ATTEMPT,
-                self.connect(channel, notifier),
-            ));
-            let first = clock::within(CONNECT_TIMEOUT, attempts.next());
-            let first = self.while_following(current.as_ref(), first).await;
-            let connected = match first.flatten().flatten() {
-                Some(Ok(connected)) => connected,
-                failed => {
-                    let failure = failed.and_then(Result::err);
-                    let failure = failure.unwrap_or_else(|| self.source.no_reply());
-                    self.failed(failure, current.as_ref());
-                    let pausing = self.pause(&mut pause, first_connected(&mut attempts));
-                    match self.while_following(current.as_ref(), pausing).await {
-                        Some(connected) => connected,
-                        None => continue,
-                    }
-                }
+            let connected = match spare.take() {
+                Some(spare) => spare,
+                None => self.reconnect(current.as_ref(), channel, notifier).await,
             };
-            attempts.clear();
             let connection = Arc::new(connected.connection);
             let new = Current {
                 address: connection.address().to_owned(),
@@ -259,7 +244,6 @@ impl Supervisor {
             self.state
                 .send_replace(ConnectionState::Up(Arc::clone(&connection)));
             self.emit_reached();
-            pause.reset();
             if let Some(old) = &current {
                 old.liveness.replaced();
                 notifier.reconnected();
@@ -283,15 +267,21 @@ impl Supervisor {
             };
             let upkeep = self.upkeep(&connection, channel);
             let background = future::join3(checking, upkeep, connected.task).map(drop);
-            let unusable = until_unusable(&new.liveness, background);
-            self.while_following(Some(new), unusable).await;
+            let ended = async {
+                let unusable = until_unusable(&new.liveness, background);
+                let dead = self.spare_for(&connection, channel, notifier);
+                match future::select(pin!(unusable), pin!(dead)).await {
+                    Either::Left(((), _)) => None,
+                    Either::Right((spare, _)) => Some(spare),
+                }
+            };
+            spare = self.while_following(Some(new), ended).await;
             self.drop_closed(new);
-            if let Some(refresh) = &self.refresh {
-                refresh.notify_one();
-            }
+            self.refresh_cluster();
             drop(connection);
             // invariant 4
             match &mut pause_after_short_life {
+                _ if spare.is_some() => {}
                 _ if clock::now().since(opened) >= SHORT_LIFE => pause_after_short_life = None,
                 None => pause_after_short_life = Some(PAUSES),
                 Some(pause) => {
@@ -299,6 +289,39 @@ impl Supervisor {
                     self.while_following(Some(new), pausing).await;
                 }
             }
+        }
+    }
+
+    /// Tries to connect until it succeeds (invariant 3).
+    async fn reconnect(
+        &self,
+        current: Option<&Current>,
+        channel: &str,
+        notifier: &Notifier,
+    ) -> Connected {
+        let mut pause = PAUSES;
+        let mut attempts = FuturesUnordered::new();
+        loop {
+            let attempt = self.connect(channel, notifier, false);
+            attempts.push(clock::within(LONGEST_ATTEMPT, attempt));
+            let first = clock::within(CONNECT_TIMEOUT, attempts.next());
+            let first = self.while_following(current, first).await;
+            let failure = match first.flatten().flatten() {
+                Some(Ok(connected)) => return connected,
+                Some(Err(failure)) => failure,
+                None => self.source.no_reply(),
+            };
+            self.failed(failure, current);
+            let pausing = self.pause(&mut pause, first_connected(&mut attempts));
+            if let Some(connected) = self.while_following(current, pausing).await {
+                return connected;
+            }
+        }
+    }
+
+    fn refresh_cluster(&self) {
+        if let Some(refresh) = &self.refresh {
+            refresh.notify_one();
         }
     }
 
