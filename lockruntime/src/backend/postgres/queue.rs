@@ -30,7 +30,7 @@ pub(super) enum Kind {
 
 impl Kind {
     /// Whether it keeps a lease or a ticket alive. Those go first, and their order doesn't matter.
-    fn is_upkeep(self) -> bool {
+    pub(super) fn is_upkeep(self) -> bool {
         matches!(self, Self::Renew | Self::Heartbeat)
     }
 

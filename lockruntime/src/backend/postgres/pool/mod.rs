@@ -75,6 +75,8 @@ struct State {
     outage: Option<(BackendError, Moment)>,
     /// Since when the server is reported as unreachable, although connections are open.
     silent_since: Option<Moment>,
+    /// How many connections have been silent for long, and why the latest spare for one has failed.
+    stuck: (usize, Option<BackendError>),
     /// How many connections were lost so far, and how many of those the manager knows of.
     losses: u64,
     reported_losses: Option<u64>,
@@ -177,6 +179,10 @@ impl Pool {
             in_doubt: false,
         };
         self.ready().await.map_err(unexecuted)?;
+        // The caller should learn why, instead of timing out in the queue.
+        if let Some(error) = self.why_all_are_stuck().filter(|_| !kind.is_upkeep()) {
+            return Err(unexecuted(error));
+        }
         values.insert(0, Value::bytes(id));
         let row = self.submit(kind, id, values, wait).await?.pop();
         let row = row.ok_or_else(|| Failure {

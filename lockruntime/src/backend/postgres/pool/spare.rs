@@ -11,7 +11,7 @@ use crate::backend::patience::{LONGEST_SILENCE, Stake};
 use crate::backend::postgres::connect::Purpose;
 use crate::backend::postgres::connection::Connection;
 use crate::clock::{self, Moment};
-use crate::error::BackendErrorKind;
+use crate::error::{BackendError, BackendErrorKind};
 use crate::mutex::lock;
 
 /// How often the stakes are looked at.
@@ -31,11 +31,28 @@ pub(super) struct Late<'a> {
     pub(super) losses: u64,
 }
 
+/// Counts a connection as stuck until this is dropped.
+struct Stuck<'a>(&'a Pool);
+
+impl<'a> Stuck<'a> {
+    fn new(pool: &'a Pool) -> Self {
+        pool.state.send_modify(|state| state.stuck.0 += 1);
+        Self(pool)
+    }
+}
+
+impl Drop for Stuck<'_> {
+    fn drop(&mut self) {
+        self.0.state.send_modify(|state| state.stuck.0 -= 1);
+    }
+}
+
 impl Pool {
     /// Completes with the connection that replaces the one of this statement, if that one is dead.
     pub(super) async fn spare_for(&self, late: &Late<'_>, notifier: &Notifier) -> Connection {
         let mut since = late.sent;
         let mut shortest = Duration::ZERO;
+        let mut stuck = None;
         loop {
             while clock::now().since(since) < self.doubt_after(late, notifier).max(shortest) {
                 clock::sleep(POLL_INTERVAL).await;
@@ -49,17 +66,17 @@ impl Pool {
                     clock::sleep(LAST_WAIT).await;
                     return spare;
                 }
-                Err(error) if error.kind() == BackendErrorKind::Unreachable => {
-                    let is_first = self.state.send_if_modified(|state| {
-                        let is_first = state.silent_since.is_none();
-                        state.silent_since.get_or_insert(late.sent);
-                        is_first
-                    });
-                    if is_first {
-                        notifier.unreachable(self.connector.name(), &error);
+                Err(error) => {
+                    if clock::now().since(late.sent) >= LONGEST_SILENCE {
+                        stuck.get_or_insert_with(|| Stuck::new(self));
+                        self.state
+                            .send_modify(|state| state.stuck.1 = Some(error.again()));
+                    }
+                    let is_unreachable = error.kind() == BackendErrorKind::Unreachable;
+                    if is_unreachable || self.why_all_are_stuck().is_some() {
+                        self.report_silence(late.sent, &error, notifier);
                     }
                 }
-                Err(_) => {}
             }
             since = clock::now();
             shortest = SHORTEST_PAUSE;
@@ -76,6 +93,25 @@ impl Pool {
         let stakes = late.stakes.iter().chain(&queued);
         let limits = stakes.map(|stake| stake.doubt_after(notifier));
         limits.min().unwrap_or(LONGEST_SILENCE)
+    }
+
+    /// The reason, if all connections are stuck but the one for renewals and heartbeats.
+    pub(super) fn why_all_are_stuck(&self) -> Option<BackendError> {
+        let state = self.state.borrow();
+        let (count, error) = &state.stuck;
+        let error = error
+            .as_ref()
+            .filter(|_| *count > 0 && count + 1 >= state.open);
+        error.map(BackendError::again)
+    }
+
+    /// Reports an outage once, although connections are open.
+    fn report_silence(&self, since: Moment, error: &BackendError, notifier: &Notifier) {
+        if self.state.borrow().silent_since.is_none() {
+            self.state
+                .send_modify(|state| state.silent_since = Some(since));
+            notifier.unreachable(self.connector.name(), error);
+        }
     }
 
     /// A late reply has arrived, so the server is no longer silent.
