@@ -4,6 +4,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use lockruntime::OwnerToken;
+use lockruntime::backend::{AcquireRequest, Notifier, ProcessId};
 use tests::calls::{connect, patient};
 use tests::fault::Proxy;
 use tests::masters::Masters;
@@ -123,4 +125,35 @@ async fn a_call_with_several_keys_waits_until_the_first_is_renewed() {
     };
     let (remaining, ()) = tokio::join!(call, outage);
     assert!(remaining > lease / 2, "{remaining:?}");
+}
+
+/// The masters set the whole lease, but their replies are lost.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quorum_frees_a_lock_whose_second_round_has_failed() {
+    let masters = Masters::start(3);
+    masters.connect(&masters.manager()).await;
+    let backend = lockruntime::backend_from_url(&masters.proxied_url()).unwrap();
+    let _connections = tokio::spawn(backend.run("wake", Notifier::new(|_| {})));
+    let is_connected = async || backend.snapshot(&wire::record("any")).await.is_ok();
+    timing::until_async("the masters reply", is_connected).await;
+    let record = wire::record("boleto:whole-second");
+    let mut request = AcquireRequest::new(&record, OwnerToken::new(ProcessId::random()), "wake");
+    request.lease = Duration::from_secs(60);
+    request.valid = timing::lease();
+    let is_renewal = |request: &_| Verb::of(request) == Some(Verb::Renew);
+    let proxies = masters.proxies.iter();
+    let traps: Vec<_> = proxies
+        .map(|it| it.swallow_reply(is_renewal, None))
+        .collect();
+
+    backend.acquire(request).await.outcome.unwrap_err();
+
+    assert!(traps.iter().any(tests::fault::Trap::is_sprung));
+    let is_free = || {
+        masters
+            .servers
+            .iter()
+            .all(|server| !server.raw().has(&record))
+    };
+    timing::until("it is free", timing::timeout(), is_free).await;
 }

@@ -734,8 +734,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// A request of this manager, sent at `sent`, has handed the lock to this ticket.
-    fn handoff(&mut self, handoff: Handoff, sent: Moment) {
+    /// A request of this manager, sent at `from`, has handed the lock to this ticket.
+    fn handoff(&mut self, handoff: Handoff, from: Moment) {
         let spec = &self.acquisition.spec;
         // Invariants 3 and 10.
         let is_ours =
@@ -745,13 +745,13 @@ impl<'a> Step<'a> {
         }
         let lease = Lease {
             token: handoff.token,
-            from: sent,
+            from,
             length: spec.lease,
         };
         let mut start_by = self.start_by(lease);
         if !spec.watchdog {
             // There is no renewal, and the function may need its whole lease.
-            start_by = start_by.min(sent + spec.lease / 10);
+            start_by = start_by.min(from + spec.lease / 10);
         }
         self.grant(lease, start_by);
     }

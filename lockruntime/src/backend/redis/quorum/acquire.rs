@@ -300,6 +300,16 @@ impl Quorum {
         if tally.verdict() == Verdict::Won {
             return Ok(());
         }
+        // Some nodes may have the whole lease, which would block the key if the next attempt fails.
+        let leftover = Leftover {
+            record: Arc::clone(&request.record),
+            ticket: request.ticket,
+            token: Some(token),
+            name: String::new(),
+            valid: request.valid,
+            lease: request.lease,
+        };
+        self.clean(&leftover, 0..self.nodes.len());
         if tally.is_quorate() {
             let message = "a majority of the masters granted the lock, but didn't confirm its \
                            lease in time; check their load, or raise presence_timeout";
