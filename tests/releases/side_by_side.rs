@@ -1,5 +1,7 @@
 //! A process of the last release beside one of today, on the same keys.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use crate::process::{BOTH_DIRECTIONS, Peer};
@@ -63,6 +65,44 @@ fn calls_of_both_versions_enter_in_the_order_of_arrival_with_growing_tokens() {
             peers[call % 2].release(&call.to_string());
         }
     });
+}
+
+/// The release starts under the server's short reservation and renews it, while today's version
+/// confirms its lease first. Either must accept a lock that the other one hands over.
+#[tokio::test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+async fn handoffs_work_in_both_directions_and_today_starts_with_the_whole_lease() {
+    // Half of the lease in `peer/locks.rs`, and far more than a reservation.
+    let long = Duration::from_secs(300);
+    for start in Storage::BOTH {
+        let storage = start();
+        let locks = storage.manager();
+        let mut released = Peer::released(&storage);
+        let mut today = Peer::today(&storage);
+        for api in APIS.into_iter().chain(["read", "permit"]) {
+            let first = released.token(&format!("hold a guard {api}"));
+            today.ask(&format!("queue b {api} {api}"));
+            released.release("a");
+            let second = today.token("entered b");
+            let snapshot = locks.snapshot(&format!("boleto:{api}")).await.unwrap();
+            let held = snapshot.held.unwrap();
+            assert_eq!(held.token.get(), second, "{api}");
+            assert!(held.left > long, "{api}: {held:?}");
+
+            released.ask(&format!("queue c guard {api}"));
+            today.release("b");
+            let third = released.token("entered c");
+            today.ask(&format!("queue d guard {api}"));
+            released.release("c");
+            let fourth = today.token("entered d");
+            released.ask(&format!("queue e {api} {api}"));
+            today.release("d");
+            let fifth = released.token("entered e");
+            released.release("e");
+            let tokens = [first, second, third, fourth, fifth];
+            assert!(tokens.is_sorted_by(|a, b| a < b), "{api}: {tokens:?}");
+        }
+    }
 }
 
 #[test]
