@@ -19,16 +19,16 @@ static MACHINE: RwLock<()> = RwLock::new(());
 
 fn promises_hold(topology: &str, seconds: &str) {
     let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
-    assert_promises_hold(topology, seconds);
+    assert_promises_hold(&["--topology", topology, "--seconds", seconds]);
 }
 
 fn promises_hold_in_parallel(topology: &str, seconds: &str) {
     let _shared = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
-    assert_promises_hold(topology, seconds);
+    assert_promises_hold(&["--topology", topology, "--seconds", seconds]);
 }
 
-fn assert_promises_hold(topology: &str, seconds: &str) {
-    let (held, report) = chaos(&["--topology", topology, "--seconds", seconds, "--seed", "1"]);
+fn assert_promises_hold(arguments: &[&str]) {
+    let (held, report) = chaos(&[arguments, &["--seed", "1"]].concat());
     // the run has broken no rule, and has used up its overtime
     if report.contains("\nINCONCLUSIVE") && !tests::timing::is_long() {
         // `eprintln!` would only be shown for a test that fails
@@ -69,6 +69,12 @@ fn promises_hold_on_postgres() {
     promises_hold_in_parallel("postgres", "40");
 }
 
+#[test]
+fn a_long_lease_outlasts_stalls_pauses_and_delays() {
+    let _shared = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
+    assert_promises_hold(&["--mild", "--seconds", "30"]);
+}
+
 /// The control run: the same work without locks overlaps and loses updates, and the same judge sees it.
 #[test]
 fn without_locks_the_judge_finds_overlaps() {
@@ -97,6 +103,10 @@ fn bad_arguments_get_one_clear_sentence() {
         (
             &["--topology", "quorum", "--only", "NameMoved"],
             "--only NameMoved: quorum has no such fault; it has WorkerKilled, ",
+        ),
+        (
+            &["--mild", "--only", "WorkerKilled"],
+            "--only WorkerKilled: --mild only has WorkerPausedShort, ",
         ),
         (&["--hours"], "unknown argument --hours"),
         (&["--replay", "no-such-folder"], "no-such-folder/run.txt"),

@@ -12,7 +12,7 @@
 //! | `starved.txt` | `<from> <to>`: when a thread waited for a processor |
 //! | `skipped.txt` | `<kind>`: a planned fault that isn't possible on this machine |
 //! | `deaths.txt` | `<time> <process id>`: workers that were killed |
-//! | `grants.txt` | `<time> <key> <process id>`: waiting tickets that got the lock |
+//! | `grants.txt` | `<time> <key> <process id> <ticket> <arrivals so far>`: waiting tickets that got the lock |
 //! | `store.txt` | the log of the store with fencing, see [`Register::store_log`](crate::register::Register::store_log) |
 //! | `outcome.txt` | problems at the end of the run |
 
@@ -39,6 +39,8 @@ pub struct Run {
     pub workers: usize,
     /// Whether functions ran under locks. In the control run they don't.
     pub locked: bool,
+    /// Whether the leases were far longer than the faults, which were all [mild](super::plan::MILD).
+    pub mild: bool,
     /// The waiters' heartbeat, in nanoseconds.
     pub heartbeat: u64,
     /// How long a call may take on a busy machine, in nanoseconds.
@@ -131,6 +133,8 @@ pub struct Body {
     pub stood_until: u64,
     /// Whether it ran to its end. Otherwise it was dropped or killed.
     pub ended: bool,
+    /// When it was dropped before its end, or 0.
+    pub dropped: u64,
     /// Polls that began after the deadline: when, and the `late` and `lead` of [`What::Poll`].
     pub late: Vec<(u64, u64, u64)>,
 }
@@ -173,6 +177,8 @@ pub struct Evidence {
     pub deaths: Vec<(u64, u32)>,
     /// When waiting tickets got the lock, with the key and the process id.
     pub grants: Vec<(u64, String, u32)>,
+    /// For each of those tickets, how many arrivals the server had recorded before its grant.
+    pub arrivals_before_grant: Vec<(String, usize)>,
     /// The store's log.
     pub store: Vec<StoreAccess>,
     /// Problems at the end: leftover keys, processes that didn't end.
@@ -197,6 +203,7 @@ impl Evidence {
             skipped: lines(folder, "skipped.txt", Kind::named)?,
             deaths: lines(folder, "deaths.txt", death)?,
             grants: lines(folder, "grants.txt", grant)?,
+            arrivals_before_grant: lines(folder, "grants.txt", arrivals_before_grant)?,
             store: lines(folder, "store.txt", access)?,
             outcome: lines(folder, "outcome.txt", |line| Some(line.to_owned()))?,
             ..Self::default()
@@ -284,6 +291,7 @@ impl Call {
                     last_sign: at,
                     stood_until: 0,
                     ended: false,
+                    dropped: 0,
                     late: Vec::new(),
                 });
             }
@@ -300,8 +308,8 @@ impl Call {
                 body.last_sign = body.last_sign.max(at);
                 body.ended = true;
             }
-            // nothing to record for a dropped function
-            (What::Cut, _) => {}
+            (What::Cut, Some(body)) => body.dropped = at,
+            (What::Cut, None) => {}
             (What::Left { how }, _) => self.left = Some((at, how)),
             (
                 What::Want(_)
@@ -357,6 +365,7 @@ impl Run {
             seconds,
             workers,
             locked,
+            mild,
             heartbeat,
             moment,
             start,
@@ -366,7 +375,7 @@ impl Run {
         let only: Vec<_> = only.iter().map(|kind| kind.name()).collect();
         format!(
             "topology {}\nseed {seed}\nonly {}\nseconds {seconds}\nworkers {workers}\nlocked {locked}\nheartbeat {heartbeat}\nmoment {moment}\n\
-             start {start}\nhealed {healed}\nstopped {stopped}\n",
+             mild {mild}\nstart {start}\nhealed {healed}\nstopped {stopped}\n",
             topology.name(),
             only.join(",")
         )
@@ -390,6 +399,7 @@ impl Run {
             seconds: number("seconds")?,
             workers: usize::try_from(number("workers")?).ok()?,
             locked: *fields.get("locked")? == "true",
+            mild: fields.get("mild") == Some(&"true"),
             heartbeat: number("heartbeat")?,
             moment: number("moment")?,
             start: number("start")?,
@@ -441,6 +451,11 @@ fn grant(line: &str) -> Option<(u64, String, u32)> {
     let mut words = line.split(' ');
     let at = words.next()?.parse().ok()?;
     Some((at, words.next()?.to_owned(), words.next()?.parse().ok()?))
+}
+
+fn arrivals_before_grant(line: &str) -> Option<(String, usize)> {
+    let mut words = line.split(' ').skip(3);
+    Some((words.next()?.to_owned(), words.next()?.parse().ok()?))
 }
 
 fn arrival(line: &str) -> Option<(u64, String, String)> {
@@ -523,6 +538,7 @@ mod tests {
             only: vec![Kind::Cut, Kind::ServerFull],
             workers: 4,
             locked: true,
+            mild: true,
             ..Run::default()
         };
         assert_eq!(Run::parse(&run.text()), Some(run));

@@ -15,7 +15,7 @@ pub enum Kind {
     WorkerKilled,
     /// A worker is paused for less than its leases.
     WorkerPausedShort,
-    /// A worker is paused for longer than its leases.
+    /// A worker is paused for longer than its leases, unless they are [`MILD_LEASE`].
     WorkerPausedLong,
     /// A worker's connections end with a reset. New ones are accepted.
     Cut,
@@ -132,6 +132,24 @@ pub const OF_WORKERS: [Kind; 21] = [
 /// Faults that need a separate network, see [`enter_own_network`](crate::fault::enter_own_network). Without one they are skipped and
 /// counted, and the proxy's faults replace them.
 pub const OF_PACKETS: [Kind; 3] = [Kind::Partition, Kind::PartitionOut, Kind::PartitionIn];
+
+/// Stalls, pauses and delays. They lose nothing and last three seconds at most, so a lock with
+/// [`MILD_LEASE`] has to survive them.
+pub const MILD: [Kind; 10] = [
+    Kind::WorkerPausedShort,
+    Kind::WorkerPausedLong,
+    Kind::RequestsLate,
+    Kind::RepliesLate,
+    Kind::Latency,
+    Kind::LongRoundTrips,
+    Kind::ServerPaused,
+    Kind::ClientsPaused,
+    Kind::MajorityPaused,
+    Kind::ReplicaPaused,
+];
+
+/// The lease of every call in a run with only [`MILD`] faults. It is the library's default.
+pub const MILD_LEASE: Duration = Duration::from_secs(30);
 
 /// The time between rare faults. A node of a quorum that lost its data counts again after a minute, and only one may be missing at a time.
 pub const BETWEEN_RARE: Duration = Duration::from_secs(63);
@@ -308,6 +326,35 @@ pub fn plan(
     let (often, rare) = (selected(topology.of_servers()), selected(topology.rare()));
     let of_the_servers = lane(&mut random, &often, &rare, until, 1_200, |_| None);
     (of_workers, of_the_servers)
+}
+
+/// The same for `only` [`MILD`] faults. They are further apart, because a queue needs time to get
+/// going again, and a fault shows nothing unless it hits a function.
+#[must_use]
+pub fn plan_mild(
+    topology: Topology,
+    seed: u64,
+    time: Duration,
+    workers: usize,
+    only: &[Kind],
+) -> (Vec<Planned>, Vec<Planned>) {
+    let selected = |kinds: &[Kind]| -> Vec<Kind> {
+        let kinds = kinds.iter().copied();
+        kinds.filter(|kind| only.contains(kind)).collect()
+    };
+    let mut kinds = selected(topology.of_workers());
+    // Only a long pause makes even a short function outlast a waiter's presence.
+    if kinds.contains(&Kind::WorkerPausedLong) {
+        kinds.extend([Kind::WorkerPausedLong; 2]);
+    }
+    let mut random = StdRng::seed_from_u64(seed);
+    let until = time.mul_f64(QUIET_FROM);
+    let of_workers = lane(&mut random, &kinds, &[], until, 1_000, |random| {
+        Some(random.random_range(0..workers))
+    });
+    let kinds = selected(topology.of_servers());
+    let of_servers = lane(&mut random, &kinds, &[], until, 6_000, |_| None);
+    (of_workers, of_servers)
 }
 
 fn lane(

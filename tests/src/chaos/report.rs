@@ -21,11 +21,12 @@ fn write_page(page: &mut String, evidence: &Evidence, verdicts: &[Verdict]) -> s
     let run = &evidence.run;
     writeln!(
         page,
-        "chaos: {}, seed {}, {} s, {} workers{}",
+        "chaos: {}, seed {}, {} s, {} workers{}{}",
         run.topology.name(),
         run.seed,
         run.seconds,
         run.workers,
+        if run.mild { ", mild faults" } else { "" },
         if run.locked { "" } else { ", WITHOUT LOCKS" }
     )?;
     let mut faults: BTreeMap<Kind, usize> = BTreeMap::new();

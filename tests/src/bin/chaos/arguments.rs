@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tests::chaos::plan::Kind;
+use tests::chaos::plan::{Kind, MILD};
 use tests::chaos::topology::Topology;
 
 /// The task.
@@ -21,6 +21,8 @@ pub(crate) struct Arguments {
     pub(crate) seed: u64,
     /// Empty means all.
     pub(crate) only: Vec<Kind>,
+    /// Only faults that are far shorter than the leases.
+    pub(crate) mild: bool,
     pub(crate) workers: usize,
     pub(crate) locked: bool,
     pub(crate) folder: PathBuf,
@@ -28,7 +30,7 @@ pub(crate) struct Arguments {
 }
 
 const USAGE: &str = "give --topology standalone, managed, quorum, sentinel, cluster or postgres, --minutes N (such as 0.5) or --seconds N, --seed S, and optionally --only KIND,KIND, --workers N, \
-                     --unlocked, --folder F, --keep; or --replay FOLDER alone";
+                     --mild, --unlocked, --folder F, --keep; or --replay FOLDER alone";
 
 /// Reads the arguments.
 ///
@@ -39,6 +41,7 @@ pub(crate) fn read(words: &[String]) -> Result<Task, String> {
     let mut time = Duration::from_secs(120);
     let mut seed = None;
     let mut only = Vec::new();
+    let mut mild = false;
     let mut workers = 4;
     let (mut locked, mut keep) = (true, false);
     let mut folder = None;
@@ -51,6 +54,7 @@ pub(crate) fn read(words: &[String]) -> Result<Task, String> {
         };
         match name.as_str() {
             "--unlocked" => locked = false,
+            "--mild" => mild = true,
             "--keep" => keep = true,
             "--topology" => {
                 let name = value()?;
@@ -98,6 +102,15 @@ pub(crate) fn read(words: &[String]) -> Result<Task, String> {
             names.join(", ")
         ));
     }
+    if mild {
+        if let Some(kind) = only.iter().find(|kind| !MILD.contains(kind)) {
+            let names = MILD.map(Kind::name).join(", ");
+            return Err(format!("--only {}: --mild only has {names}", kind.name()));
+        }
+        if only.is_empty() {
+            only.extend(topology.kinds().filter(|kind| MILD.contains(kind)));
+        }
+    }
     let seed = seed.unwrap_or_else(rand::random);
     keep |= folder.is_some();
     let folder = folder.unwrap_or_else(|| {
@@ -108,6 +121,7 @@ pub(crate) fn read(words: &[String]) -> Result<Task, String> {
         time,
         seed,
         only,
+        mild,
         workers,
         locked,
         folder,

@@ -30,7 +30,12 @@ pub(crate) fn run(arguments: &Arguments) {
     let write = |name: &str, text: String| {
         std::fs::write(folder.join(name), text).expect("the run's folder is writable");
     };
-    let (of_workers, of_servers) = plan::plan(
+    let plan = if arguments.mild {
+        plan::plan_mild
+    } else {
+        plan::plan
+    };
+    let (of_workers, of_servers) = plan(
         arguments.topology,
         *seed,
         *time,
@@ -64,6 +69,7 @@ pub(crate) fn run(arguments: &Arguments) {
         seed: *seed,
         tasks: TASKS,
         locked: arguments.locked,
+        mild: arguments.mild,
     };
     let mut run = Run {
         topology: arguments.topology,
@@ -72,6 +78,7 @@ pub(crate) fn run(arguments: &Arguments) {
         seconds: time.as_secs(),
         workers: arguments.workers,
         locked: arguments.locked,
+        mild: arguments.mild,
         heartbeat: nanos(timing::heartbeat()),
         moment: nanos(timing::moment()),
         start: now(),
@@ -105,6 +112,9 @@ pub(crate) fn run(arguments: &Arguments) {
         lane(&of_workers, times, record, |planned| {
             let worker = planned.worker.and_then(|number| workers.get_mut(number));
             let worker = worker.expect("planned for a worker that is there");
+            if arguments.mild {
+                worker.wait_for_a_start();
+            }
             if OF_PACKETS.contains(&planned.kind) {
                 partition(worker, firewall.as_ref(), planned)
             } else {

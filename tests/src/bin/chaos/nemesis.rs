@@ -1,7 +1,7 @@
 //! Causes the planned faults, and records when each of them happened.
 
 use std::fs::{File, OpenOptions};
-use std::io::Write;
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
@@ -90,6 +90,22 @@ impl Worker {
     /// Drops all handoff messages from now on.
     pub(crate) fn deafen(&self) {
         self.proxies.iter().for_each(Proxy::drop_messages);
+    }
+
+    /// Waits until this worker starts a function, but for a second at most. A lease that is too
+    /// short only shows until its first renewal, and a fault at a random time mostly misses that.
+    pub(crate) fn wait_for_a_start(&self) {
+        // A process that has just been launched has no journal yet.
+        let Ok(mut journal) = File::open(&self.setup.journal) else {
+            return;
+        };
+        journal.seek(SeekFrom::End(0)).expect("it is a file");
+        let start = Instant::now();
+        let mut added = String::new();
+        while !added.contains(" begin ") && start.elapsed() < Duration::from_secs(1) {
+            timing::block(Duration::from_millis(1));
+            journal.read_to_string(&mut added).expect("it is text");
+        }
     }
 
     /// The proxies that a fault affects: all for a third of the faults, and otherwise a random one.

@@ -116,8 +116,9 @@ impl Observer {
                             {
                                 writeln!(
                                     grants,
-                                    "{} {key} {process}",
-                                    clock.boot_time(seen.micros)
+                                    "{} {key} {process} {ticket} {}",
+                                    clock.boot_time(seen.micros),
+                                    known.len()
                                 )
                                 .expect("the disk is not full");
                             }

@@ -15,6 +15,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 use tests::chaos::journal::{CallOptions, Journal, Share, What};
+use tests::chaos::plan::MILD_LEASE;
 use tests::chaos::{LONG_POLL, key, nanos, now, thread_time};
 use tests::register::Witness;
 use tests::timing;
@@ -32,6 +33,7 @@ pub(crate) struct Setup {
     pub(crate) seed: u64,
     pub(crate) tasks: u64,
     pub(crate) locked: bool,
+    pub(crate) mild: bool,
 }
 
 const KEYS: u64 = 3;
@@ -88,6 +90,7 @@ async fn work(setup: Setup, stopped: watch::Receiver<bool>) {
         witness: Witness::connect(&setup.register).await,
         process: setup.process.clone(),
         locked: setup.locked,
+        mild: setup.mild,
         shares: manager.capabilities().shares,
         count: AtomicU64::new(0),
     });
@@ -109,7 +112,8 @@ async fn work(setup: Setup, stopped: watch::Receiver<bool>) {
             }
         });
     }
-    if setup.locked && manager.capabilities().once {
+    // Payments have short leases of their own.
+    if setup.locked && !setup.mild && manager.capabilities().once {
         let own = setup.clone();
         tasks.spawn(crate::payer::pay(setup, move || manager_of(&own), stopped));
     }
@@ -139,6 +143,7 @@ struct Shared {
     witness: Witness,
     process: String,
     locked: bool,
+    mild: bool,
     /// Whether the storage supports shared locks.
     shares: bool,
     count: AtomicU64,
@@ -241,6 +246,9 @@ impl Shared {
     async fn call(self: &Arc<Self>, random: &mut StdRng) {
         let lease = random.random_range(600..=2_000);
         let length = match random.random_range(0..100) {
+            // Most functions last until a fault hits them, and some outlast a waiter's presence.
+            0..80 if self.mild => random.random_range(10..50),
+            _ if self.mild => random.random_range(500..800),
             0..80 => random.random_range(0..25),
             80..93 => lease * random.random_range(10..70) / 100,
             _ => lease * random.random_range(100..200) / 100,
@@ -263,7 +271,11 @@ impl Shared {
             name: name.clone(),
             key: aim,
             share,
-            lease: timing::millis(lease),
+            lease: if self.mild {
+                MILD_LEASE
+            } else {
+                timing::millis(lease)
+            },
             length: timing::millis(length),
             behaviour,
         };

@@ -19,11 +19,16 @@ pub struct Overlap<'a> {
 /// All overlaps, including those that a fault excuses.
 #[must_use]
 pub fn overlaps(evidence: &Evidence) -> Vec<Overlap<'_>> {
+    overlaps_until(evidence, |body| body.last_sign)
+}
+
+/// The same if each function counts as running until `end`.
+pub(super) fn overlaps_until(evidence: &Evidence, end: fn(&Body) -> u64) -> Vec<Overlap<'_>> {
     let mut found = Vec::new();
     for bodies in bodies(evidence).into_values() {
         let mut running: Vec<(&Call, &Body)> = Vec::new();
         for second in bodies {
-            running.retain(|(_, body)| body.last_sign > second.1.begin);
+            running.retain(|(_, body)| end(body) > second.1.begin);
             found.extend(
                 conflicting(evidence, &running, second).map(|first| Overlap {
                     first,

@@ -60,17 +60,11 @@ fn faults<'a>(
 
 /// Any of these faults may last longer than a lease. One that was over before the call's last lease began hasn't cost that lease.
 fn for_a_loss(evidence: &Evidence, stalls: &Stalls, call: &Call, to: u64) -> Option<Excuse> {
-    let (begin, last_poll) =
-        (call.body.as_ref()).map_or((to, to), |body| (body.begin, body.last_poll));
-    let (full, presence) = (call.options.lease * MILLI, evidence.run.presence());
-    let from = call.want.max(last_poll.saturating_sub(full));
+    let last_poll = call.body.as_ref().map_or(to, |body| body.last_poll);
+    let lease = call.options.lease * MILLI;
+    let from = call.want.max(last_poll.saturating_sub(lease));
     let fault = faults(evidence, call, from, to).next();
     fault.map(|fault| Excuse::Fault(fault.kind)).or_else(|| {
-        // the first lease after a handoff is no longer than the waiter's presence
-        let lease = match call.options.queues && last_poll - begin < presence {
-            true => full.min(presence),
-            false => full,
-        };
         let is_over = stalls.exhaust(lease, last_poll.saturating_sub(lease), to);
         is_over.then_some(Excuse::Stall)
     })

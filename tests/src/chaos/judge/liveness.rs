@@ -7,6 +7,10 @@ use crate::chaos::plan::Kind;
 
 /// The longest lease of a call plus a second. After this time without faults, their effects are over.
 fn settled(evidence: &Evidence) -> u64 {
+    // Mild faults leave no lock without a holder, so nobody has to wait for the end of a lease.
+    if evidence.run.mild {
+        return evidence.run.healed + evidence.run.presence() + SECOND;
+    }
     let lease = evidence
         .calls
         .iter()

@@ -5,6 +5,7 @@ mod excuses;
 mod failures;
 mod fencing;
 mod floor;
+mod lease;
 mod liveness;
 mod once;
 mod order;
@@ -108,6 +109,9 @@ pub fn judge(evidence: &Evidence) -> Vec<Verdict> {
         verdicts.push(once::a_repeated_run_is_told(evidence));
         verdicts.push(once::refuse_pays_at_most_once(evidence));
         verdicts.push(once::no_run_after_a_success(evidence));
+    }
+    if evidence.run.mild {
+        verdicts.push(lease::a_lease_outlasts_mild_faults(evidence));
     }
     if evidence.run.is_long() {
         verdicts.iter_mut().for_each(|verdict| verdict.least *= 10);

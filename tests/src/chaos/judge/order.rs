@@ -31,6 +31,10 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
     for (place, (at, _, ticket)) in evidence.arrivals.iter().enumerate() {
         places.entry(ticket).or_insert((place, *at));
     }
+    let mut granted: HashMap<&str, usize> = HashMap::new();
+    for (ticket, arrivals) in &evidence.arrivals_before_grant {
+        granted.entry(ticket).or_insert(*arrivals);
+    }
     for (key, mut bodies) in bodies(evidence) {
         // functions that share a lock may start in another order than they got it
         if bodies
@@ -56,10 +60,21 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
                 .iter()
                 .take(index)
                 .find(|(_, other, (later, _))| other.begin >= *at && later > place);
-            let Some((other, entered, _)) = overtook else {
+            let Some((other, entered, (later, _))) = overtook else {
                 continue;
             };
-            verdict.blame(excuse(call, *at, entered.begin), || {
+            // A reader that had its grant before the other call arrived wasn't overtaken then. A
+            // later fault can still end its reservation before it has confirmed the lease.
+            let granted_first = call.options.share == Share::Readers
+                && granted
+                    .get(body.owner.as_str())
+                    .is_some_and(|arrivals| arrivals <= later);
+            let until = if granted_first {
+                body.begin.max(entered.begin)
+            } else {
+                entered.begin
+            };
+            verdict.blame(excuse(call, *at, until), || {
                 format!(
                     "{key}: {} entered at {} before {}, which had arrived before it and entered at {}",
                     other.id, entered.begin, call.id, body.begin

@@ -196,7 +196,9 @@ impl Stage for Postgres {
             if holds == "f" {
                 waiting.insert(ticket.to_owned(), process.to_owned());
             } else if let Some(process) = waiting.remove(ticket) {
-                writeln!(grants, "{at} {key} {process}").expect("a string grows");
+                let arrived = known.len();
+                writeln!(grants, "{at} {key} {process} {ticket} {arrived}")
+                    .expect("a string grows");
             }
             if known.insert(ticket.to_owned()) {
                 writeln!(arrivals, "{at} {key} {ticket}").expect("a string grows");

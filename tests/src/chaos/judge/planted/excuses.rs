@@ -47,6 +47,18 @@ fn stalls_excuse_a_failed_call_only_if_they_fill_half_of_the_time_that_ran_out()
     }
 }
 
+/// The lease is 600 ms, and a waiter's presence 480 ms.
+#[test]
+fn stalls_must_fill_half_of_the_whole_lease_even_right_after_a_handoff() {
+    for (length, expected) in [(299, &["R5"][..]), (300, &[])] {
+        let mut evidence = history(&[(1, 400, 5)]);
+        let left = evidence.calls[0].left.as_mut().unwrap();
+        left.1 = "Lost".to_owned();
+        evidence.stalls = stalls_before(left.0, &[(350, length)]);
+        assert_eq!(found(&evidence), expected, "{length}");
+    }
+}
+
 /// The lease is 600 ms, and a fault's effects may last for a second.
 #[test]
 fn a_fault_excuses_no_loss_of_a_lock_that_was_renewed_after_it() {

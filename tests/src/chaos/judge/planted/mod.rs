@@ -1,6 +1,7 @@
 //! Tests with correct histories, and with the same histories after one change. The checks must find this problem, and no other.
 
 mod excuses;
+mod lease;
 
 use proptest::prelude::*;
 
@@ -25,6 +26,7 @@ fn history(turns: &[Turn]) -> Evidence {
         seconds: 0,
         workers: 4,
         locked: true,
+        mild: false,
         heartbeat: 120 * MILLI,
         moment: 100 * MILLI,
         start: SECOND,
@@ -82,6 +84,7 @@ fn history(turns: &[Turn]) -> Evidence {
                 last_sign: end,
                 stood_until: 0,
                 ended: true,
+                dropped: 0,
                 late: Vec::new(),
             }),
             left: Some((end + MILLI / 4, "ok".to_owned())),
@@ -548,4 +551,39 @@ fn those_who_share_have_tokens_in_the_order_of_their_turns() {
     assert_eq!(found(&swapped), Vec::<&str>::new());
     body(&mut evidence, 1).token = first;
     assert!(found(&evidence).contains(&"R3"));
+}
+
+/// The first reader starts after the second one, with a greater token. Its worker is paused only
+/// after the second one has started.
+#[test]
+fn a_later_fault_excuses_only_a_reader_that_had_its_grant_before_the_other_call_arrived() {
+    for (share, arrivals_before_grant, paused, expected) in [
+        (Share::Readers, Some(1), true, &[][..]),
+        (Share::Readers, Some(1), false, &["R4"]),
+        (Share::Readers, Some(2), true, &["R4"]),
+        (Share::Readers, None, true, &["R4"]),
+        (Share::Permits(2), Some(1), true, &["R4"]),
+    ] {
+        let mut evidence = concurrent(&[(share, 1, 2), (share, 9, 10)]);
+        evidence.arrivals.swap(0, 1);
+        evidence.arrivals[0].0 = 10 * SECOND;
+        let ticket = body(&mut evidence, 1).owner.clone();
+        let grant = arrivals_before_grant.map(|arrivals| (ticket, arrivals));
+        evidence.arrivals_before_grant.extend(grant);
+        if paused {
+            let worker = Some(evidence.calls[1].worker);
+            let pause = fault(
+                Kind::WorkerPausedLong,
+                worker,
+                10_150 * MILLI,
+                10_850 * MILLI,
+            );
+            evidence.faults.push(pause);
+        }
+        assert_eq!(
+            found(&evidence),
+            expected,
+            "{share:?}, {arrivals_before_grant:?}, {paused}"
+        );
+    }
 }
