@@ -122,6 +122,13 @@ macro_rules! cases {
             a_guard_learns_of_its_loss
             a_release_reports_a_loss_that_nobody_had_noticed
         ] }
+        $crate::module! { $attribute whole_lease Virtual [
+            a_function_outlasts_a_stall_of_half_its_lease
+        ] [
+            a_guard_outlasts_a_stall_of_half_its_lease
+            several_keys_outlast_a_stall_of_half_their_lease
+            without_a_watchdog_a_function_outlasts_a_stall_of_half_its_lease
+        ] }
         $crate::module! { $attribute nesting Virtual [] [
             a_nested_call_is_stopped_when_its_outer_call_ends
             a_nested_call_is_stopped_when_a_nested_outer_call_ends
@@ -180,6 +187,8 @@ macro_rules! cases {
             each_holder_has_its_own_lease
             a_nested_call_gets_no_more_access_than_its_outer_call
             shared_locks_have_several_keys_waits_and_max_waiters
+            a_reader_outlasts_a_stall_of_half_its_lease
+            a_permit_outlasts_a_stall_of_half_its_lease
         ] }
         $crate::module! { $attribute shared_requests Virtual [
             repeated_requests_take_and_free_one_permit
@@ -197,6 +206,7 @@ macro_rules! cases {
             once_needs_a_lock_of_its_own
             the_attribute_stores_a_result_for_its_own_function
             waiting_calls_get_a_value_that_has_expired
+            a_function_with_once_outlasts_a_stall_of_half_its_lease
         ] }
         $crate::module! { $attribute delivery Virtual [
             a_lock_is_renewed_while_its_result_is_on_the_way

@@ -14,6 +14,7 @@ mod quorum;
 mod redis;
 mod sentinel;
 mod servers;
+mod short_grants;
 
 #[test]
 fn the_suite_lists_every_case() {

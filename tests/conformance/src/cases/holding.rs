@@ -156,7 +156,8 @@ pub async fn without_a_watchdog_the_lease_is_the_limit(scene: Scene) {
     scene.end(0).await;
 }
 
-/// After a handoff, the lease is short until the first renewal. With `watchdog = false` there is this renewal, and no other.
+/// A handoff only reserves the lock for a presence. The request that confirms it sets the lease,
+/// which nothing renews.
 pub async fn without_a_watchdog_a_handoff_still_gives_the_full_lease(scene: Scene) {
     let manager = scene.manager();
     let other = scene.manager_with(scene.storage.backend(), |builder| {
@@ -179,7 +180,7 @@ pub async fn without_a_watchdog_a_handoff_still_gives_the_full_lease(scene: Scen
     assert_eq!(reason, LossReason::CapReached);
     let took = start.elapsed();
     assert!(took >= lease * 9 / 10, "{took:?}");
-    scene.assert_by(took, lease + timing::lease());
+    scene.assert_by(took, lease);
     drop(second);
     scene.end(0).await;
 }

@@ -19,6 +19,7 @@ pub mod several;
 pub mod shared_requests;
 pub mod sharing;
 pub mod taking;
+pub mod whole_lease;
 
 use std::sync::Mutex;
 

@@ -8,6 +8,7 @@ use lockruntime::{Done, LockError, LockManager, distributed_lock};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use super::whole_lease::check_each_way;
 use super::{Log, Scene};
 use crate::timing;
 
@@ -321,4 +322,18 @@ pub async fn waiting_calls_get_a_value_that_has_expired(scene: Scene) {
     );
     scene.forget(&managers[0]).await;
     scene.end(0).await;
+}
+
+pub async fn a_function_with_once_outlasts_a_stall_of_half_its_lease(scene: Scene) {
+    check_each_way(scene, async |manager, stall| {
+        let payment = async {
+            stall.outlast().await;
+            Ok::<(), ()>(())
+        };
+        let request = manager.lock(stall.key()).once(timing::lease());
+        let done = request.run(payment).await?.unwrap();
+        assert!(!done.replayed, "{:?}", stall.way);
+        Ok(())
+    })
+    .await;
 }

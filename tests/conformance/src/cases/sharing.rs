@@ -7,6 +7,7 @@ use std::time::Duration;
 use lockruntime::{LockError, LockGuard, LockManager, LockRequest, Sharing};
 use tokio::task::{JoinHandle, JoinSet};
 
+use super::whole_lease::check_each_way;
 use super::{Log, Scene};
 use crate::timing;
 
@@ -386,4 +387,19 @@ pub async fn shared_locks_have_several_keys_waits_and_max_waiters(scene: Scene) 
         .await
         .unwrap();
     scene.end(0).await;
+}
+
+pub async fn a_reader_outlasts_a_stall_of_half_its_lease(scene: Scene) {
+    check_each_way(scene, async |manager, stall| {
+        manager.lock(stall.key()).read().run(stall.outlast()).await
+    })
+    .await;
+}
+
+pub async fn a_permit_outlasts_a_stall_of_half_its_lease(scene: Scene) {
+    check_each_way(scene, async |manager, stall| {
+        let request = manager.lock(stall.key()).permits(2);
+        request.run(stall.outlast()).await
+    })
+    .await;
 }
