@@ -2,7 +2,7 @@
 //!
 //! Left out: `min_hold` and `max_hold`, and the moment from which on a release is no longer repeated since the lease must be over.
 
-use crate::rules::{Config, Rules, Times};
+use crate::rules::{Config, Rules};
 use crate::server::Number;
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,20 +49,12 @@ pub(crate) enum Call {
     Heartbeat,
 }
 
-/// A request whose reply shows that a ticket waited: how many ticks ago it was sent, and the presence that it requested.
-#[derive(Clone, Copy, Debug, Default, Hash, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Proof {
-    pub(crate) age: u8,
-    pub(crate) presence: u8,
-}
-
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 pub(crate) struct Acquisition {
     pub(crate) phase: Phase,
     pub(crate) stopped: Stopped,
-    /// Queued: the arrival number, and the acquire request that brought it.
+    /// Queued: the arrival number.
     pub(crate) number: Number,
-    pub(crate) proof: Proof,
     pub(crate) token: Number,
     /// Granted, held: ticks until the local deadline.
     pub(crate) left: u8,
@@ -96,7 +88,6 @@ impl Acquisition {
             phase,
             stopped: Stopped::Nothing,
             number: 0,
-            proof: Proof::default(),
             token: 0,
             left: 0,
             claim: 0,
@@ -163,24 +154,28 @@ impl Acquisition {
         }
     }
 
-    pub(crate) fn may_start(&self, times: &Times) -> bool {
-        self.phase == Phase::Granted && self.is_polled() && self.left > times.start_margin
+    pub(crate) fn may_start(&self, c: &Config) -> bool {
+        self.phase == Phase::Granted && self.is_polled() && self.has_enough_left(c)
     }
 
-    /// The ticket has the lock for `length` from the moment on at which a request was sent, `age` ticks ago.
-    pub(crate) fn grant(&mut self, c: &Config, token: Number, length: u8, age: u8, claim: u8) {
-        self.left = length.saturating_sub(age);
-        if self.left <= c.times.start_margin {
+    fn has_enough_left(&self, c: &Config) -> bool {
+        let is_late = self.left + c.times.oldest_confirmation() < c.times.lease;
+        self.left > c.times.start_margin && !(is_late && c.rules.repeats_late_confirmation)
+    }
+
+    /// The ticket has the lock for a lease from the moment on at which a request was sent, `age` ticks ago.
+    pub(crate) fn grant(&mut self, c: &Config, token: Number, age: u8, claim: u8) {
+        self.left = c.times.lease.saturating_sub(age);
+        if !self.has_enough_left(c) {
             // another request brings a whole lease
             return self.acquire();
         }
         self.phase = Phase::Granted;
         self.token = token;
-        self.timer = (length / 3).saturating_sub(age);
+        self.timer = (c.times.lease / 3).saturating_sub(age);
         self.claim = claim.min(self.left);
         self.acquire_again = false;
         self.number = 0;
-        self.proof = Proof::default();
     }
 
     /// The ticket has no place any more, as far as is known.
@@ -191,7 +186,6 @@ impl Acquisition {
         self.claim = 0;
         self.token = 0;
         self.number = 0;
-        self.proof = Proof::default();
     }
 
     pub(crate) fn start(&mut self) {
@@ -202,10 +196,9 @@ impl Acquisition {
 
     /// An acquire request that was sent `age` ticks ago brought the lock.
     pub(crate) fn acquired(&mut self, c: &Config, token: Number, age: u8, claim: u8) {
-        let lease = c.times.lease;
-        let left = lease.saturating_sub(age);
+        let left = c.times.lease.saturating_sub(age);
         match self.phase {
-            Phase::Acquiring | Phase::Queued => self.grant(c, token, lease, age, claim),
+            Phase::Acquiring | Phase::Queued => self.grant(c, token, age, claim),
             Phase::Granted if token >= self.token => (self.token, self.left) = (token, left),
             Phase::Held if token == self.token => self.left = self.left.max(left),
             // the server had lost the first lock, and gave another
@@ -297,11 +290,7 @@ impl Acquisition {
         };
     }
 
-    /// `top`: from this age on all ages are the same.
-    pub(crate) fn tick(&mut self, c: &Config, top: u8) {
-        if self.phase == Phase::Queued {
-            self.proof.age = (self.proof.age + 1).min(top);
-        }
+    pub(crate) fn tick(&mut self, c: &Config) {
         self.timer = self.timer.saturating_sub(1);
         self.in_doubt = self.in_doubt.map(|ends| ends.saturating_sub(1));
         self.left = self.left.saturating_sub(1);

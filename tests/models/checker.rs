@@ -17,6 +17,7 @@ pub(crate) const OWN_TOKEN: &str = "a lock is confirmed by its own token only";
 pub(crate) const IN_ORDER: &str = "no ticket passes a living one";
 pub(crate) const KEEPS_PLACE: &str = "a living ticket keeps its place";
 pub(crate) const NOT_TO_DEAD: &str = "no handoff goes to a dead ticket";
+pub(crate) const WHOLE_LEASE: &str = "a function starts with its whole lease";
 pub(crate) const BOUND: &str = "the bound holds";
 const SERVED: &str = "everybody can be served";
 
@@ -58,6 +59,7 @@ impl Model for Lock {
             Property::always(IN_ORDER, |_, world: &World| !world.seen.passed_a_waiter),
             Property::always(KEEPS_PLACE, |_, world: &World| !world.seen.lost_its_place),
             Property::always(NOT_TO_DEAD, |_, world: &World| !world.server.gave_to_dead),
+            Property::always(WHOLE_LEASE, |_, world: &World| !world.seen.started_short),
             Property::always(BOUND, |lock: &Self, world: &World| {
                 world.seen.ticks <= lock.config.bound.most()
             }),

@@ -185,6 +185,18 @@ fn short_lease() {
     holds_long("the same, and a network fault", &config);
 }
 
+/// The lease is three times the presence, so a handoff reserves far less than the lease.
+#[test]
+fn function_starts_with_its_whole_lease() {
+    let long = |tickets| Config::new(tickets, network_and(PAUSE)).times(|times| times.lease = 9);
+    holds(
+        "2 callers, lease 9, network fault and pause",
+        &long(&[0, 1]),
+    );
+    holds("the same in 1 process", &long(&[0, 0]));
+    holds_long("lease 9, network fault and pause", &long(THREE));
+}
+
 #[test]
 fn rejected_caller() {
     let mut config = three(network_and(LEAVE));

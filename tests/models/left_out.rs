@@ -1,7 +1,8 @@
 //! What each rule is for: without it, the search finds a run in which a check fails. So these tests show that the checks can fail, too.
 
 use crate::checker::{
-    BOUND, IN_ORDER, KEEPS_PLACE, NOT_TO_DEAD, ONE_RUNS, OWN_TOKEN, OWNS, TOKENS_GROW, breaks,
+    BOUND, IN_ORDER, KEEPS_PLACE, NOT_TO_DEAD, ONE_RUNS, OWN_TOKEN, OWNS, TOKENS_GROW, WHOLE_LEASE,
+    breaks,
 };
 use crate::rules::{Bound, Config, Faults, NONE, Rules, Times};
 use crate::server::Process;
@@ -60,19 +61,6 @@ fn presence_outlives_a_lost_heartbeat() {
 }
 
 #[test]
-fn presence_is_never_shortened() {
-    let faults = Faults {
-        raises: 1,
-        ..PAUSE_AND_NETWORK
-    };
-    let config = without(&[0, 1], faults, |rules| {
-        rules.presence_never_shortened = false
-    })
-    .times(|times| (times.lease, times.raised_presence) = (6, 5));
-    breaks("no request shortens a presence", &config, OWNS);
-}
-
-#[test]
 fn late_acquire_request_is_refused() {
     let config = without(&[0, 1], LEAVE_AND_NETWORK, |rules| {
         rules.late_acquire_refused = false
@@ -113,10 +101,10 @@ fn first_ticket_gets_the_free_lock() {
 
 #[test]
 fn numbers_are_never_used_again() {
-    let config = without(&[0, 1, 1], NETWORK, |rules| {
-        rules.numbers_are_unique = false
-    });
-    breaks("numbers are never used again", &config, OWNS);
+    let config = without(&[0, 1, 0], NONE, |rules| rules.numbers_are_unique = false)
+        .times(long_lease)
+        .bound(Bound::Idle(2));
+    breaks("numbers are never used again", &config, BOUND);
 }
 
 #[test]
@@ -190,40 +178,24 @@ fn smaller_number_than_the_first_retries() {
 }
 
 #[test]
-fn heartbeat_counts_from_when_it_was_sent() {
-    let config = without(&[0, 1], PAUSE_AND_NETWORK, |rules| {
-        rules.proof_from_send = false
-    });
-    breaks("a heartbeat counts from when it was sent", &config, OWNS);
-}
-
-#[test]
-fn request_of_a_later_ticket_proves_nothing_about_an_earlier_one() {
-    let rule = |rules: &mut Rules| rules.proof_needs_number = false;
-    let config = without(&[0, 1, 1], PAUSE_AND_NETWORK, rule);
+fn handoff_message_only_causes_an_acquire_request() {
+    let config = without(&[0, 1], NONE, |rules| rules.confirms_handoff = false).times(long_lease);
     breaks(
-        "a request proves nothing about smaller numbers",
+        "a handoff message only causes a request",
         &config,
-        OWNS,
+        WHOLE_LEASE,
     );
 }
 
 #[test]
-fn lock_lasts_for_the_presence_that_was_requested() {
-    let faults = Faults {
-        raises: 1,
-        ..PAUSE_AND_NETWORK
-    };
-    let config = without(&[0, 1], faults, |rules| rules.proof_keeps_presence = false)
-        .times(|times| (times.lease, times.raised_presence) = (6, 5));
-    breaks("a request counts with its own presence", &config, OWNS);
-}
-
-#[test]
-fn handoff_message_needs_the_number() {
-    let rule = |rules: &mut Rules| rules.handoff_compares_number = false;
-    let config = without(&[0, 1, 1], PAUSE_AND_NETWORK, rule);
-    breaks("a handoff message needs the ticket's number", &config, OWNS);
+fn late_confirmation_is_requested_again() {
+    let rule = |rules: &mut Rules| rules.repeats_late_confirmation = false;
+    let config = without(&[0, 1], PAUSE_AND_NETWORK, rule).times(long_lease);
+    breaks(
+        "a late confirmation is requested again",
+        &config,
+        WHOLE_LEASE,
+    );
 }
 
 #[test]
@@ -261,8 +233,11 @@ fn function_stops_at_the_deadline() {
 
 #[test]
 fn newer_token_ends_the_held_lock() {
-    let faults = Faults { network: 2, ..LOSS };
-    let config = without(&[0, 1], faults, |rules| {
+    let faults = Faults {
+        losses: 2,
+        ..NETWORK
+    };
+    let config = without(&[0, 1, 1], faults, |rules| {
         rules.newer_token_ends_held_lock = false
     });
     breaks("a newer token ends the held lock", &config, OWN_TOKEN);
@@ -318,10 +293,16 @@ fn ticket_in_doubt_is_withdrawn() {
 #[test]
 #[ignore = "takes minutes; ./tests/run --long runs it"]
 fn ticket_that_was_queued_once_more_is_withdrawn() {
-    let faults = Faults { network: 2, ..LOSS };
-    let config = without(&[0, 1, 2], faults, |rules| rules.withdraws_requeued = false)
-        .times(long_lease)
-        .bound(Bound::Orphaned(2));
+    let faults = Faults {
+        losses: 2,
+        ..NETWORK
+    };
+    let mut config = without(&[0, 1, 1, 2], faults, |rules| {
+        rules.withdraws_requeued = false
+    })
+    .times(long_lease)
+    .bound(Bound::Orphaned(2));
+    config.seats = 2;
     breaks(
         "a ticket that was queued once more is withdrawn",
         &config,

@@ -26,6 +26,14 @@ pub(crate) struct Times {
     pub(crate) queue_expires: bool,
 }
 
+impl Times {
+    /// How long after its request a confirmation still starts a function: two seconds, which are
+    /// four heartbeats, or a third of the lease if that is longer.
+    pub(crate) fn oldest_confirmation(&self) -> u8 {
+        (self.lease / 3).max(4)
+    }
+}
+
 pub(crate) const FOREVER: u8 = u8::MAX;
 
 /// The rules of the protocol. `left_out` has a test for each that runs without it.
@@ -39,8 +47,6 @@ pub(crate) struct Rules {
     pub(crate) late_acquire_refused: bool,
     pub(crate) acquire_renews_presence: bool,
     pub(crate) heartbeat_renews_presence: bool,
-    /// A late request with a smaller presence doesn't shorten the one that a later request brought.
-    pub(crate) presence_never_shortened: bool,
     pub(crate) heartbeat_hands_off: bool,
     pub(crate) handoff_ends_with_presence: bool,
     pub(crate) drops_dead: bool,
@@ -55,12 +61,10 @@ pub(crate) struct Rules {
     // the processes
     pub(crate) sends_heartbeats: bool,
     pub(crate) smaller_number_retries: bool,
-    pub(crate) proof_from_send: bool,
-    /// A request proves that a ticket waits only if the ticket's number isn't smaller than the one in the reply.
-    pub(crate) proof_needs_number: bool,
-    /// A proof counts with the presence that its own request had.
-    pub(crate) proof_keeps_presence: bool,
-    pub(crate) handoff_compares_number: bool,
+    /// A handoff message only causes an acquire request, and doesn't start the function.
+    pub(crate) confirms_handoff: bool,
+    /// A confirmation that is older than [`Times::oldest_confirmation`] is requested again.
+    pub(crate) repeats_late_confirmation: bool,
     pub(crate) repeats_after_more: bool,
     pub(crate) lease_from_send: bool,
     pub(crate) stops_at_deadline: bool,
@@ -77,7 +81,6 @@ pub(crate) const ALL: Rules = Rules {
     late_acquire_refused: true,
     acquire_renews_presence: true,
     heartbeat_renews_presence: true,
-    presence_never_shortened: true,
     heartbeat_hands_off: true,
     handoff_ends_with_presence: true,
     drops_dead: true,
@@ -91,10 +94,8 @@ pub(crate) const ALL: Rules = Rules {
     withdrawal_hands_off: true,
     sends_heartbeats: true,
     smaller_number_retries: true,
-    proof_from_send: true,
-    proof_needs_number: true,
-    proof_keeps_presence: true,
-    handoff_compares_number: true,
+    confirms_handoff: true,
+    repeats_late_confirmation: true,
     repeats_after_more: true,
     lease_from_send: true,
     stops_at_deadline: true,

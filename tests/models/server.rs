@@ -336,11 +336,7 @@ impl Server {
     /// The process counts as alive from now on.
     fn stay(&mut self, c: &Config, process: Process, presence: u8, waits: bool) {
         let left = &mut self.present[usize::from(process)];
-        *left = if c.rules.presence_never_shortened {
-            presence.max(*left)
-        } else {
-            presence
-        };
+        *left = presence.max(*left);
         if waits {
             self.keep_queue(c, presence);
         }

@@ -3,7 +3,7 @@
 //! A request is normally sent and executed, and gets its reply, within one step. A fault makes the request or its reply slow. The step
 //! that brings a slow message may never come, so a slow message may also be a lost one.
 
-use crate::acquisition::{Acquisition, Call, Debt, Phase, Proof, Stopped};
+use crate::acquisition::{Acquisition, Call, Debt, Phase, Stopped};
 use crate::heartbeats::Heartbeats;
 use crate::rules::{Bound, Config, Faults};
 use crate::server::{
@@ -97,6 +97,7 @@ pub(crate) struct Seen {
     pub(crate) lost_its_place: bool,
     pub(crate) token_fell: bool,
     pub(crate) confirmed_by_another_token: bool,
+    pub(crate) started_short: bool,
     pub(crate) newest: Number,
     /// Ticks of what the run measures.
     pub(crate) ticks: u8,
@@ -218,7 +219,7 @@ impl World {
                 steps.extend(mine.map(|handoff| Step::Handoff(*handoff)));
             }
             Phase::Granted => {
-                if of.may_start(&c.times) {
+                if of.may_start(c) {
                     due = true;
                     steps.push(Step::Start(ticket));
                 } else if of.is_polled() {
@@ -297,7 +298,10 @@ impl World {
             }
             Step::Send(ticket, call, network) => self.send(c, ticket, call, network),
             Step::Heartbeat(process, network) => self.send(c, process, Call::Heartbeat, network),
-            Step::Handoff(handoff) => self.receive_handoff(c, handoff, None),
+            Step::Handoff(handoff) if rules.confirms_handoff => {
+                self.of_mut(handoff.ticket).acquire_again = true;
+            }
+            Step::Handoff(handoff) => self.receive_handoff(c, handoff, 0),
             Step::Start(ticket) => self.start(c, ticket),
             Step::PolledLate(ticket) => self.of_mut(ticket).acquire(),
             Step::ReleaseUnclaimed(ticket) => {
@@ -564,7 +568,7 @@ impl World {
             }
             Reply::Released { released, is_last } => {
                 if let Released::HandedOffHere(handoff) = released {
-                    self.receive_handoff(c, handoff, Some(age));
+                    self.receive_handoff(c, handoff, age);
                 }
                 self.of_mut(ticket).released(&c.rules, is_last);
             }
@@ -572,7 +576,7 @@ impl World {
     }
 
     fn receive_acquired(&mut self, c: &Config, message: &Message, acquired: Acquired) {
-        let (ticket, presence) = (message.of, message.presence);
+        let ticket = message.of;
         let age = if c.rules.lease_from_send {
             message.age
         } else {
@@ -600,10 +604,11 @@ impl World {
                 if !of.waits() {
                     return of.requeued(number);
                 }
-                let proof = Proof { age, presence };
-                (of.phase, of.number, of.proof) = (Phase::Queued, number, proof);
+                (of.phase, of.number) = (Phase::Queued, number);
                 let heartbeats = &mut self.heartbeats[usize::from(process)];
-                heartbeats.join(c, number, proof, is_first);
+                if is_first {
+                    heartbeats.start(c, age);
+                }
                 // a free lock that nobody gets: there are more dead tickets
                 heartbeats.plan(c, age, (rank == 0, left == 0), left);
             }
@@ -619,10 +624,7 @@ impl World {
     /// What a heartbeat says about each ticket of its process.
     fn receive_heartbeat(&mut self, c: &Config, message: &Message, reply: HeartbeatReply) {
         let Message {
-            of: process,
-            age,
-            presence,
-            ..
+            of: process, age, ..
         } = *message;
         if !self.any(c, process, |of| of.phase == Phase::Queued) {
             return;
@@ -632,7 +634,7 @@ impl World {
             of.phase == Phase::Queued && of.number == first
         });
         let heartbeats = &mut self.heartbeats[usize::from(process)];
-        heartbeats.confirm(&c.rules, Proof { age, presence }, first);
+        heartbeats.confirm(age);
         heartbeats.plan(c, age, (ours, reply.more), reply.left);
         if c.rules.smaller_number_retries {
             self.passed(c, process, first);
@@ -649,25 +651,19 @@ impl World {
         }
     }
 
-    /// `whole`: a release of this process was sent so many ticks ago, and gave the lock for its whole lease.
-    fn receive_handoff(&mut self, c: &Config, handoff: Handoff, whole: Option<u8>) {
+    /// A release of this process was sent `age` ticks ago, and gave the lock for its whole lease.
+    fn receive_handoff(&mut self, c: &Config, handoff: Handoff, age: u8) {
         let ticket = handoff.ticket;
         let claim = self.claim(c, ticket);
         let of = &mut self.acquisitions[usize::from(ticket)];
         if !of.waits() || !of.process_runs() {
             return;
         }
-        let is_it = of.number == handoff.number || !c.rules.handoff_compares_number;
-        if of.phase != Phase::Queued || !is_it {
+        if of.phase != Phase::Queued || of.number != handoff.number {
             of.acquire_again = true;
             return;
         }
-        let heartbeats = &self.heartbeats[usize::from(c.process(ticket))];
-        let (length, age) = match whole {
-            Some(age) => (c.times.lease, age),
-            None => heartbeats.lasts(c, of.number, of.proof),
-        };
-        of.grant(c, handoff.token, length, age, claim);
+        of.grant(c, handoff.token, age, claim);
     }
 
     /// How long a lock waits for this caller.
@@ -686,7 +682,7 @@ impl World {
         match message.call {
             Call::Heartbeat => {
                 // by now the server has dropped all tickets of this process
-                if self.heartbeats[usize::from(of)].confirmed.age >= c.times.presence {
+                if self.heartbeats[usize::from(of)].confirmed >= c.times.presence {
                     self.passed(c, of, Number::MAX);
                 }
             }
@@ -711,6 +707,7 @@ impl World {
             && owner.token == token
         {
             owner.is_used = true;
+            self.seen.started_short |= owner.left + c.times.oldest_confirmation() < c.times.lease;
         }
         if let Bound::Idle(_) | Bound::Unclaimed(_) = c.bound {
             self.seen.ticks = 0;
@@ -736,7 +733,7 @@ impl World {
         self.server.tick();
         let times = &c.times;
         let top = times.lease.max(times.raised_presence) + 1;
-        self.acquisitions.iter_mut().for_each(|of| of.tick(c, top));
+        self.acquisitions.iter_mut().for_each(|of| of.tick(c));
         self.heartbeats.iter_mut().for_each(|of| of.tick(top));
         for message in &mut self.slow {
             message.age = (message.age + 1).min(top);
@@ -853,9 +850,6 @@ impl World {
         server.queue.iter_mut().for_each(|w| visit(&mut w.number));
         let messages = server.messages.iter_mut();
         messages.for_each(|message| handoff(message, visit));
-        for heartbeats in &mut self.heartbeats {
-            visit(&mut heartbeats.first);
-        }
         for of in &mut self.acquisitions {
             visit(&mut of.token);
             visit(&mut of.number);
