@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use lockruntime::{LockError, LockGuard, LockManager};
 use tests::server::{Monitor, Seen};
-use tests::{RedisServer, timing};
+use tests::{RedisServer, timing, wire};
+use tokio::task::JoinHandle;
 
 use crate::bench::Bench;
 use crate::contender::{annotated, manager};
@@ -19,6 +21,7 @@ const HEARTBEAT: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(bench: &mut Bench) {
     free(bench);
+    between_managers(bench);
     let mut drivers = vec![("attribute", Driver::ourselves(&["serve"]))];
     if let Some(peers) = &bench.peers {
         drivers.extend(DEFAULTS.map(|peer| (peer, peers.start())));
@@ -91,6 +94,45 @@ fn free(bench: &mut Bench) {
     let each = median((0..21).map(one_call).collect());
     let (what, goal) = ("client commands for a free lock", Goal::at_most(2.0, 2.0));
     (bench.report).row(what, "attribute", each, "", String::new(), Some(goal));
+}
+
+/// Two managers take turns, so each call joins the queue, confirms its handoff, and releases. The
+/// median leaves out the turns that meet a heartbeat.
+fn between_managers(bench: &mut Bench) {
+    let server = RedisServer::start();
+    let managers = [(); 2].map(|()| manager(&server.address()));
+    let monitor = server.monitor();
+    let key = "bench-between";
+    let acquire = |manager: &LockManager| {
+        let manager = manager.clone();
+        let call = async move { manager.lock(key).acquire().await };
+        bench.runtime.spawn(call)
+    };
+    let enter = |call: JoinHandle<Result<LockGuard, LockError>>| {
+        let guard = bench.runtime.block_on(call).expect("no panic");
+        guard.expect("the server runs")
+    };
+    let mut holder = enter(acquire(&managers[1]));
+    let mut turns = Vec::new();
+    for manager in managers.iter().cycle().take(21) {
+        let mark = monitor.mark();
+        let call = acquire(manager);
+        let waits = || {
+            let seen = monitor.since(mark);
+            seen.iter().any(|command| wire::queues(command).is_some())
+        };
+        timing::block_until("the call waits", timing::timeout(), waits);
+        let released = bench.runtime.block_on(holder.release());
+        released.expect("the lock was held");
+        holder = enter(call);
+        let mut seen = monitor.since(mark);
+        // Each look at the monitor has sent a mark.
+        seen.retain(|command| command.name() != "echo");
+        turns.push(count(sent(&seen)));
+    }
+    let what = "client commands per acquisition from another process";
+    let goal = Some(Goal::at_most(3.0, 3.0));
+    (bench.report).row(what, "guard", median(turns), "", String::new(), goal);
 }
 
 /// Waiting costs the same for each process, however many of its calls wait.

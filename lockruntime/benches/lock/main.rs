@@ -27,6 +27,7 @@ mod payer;
 mod peers;
 mod processes;
 mod quorum;
+mod recovery;
 mod renewing;
 mod report;
 mod safety;
@@ -44,7 +45,7 @@ use report::{Goal, Report};
 /// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
 
-const SECTIONS: [Section; 17] = [
+const SECTIONS: [Section; 18] = [
     Section("uncontended", true, uncontended::run),
     Section("tls", true, uncontended::over_tls),
     Section("once", false, once::run),
@@ -59,6 +60,7 @@ const SECTIONS: [Section; 17] = [
     Section("counts", false, counts::run),
     Section("quorum", false, quorum::run),
     Section("overload", false, overload::run),
+    Section("overload_recovery", false, recovery::run),
     Section("renewing_1k", false, |bench| renewing::run(bench, 1_000)),
     Section("renewing_10k", false, |bench| renewing::run(bench, 10_000)),
     Section("renewing_100k", false, renewing::run_100k),
