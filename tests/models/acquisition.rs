@@ -220,7 +220,7 @@ impl Acquisition {
     pub(crate) fn no_reply(&mut self, c: &Config, age: u8, rejects: bool) {
         self.acquiring = false;
         self.stored = true;
-        let ends = (c.times.request + 1).saturating_sub(age);
+        let ends = (c.times.validity() + 1).saturating_sub(age);
         self.in_doubt = self.in_doubt.max(Some(ends));
         if self.phase == Phase::Acquiring {
             self.timer = c.times.interval.saturating_sub(age);
@@ -261,7 +261,8 @@ impl Acquisition {
     }
 
     /// A release or a withdrawal had its reply. `is_last`: the server executed it when it refused all requests in doubt.
-    pub(crate) fn released(&mut self, rules: &Rules, is_last: bool) {
+    pub(crate) fn released(&mut self, c: &Config, is_last: bool) {
+        let rules = &c.rules;
         self.leaving = false;
         if !matches!(self.phase, Phase::Leaving(_)) {
             return;
@@ -273,7 +274,11 @@ impl Acquisition {
             None => self.end(rules),
             Some(ends) => {
                 self.phase = Phase::Leaving(Debt::Ticket);
-                self.timer = ends;
+                self.timer = if rules.withdraws_each_interval {
+                    ends.min(c.times.interval)
+                } else {
+                    ends
+                };
             }
         }
     }

@@ -311,6 +311,28 @@ fn done_ticket_keeps_no_lock() {
     );
 }
 
+/// A request may be valid for long after its connection has failed.
+#[test]
+fn long_doubt_keeps_no_lock_for_longer() {
+    let config = Config::new(&[0, 1], network_and(LEAVE)).times(|times| times.doubt = 4);
+    holds(
+        "orphaned: the same, with a long doubt",
+        &orphaned(2, config),
+    );
+}
+
+/// A process waits for a reply for longer than its presence.
+#[test]
+fn late_replies_are_awaited() {
+    let config = Config::new(&[0, 1], network_and(PAUSE))
+        .times(|times| (times.lease, times.request) = (9, 6));
+    let config = Config {
+        tolerates: 0,
+        ..config
+    };
+    holds("2 callers, late replies, network fault and pause", &config);
+}
+
 #[test]
 fn nothing_is_left_when_all_callers_are_gone() {
     holds(

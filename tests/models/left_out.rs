@@ -291,6 +291,20 @@ fn ticket_in_doubt_is_withdrawn() {
 }
 
 #[test]
+fn ticket_in_doubt_is_withdrawn_after_each_heartbeat() {
+    let rule = |rules: &mut Rules| rules.withdraws_each_interval = false;
+    let config = without(&[0, 1], LEAVE_AND_NETWORK, rule)
+        .times(long_lease)
+        .times(|times| times.doubt = 4)
+        .bound(Bound::Orphaned(2));
+    breaks(
+        "a ticket in doubt is withdrawn after each heartbeat",
+        &config,
+        BOUND,
+    );
+}
+
+#[test]
 #[ignore = "takes minutes; ./tests/run --long runs it"]
 fn ticket_that_was_queued_once_more_is_withdrawn() {
     let faults = Faults {

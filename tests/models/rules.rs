@@ -12,8 +12,10 @@ pub(crate) struct Times {
     pub(crate) raised_presence: u8,
     /// Between two heartbeats, and before an acquire request without a reply is repeated.
     pub(crate) interval: u8,
-    /// How long a request may take, and how late the server still executes an acquire request.
+    /// How long a process waits for a reply at most.
     pub(crate) request: u8,
+    /// How much later than that the server still executes an acquire request.
+    pub(crate) doubt: u8,
     /// How long a granted lock waits for its caller.
     pub(crate) claim: u8,
     /// No function starts when its lease has only so much left.
@@ -27,6 +29,11 @@ pub(crate) struct Times {
 }
 
 impl Times {
+    /// How late the server still executes an acquire request.
+    pub(crate) fn validity(&self) -> u8 {
+        self.request + self.doubt
+    }
+
     /// How long after its request a confirmation still starts a function: two seconds, which are
     /// four heartbeats, or a third of the lease if that is longer.
     pub(crate) fn oldest_confirmation(&self) -> u8 {
@@ -74,6 +81,8 @@ pub(crate) struct Rules {
     pub(crate) suspects_runtime: bool,
     pub(crate) releases_last: bool,
     pub(crate) withdraws_in_doubt: bool,
+    /// Otherwise a ticket in doubt is only withdrawn again when its request has expired.
+    pub(crate) withdraws_each_interval: bool,
     pub(crate) withdraws_requeued: bool,
 }
 
@@ -105,6 +114,7 @@ pub(crate) const ALL: Rules = Rules {
     suspects_runtime: true,
     releases_last: true,
     withdraws_in_doubt: true,
+    withdraws_each_interval: true,
     withdraws_requeued: true,
 };
 
@@ -203,6 +213,7 @@ impl Config {
                 raised_presence: 3,
                 interval: 1,
                 request: 1,
+                doubt: 0,
                 claim: 2,
                 start_margin: 0,
                 function: 3,

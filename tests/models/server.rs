@@ -151,7 +151,7 @@ impl Server {
 
     pub(crate) fn acquire(&mut self, c: &Config, request: Acquire) -> Acquired {
         let me = request.ticket;
-        if c.rules.late_acquire_refused && request.age > c.times.request {
+        if c.rules.late_acquire_refused && request.age > c.times.validity() {
             return Acquired::Stale;
         }
         if self.owner.is_none() && self.queue.is_empty() {

@@ -570,7 +570,7 @@ impl World {
                 if let Released::HandedOffHere(handoff) = released {
                     self.receive_handoff(c, handoff, age);
                 }
-                self.of_mut(ticket).released(&c.rules, is_last);
+                self.of_mut(ticket).released(c, is_last);
             }
         }
     }
@@ -810,7 +810,9 @@ impl World {
             match (message.reply, message.call) {
                 (Some(_), _) => !is_gone,
                 (None, Call::Acquire) => {
-                    message.awaited || !rules.late_acquire_refused || message.age <= c.times.request
+                    message.awaited
+                        || !rules.late_acquire_refused
+                        || message.age <= c.times.validity()
                 }
                 (None, _) => message.awaited || !compares || is_known(message.of),
             }
