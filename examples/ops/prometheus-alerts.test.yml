@@ -56,3 +56,29 @@ tests:
           - {labels: '{alertname="LockStorageDown"}', value: 1}
           - {labels: '{alertname="LockRenewalsFail"}', value: 1}
           - {labels: '{alertname="LockWaitsTimeOut"}', value: 1}
+  - name: hourly jobs
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_job_period_seconds{template="healthy"}'
+        values: '3600x180'
+      - series: 'lockruntime_job_finished_timestamp_seconds{template="healthy"}'
+        values: '0x89 3600x59 7200x30'
+      - series: 'lockruntime_job_period_seconds{template="fails after a deploy"}'
+        values: '3600x180'
+      - series: 'lockruntime_job_finished_timestamp_seconds{template="fails after a deploy"}'
+        values: '0x30 stale'
+      - series: 'lockruntime_job_period_seconds{template="never finished"}'
+        values: '_x130 3600x50'
+      - series: 'lockruntime_job_period_seconds{template="removed"}'
+        values: '3600x30 stale'
+      - series: 'lockruntime_job_finished_timestamp_seconds{template="removed"}'
+        values: '0x30 stale'
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 119m
+        exp_samples: [{value: 0}]
+      - expr: count by (template) (ALERTS{alertname="JobMissedAPeriod", alertstate="firing"})
+        eval_time: 145m
+        exp_samples:
+          - {labels: '{template="fails after a deploy"}', value: 1}
+          - {labels: '{template="never finished"}', value: 1}

@@ -49,3 +49,13 @@ groups:
         annotations:
           summary: A function holding {{ $labels.template }} reached its maximum hold time
           description: "It exceeded max_hold, or its lease with watchdog = false. Check what it had already done."
+      # The gauge is missing after a restart until a period finishes, so the rule looks back a day, and takes 0 for a job without any.
+      # The extra two minutes cover the scrape interval.
+      - alert: JobMissedAPeriod
+        expr: time() - (max by (template) (max_over_time(lockruntime_job_finished_timestamp_seconds[1d])) or 0 * max by (template) (lockruntime_job_period_seconds)) > 2 * max by (template) (lockruntime_job_period_seconds) + 120
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The job {{ $labels.template }} has missed a period
+          description: "No instance has finished a run in the last whole period, or a new job hasn't finished its first run yet. Search the logs for the job's key."

@@ -64,6 +64,7 @@
 mod acquisition;
 mod attribute;
 pub mod backend;
+mod background;
 mod backoff;
 mod blocking;
 mod call;
@@ -117,6 +118,7 @@ pub mod __private;
 pub use __private::{FingerprintValue, KeyValue};
 pub use attribute::argument::{AsManager, OrElse};
 pub use attribute::refusal::{FromLockError, FromRefusal, FromSkipped, Unrun};
+pub use background::{JobRequest, JobRun, LeaderRequest};
 pub use call::nesting::current;
 pub use call::once::{OnceOutput, Storable};
 pub use credentials::Credentials;

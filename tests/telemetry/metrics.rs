@@ -1,7 +1,9 @@
 //! The metrics by their documented names, and the files for Grafana and Prometheus.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use lockruntime::testing::TestLocks;
 use lockruntime::{LockManager, OnLost};
 use tests::calls::variant;
 use tests::{RedisServer, meters, tidy, timing, wire};
@@ -9,6 +11,7 @@ use tests::{RedisServer, meters, tidy, timing, wire};
 const DOCS: &str = include_str!("../../lockruntime/src/docs/operating.md");
 const DASHBOARD: &str = include_str!("../../examples/ops/grafana-dashboard.json");
 const ALERTS: &str = include_str!("../../examples/ops/prometheus-alerts.yml");
+const FINISHED: &str = "lockruntime_job_finished_timestamp_seconds";
 
 /// Makes everything happen that is counted.
 async fn everything() {
@@ -44,6 +47,11 @@ async fn everything() {
             .await
             .unwrap_err();
     }
+    let job = locks.every("job:everything", timing::timeout());
+    let job = tokio::spawn(job.run(|_| std::future::ready(Ok::<_, String>(()))));
+    let is_finished = || meters::value(FINISHED, &["job:everything"]) > 0.0;
+    timing::until("the job runs", timing::timeout(), is_finished).await;
+    job.abort();
     let raw = server.raw();
     let lost = locks.lock("counted").on_lost(OnLost::Cancel).run(async {
         raw.run::<()>(&["DEL", &wire::record("counted")]);
@@ -169,6 +177,36 @@ fn promtool(folder: &str, words: &[&str]) {
     let output = output.expect("promtool is installed by ./tests/run --long");
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_jobs_gauge_shows_the_start_of_the_last_period_that_any_instance_has_finished() {
+    const HOUR: Duration = Duration::from_secs(60 * 60);
+    meters::count();
+    let process = TestLocks::new();
+    let locks = process.manager();
+    let label = "template=\"job:gauge\"";
+    let (sender, mut periods) = tokio::sync::mpsc::unbounded_channel();
+    let job = locks.every("job:gauge", HOUR).offset(HOUR / 4);
+    tokio::spawn(job.run(move |run| {
+        sender.send(run.period()).unwrap();
+        std::future::ready(Err("it fails on this instance"))
+    }));
+    let first = periods.recv().await.unwrap();
+    while periods.recv().await == Some(first) {}
+    let length = meters::value("lockruntime_job_period_seconds", &[label]);
+    assert_eq!(length, 3_600.0);
+    assert_eq!(meters::value(FINISHED, &[label]), 0.0);
+
+    tokio::time::sleep(HOUR / 120).await;
+    let key = format!("job:gauge:{}", first + 1);
+    let elsewhere = locks.lock(&key).once(HOUR * 2);
+    let finished = elsewhere.run(async { Ok::<_, ()>(()) });
+    finished.await.unwrap().unwrap();
+    tokio::time::sleep(HOUR * 3).await;
+    let start = HOUR * u32::try_from(first + 1).unwrap() + HOUR / 4;
+    assert_eq!(meters::value(FINISHED, &[label]), start.as_secs_f64());
+    assert!(!meters::scrape().contains(&key));
 }
 
 /// The guard API only has a template if the caller sets one.

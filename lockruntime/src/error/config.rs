@@ -1,4 +1,4 @@
-//! The error of a manager that can't be built.
+//! The error of a manager that can't be built, or of a job or a leader that can never run.
 
 /// An invalid or unsupported URL or setting.
 #[derive(Debug, thiserror::Error)]

@@ -94,6 +94,7 @@ use crate::watchdog::Watchdog;
 /// | Create one for `within` only | [`without_storage`] |
 /// | Provide it to annotated functions | [`install`], [`scope`] |
 /// | Lock without the attribute | [`lock`], [`lock_all`] |
+/// | Run a scheduled job or a leader | [`every`], [`leader`] |
 /// | Let `once` finish if its caller is dropped | [`run_to_end`] |
 /// | Shut down | [`serve`], [`shutdown`], [`is_shutting_down`], [`shutdown_requested`] |
 /// | Set up and check the backend | [`migrate`], [`health`], [`server_info`], [`capabilities`] |
@@ -103,6 +104,7 @@ use crate::watchdog::Watchdog;
 ///
 /// [`builder`]: Self::builder
 /// [`capabilities`]: Self::capabilities
+/// [`every`]: Self::every
 /// [`evict`]: Self::evict
 /// [`forget_result`]: Self::forget_result
 /// [`from_env`]: Self::from_env
@@ -111,6 +113,7 @@ use crate::watchdog::Watchdog;
 /// [`install`]: Self::install
 /// [`interrupted`]: Self::interrupted
 /// [`is_shutting_down`]: Self::is_shutting_down
+/// [`leader`]: Self::leader
 /// [`list`]: Self::list
 /// [`lock`]: Self::lock
 /// [`lock_all`]: Self::lock_all
@@ -434,7 +437,8 @@ impl LockManager {
     /// A running function still gets its inner locks during a shutdown, so a batch job would keep
     /// starting payments until it is stopped in the middle of one. Check this before each item, let
     /// the started items finish, and return an `Err`, because `once` would store an `Ok` as if the
-    /// job were complete. The guide has [an example](crate::guide::background#batch-jobs).
+    /// job were complete. A job in [`every`](Self::every) checks
+    /// [`JobRun::should_stop`](crate::JobRun::should_stop) instead.
     #[must_use]
     pub fn is_shutting_down(&self) -> bool {
         self.inner.watchdog.drain().has_started()
@@ -459,6 +463,14 @@ impl LockManager {
     /// The start of every key, which has the names of the application and the environment.
     pub(crate) fn key_prefix(&self) -> &str {
         self.inner.naming.prefix()
+    }
+
+    pub(crate) fn default_lease(&self) -> Duration {
+        self.inner.defaults.lease
+    }
+
+    pub(crate) fn has_backend(&self) -> bool {
+        self.inner.has_storage
     }
 
     pub(crate) fn key_limit(&self) -> usize {

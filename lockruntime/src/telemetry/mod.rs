@@ -1,5 +1,6 @@
 //! Events of locks. All events go through this module, which passes them on to `tracing`, `metrics` and the callback.
 
+mod background_event;
 mod event;
 #[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
 mod metrics;
@@ -7,6 +8,7 @@ mod metrics;
 mod metrics {
     //! Does nothing, for builds without this feature.
     pub(super) fn event(_: &super::Event<'_>) {}
+    pub(super) fn background(_: &'static str, _: &super::BackgroundEvent<'_>) {}
 }
 mod observer;
 #[cfg(feature = "tracing")]
@@ -20,6 +22,7 @@ mod trace;
 mod trace {
     //! Does nothing, for builds without this feature.
     pub(super) fn event(_: &super::Event<'_>) {}
+    pub(super) fn background(_: &str, _: &super::BackgroundEvent<'_>) {}
     pub(crate) fn not_run(_: &crate::error::LockError) {}
     pub(crate) fn advise(_: &str) {}
     pub(crate) fn started(_: &str, _: &str) {}
@@ -28,6 +31,7 @@ mod trace {
 use std::cell::RefCell;
 use std::sync::Arc;
 
+pub(crate) use background_event::BackgroundEvent;
 pub use event::{Event, Subject};
 pub(crate) use observer::{Hook, Observer};
 pub(crate) use span::{CallSpan, in_current_span};
@@ -51,4 +55,10 @@ pub(crate) fn observe_here(observer: Arc<Observer>) {
 pub(crate) fn emit(event: &Event<'_>) {
     let observer = OBSERVER.with_borrow(Arc::clone);
     observer.emit(event);
+}
+
+/// Logs and counts an event of the job or the leader with this key.
+pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {
+    trace::background(key, event);
+    metrics::background(key, event);
 }

@@ -1,7 +1,7 @@
 //! Passes events on to the `tracing` crate. Lost and stuck locks are warnings. Busy locks, and errors that pass by themselves, are logged
 //! at `debug`.
 
-use super::{Event, Subject};
+use super::{BackgroundEvent, Event, Subject};
 use crate::error::{BackendErrorKind, LockError};
 use crate::token::FencingToken;
 
@@ -28,6 +28,42 @@ pub(crate) fn started(storage: &str, prefix: &str) {
     let mut names = prefix.split(':').skip(1);
     let (app, env) = (names.next(), names.next());
     tracing::info!(storage, app, env, "lock manager started");
+}
+
+pub(super) fn background(key: &str, event: &BackgroundEvent<'_>) {
+    match *event {
+        BackgroundEvent::Refused(error) => tracing::error!(%key, "{error}"),
+        BackgroundEvent::NotLocked(error) => {
+            tracing::warn!(%key, %error, "background work can't get its lock, and keeps trying");
+        }
+        BackgroundEvent::JobScheduled(_) | BackgroundEvent::PeriodFinished(_) => {}
+        BackgroundEvent::JobFailed { period, error } => {
+            tracing::warn!(%key, period, error, "job failed, so its period is still unfinished");
+        }
+        BackgroundEvent::JobStopped {
+            period,
+            is_at_limit: true,
+            error,
+        } => {
+            tracing::warn!(%key, period, error, "job stopped at its limit, and continues after a \
+                pause; if that keeps happening, raise its `limit`");
+        }
+        BackgroundEvent::JobStopped {
+            period,
+            error: None,
+            ..
+        } => tracing::info!(%key, period, "job stopped early, so another instance continues it"),
+        BackgroundEvent::JobStopped { period, error, .. } => {
+            tracing::warn!(%key, period, error, "job stopped early, so another instance continues it");
+        }
+        BackgroundEvent::Leading(token) => {
+            tracing::info!(%key, token = token.get(), "this instance is now the leader");
+        }
+        BackgroundEvent::SteppedDown(None) => tracing::info!(%key, "leader stepped down"),
+        BackgroundEvent::SteppedDown(Some(error)) => {
+            tracing::warn!(%key, error, "leader failed, so the next instance takes over");
+        }
+    }
 }
 
 pub(super) fn event(event: &Event<'_>) {

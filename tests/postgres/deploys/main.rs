@@ -6,6 +6,8 @@
 mod daily;
 mod fleet;
 mod handlers;
+mod jobs;
+mod leaders;
 mod recipes;
 mod requests;
 mod rolling;

@@ -26,3 +26,10 @@ pub(super) fn event(event: &super::Event<'_>) {
     #[cfg(feature = "metrics-0_25")]
     v0_25::record::event(event);
 }
+
+pub(super) fn background(key: &'static str, event: &super::BackgroundEvent<'_>) {
+    #[cfg(feature = "metrics")]
+    v0_24::record::background(key, event);
+    #[cfg(feature = "metrics-0_25")]
+    v0_25::record::background(key, event);
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::facade::{Key, Label, Level, Metadata, counter, gauge, histogram, with_recorder};
 use crate::error::LossReason;
 use crate::options::Mode;
-use crate::telemetry::{Event, Subject};
+use crate::telemetry::{BackgroundEvent, Event, Subject};
 
 macro_rules! count {
     ($name:literal, $lock:expr $(, $label:literal => $value:expr)*) => {
@@ -113,6 +113,14 @@ pub(crate) fn event(event: &Event<'_>) {
             let action = if refused { "refused" } else { "ran" };
             count!("lockruntime_marks_found_total", lock, "action" => action);
         }
+    }
+}
+
+pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {
+    if let BackgroundEvent::JobScheduled(period) = *event {
+        gauge!("lockruntime_job_period_seconds", "template" => key).set(period);
+    } else if let BackgroundEvent::PeriodFinished(start) = *event {
+        gauge!("lockruntime_job_finished_timestamp_seconds", "template" => key).set(start);
     }
 }
 

@@ -1,0 +1,159 @@
+//! When a job tries which period. This reads no clock, so tests can make one jump.
+
+use std::time::Duration;
+
+use super::STEP_TIME;
+use crate::backoff::Backoff;
+use crate::clock::Moment;
+
+/// A result is kept for two periods, and `once` keeps one for a year at most.
+const LONGEST_PERIOD: Duration = Duration::from_secs(365 * 24 * 60 * 60 / 2);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// The periods of one job, and the failures of this instance in the current one.
+#[derive(Debug)]
+pub(super) struct Schedule {
+    pub(super) period: Duration,
+    offset: Duration,
+    /// The time from the start of a run until it should stop.
+    pub(super) limit: Duration,
+    retry: Option<Retry>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    period: u64,
+    due: Moment,
+    backoff: Backoff,
+}
+
+impl Schedule {
+    pub(super) fn new(
+        period: Duration,
+        offset: Duration,
+        limit: Option<Duration>,
+    ) -> Result<Self, String> {
+        if !(MILLISECOND..=LONGEST_PERIOD).contains(&period) {
+            return Err(format!(
+                "its period must be between 1 ms and half a year (182.5 days), got {period:?}"
+            ));
+        }
+        if offset >= period {
+            return Err(format!(
+                "its offset must be shorter than its period of {period:?}, got {offset:?}"
+            ));
+        }
+        if limit == Some(Duration::ZERO) {
+            return Err("its limit is zero; set the time that a run may take".to_owned());
+        }
+        Ok(Self {
+            period,
+            offset,
+            limit: limit.unwrap_or(period / 2),
+            retry: None,
+        })
+    }
+
+    /// The time from the start of a run until it is cancelled. The grace after the limit shrinks
+    /// with a short period, so that a run that hangs leaves time for another one.
+    pub(super) fn max_hold(&self) -> Duration {
+        let grace = STEP_TIME.min((self.period / 4).max(self.limit / 2));
+        self.limit.saturating_add(grace)
+    }
+
+    /// The number of the period at this Unix time. Earlier releases taught this formula, with its
+    /// whole milliseconds, and their instances must find the same keys.
+    pub(super) fn period_at(&self, unix_time: Duration) -> u64 {
+        let number = unix_time.saturating_sub(self.offset).as_millis() / self.period.as_millis();
+        u64::try_from(number).unwrap_or(u64::MAX)
+    }
+
+    /// The Unix time at which a period starts.
+    pub(super) fn start_of(&self, period: u64) -> Duration {
+        let millis = u128::from(period) * self.period.as_millis();
+        Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX)) + self.offset
+    }
+
+    /// Delays the next attempt in this period, twice as long as after its previous failure.
+    pub(super) fn back_off(&mut self, period: u64, now: Moment) {
+        let mut backoff = match self.retry {
+            Some(retry) if retry.period == period => retry.backoff,
+            _ => Backoff::new(self.usual_pause(), self.period / 4),
+        };
+        self.retry = Some(Retry {
+            period,
+            due: now + backoff.advance(),
+            backoff,
+        });
+    }
+
+    /// The rest of the backoff in this period, if there is any.
+    pub(super) fn backoff_left(&self, period: u64, now: Moment) -> Option<Duration> {
+        let retry = self.retry.filter(|retry| retry.period == period)?;
+        (retry.due > now).then(|| retry.due.since(now))
+    }
+
+    /// The time until the loop looks at the clock again. It never exceeds the usual pause, so a
+    /// wall clock that jumps is noticed during a long backoff too.
+    pub(super) fn pause(&self, unix_time: Duration, now: Moment) -> Duration {
+        let period = self.period_at(unix_time);
+        let until_next = self.start_of(period + 1).saturating_sub(unix_time);
+        let backoff = self.backoff_left(period, now).unwrap_or(Duration::MAX);
+        let pause = self.usual_pause().min(until_next).min(backoff);
+        pause.max(MILLISECOND)
+    }
+
+    fn usual_pause(&self) -> Duration {
+        (self.period / 10).min(LONGEST_PAUSE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+    const HOUR: Duration = Duration::from_secs(60 * 60);
+    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+    #[test]
+    fn a_daily_period_with_an_offset_of_three_hours_starts_at_three() {
+        let schedule = Schedule::new(DAY, HOUR * 3, None).unwrap();
+        let three = DAY * 20_000 + HOUR * 3;
+        assert_eq!(schedule.period_at(three - MILLISECOND), 19_999);
+        assert_eq!(schedule.period_at(three), 20_000);
+        assert_eq!(schedule.start_of(20_000), three);
+    }
+
+    #[test]
+    fn a_clock_that_jumps_either_way_ends_a_backoff_within_one_pause() {
+        let mut schedule = Schedule::new(DAY, Duration::ZERO, None).unwrap();
+        let now = Moment::ZERO + HOUR;
+        for _ in 0..20 {
+            schedule.back_off(20_000, now);
+        }
+        assert_eq!(schedule.backoff_left(20_000, now), Some(HOUR * 6));
+        assert_eq!(schedule.pause(DAY * 20_000, now), MINUTE);
+        for jumped in [Duration::ZERO, DAY * 19_999, DAY * 20_001, DAY * 200_000] {
+            let period = schedule.period_at(jumped);
+            assert_eq!(schedule.backoff_left(period, now), None);
+            assert_eq!(schedule.pause(jumped, now), MINUTE);
+        }
+    }
+
+    #[test]
+    fn the_grace_is_14_s_unless_both_the_period_and_the_limit_are_short() {
+        let seconds = Duration::from_secs;
+        for (period, limit, grace) in [
+            (seconds(56), None, seconds(14)),
+            (seconds(20), None, seconds(5)),
+            (seconds(20), Some(seconds(28)), seconds(14)),
+            (DAY, Some(seconds(1)), seconds(14)),
+            (DAY, Some(Duration::MAX), Duration::ZERO),
+        ] {
+            let schedule = Schedule::new(period, Duration::ZERO, limit).unwrap();
+            assert_eq!(schedule.max_hold() - schedule.limit, grace);
+        }
+    }
+}

@@ -1,0 +1,438 @@
+//! `LockManager::every` in virtual time, where every moment is exact.
+
+use std::future::{pending, ready};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, UNIX_EPOCH};
+
+use lockruntime::testing::TestLocks;
+use lockruntime::{JobRun, LockError, LockManager, distributed_lock};
+use tests::logs;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::serve::idle_server;
+
+pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+const SECOND: Duration = Duration::from_secs(1);
+const BUDGET: Duration = Duration::from_secs(20);
+const PERIOD: Duration = Duration::from_secs(100);
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// What has happened, with the second in which it did.
+#[derive(Clone)]
+pub(crate) struct Journal {
+    start: Instant,
+    lines: Arc<Mutex<Vec<(u64, String)>>>,
+}
+
+impl Journal {
+    pub(crate) fn new() -> Self {
+        logs::listen();
+        Self {
+            start: Instant::now(),
+            lines: Arc::default(),
+        }
+    }
+
+    /// Rounds to the nearest second, because each of tokio's timers can be a millisecond late.
+    pub(crate) fn add(&self, event: &str) {
+        let second = (self.start.elapsed() + SECOND / 2).as_secs();
+        self.lines.lock().unwrap().push((second, event.to_owned()));
+    }
+
+    pub(crate) fn seconds_of(&self, event: &str) -> Vec<u64> {
+        let lines = self.lines.lock().unwrap();
+        let found = lines.iter().filter(|(_, line)| line == event);
+        found.map(|(second, _)| *second).collect()
+    }
+}
+
+/// Waits until a period of this length starts. Returns its number, and a journal from then on.
+async fn start_period(length: Duration) -> (TestLocks, u64, Journal) {
+    let process = TestLocks::new();
+    let (sender, mut periods) = mpsc::unbounded_channel();
+    let job = process.manager().every("clock", length);
+    let clock = tokio::spawn(job.run(move |run| ready(sender.send(run.period()))));
+    periods.recv().await.unwrap();
+    let period = periods.recv().await.unwrap();
+    clock.abort();
+    (process, period, Journal::new())
+}
+
+/// The library's warnings about this key, with these words.
+pub(crate) fn warnings(key: &str, words: &str) -> Vec<String> {
+    let mut lines = logs::warnings_about(&[&format!("key={key}")]);
+    lines.retain(|line| line.contains(words));
+    lines
+}
+
+/// Spawns a job that records its start and its end, and takes this many seconds.
+fn spawn_job(process: &TestLocks, key: &'static str, journal: &Journal, seconds: u32) {
+    let journal = journal.clone();
+    let job = process.manager().every(key, PERIOD);
+    tokio::spawn(job.run(move |_| work(journal.clone(), seconds)));
+}
+
+pub(crate) async fn work(journal: Journal, seconds: u32) -> Result<(), Failure> {
+    journal.add("start");
+    sleep(SECOND * seconds).await;
+    journal.add("end");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn three_instances_run_each_period_once_and_log_nothing() {
+    let (process, _, journal) = start_period(PERIOD).await;
+    for _ in 0..3 {
+        spawn_job(&process.another_process(), "job:thrice", &journal, 25);
+    }
+    sleep(SECOND * 290).await;
+    assert_eq!(journal.seconds_of("start"), [0, 100, 200]);
+    assert_eq!(warnings("job:thrice", ""), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_daily_job_with_an_offset_runs_once_a_day_at_that_time() {
+    let (process, today, journal) = start_period(DAY).await;
+    assert!(today.abs_diff(UNIX_EPOCH.elapsed().unwrap().as_secs() / DAY.as_secs()) <= 1);
+    let own = journal.clone();
+    let job = process.manager().every("job:daily", DAY).offset(DAY / 8);
+    tokio::spawn(job.run(move |run| {
+        own.add(&run.period().to_string());
+        work(own.clone(), 90)
+    }));
+    sleep(DAY + DAY / 4).await;
+    assert_eq!(journal.seconds_of("start"), [0, 3 * 3_600, 27 * 3_600]);
+    assert_eq!(journal.seconds_of(&today.to_string()), [3 * 3_600]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_outlasts_its_period_does_not_overlap_the_next() {
+    let (process, _, journal) = start_period(PERIOD).await;
+    let tokens = Arc::new(Mutex::new(Vec::new()));
+    for process in [process.another_process(), process] {
+        let journal = journal.clone();
+        let tokens = Arc::clone(&tokens);
+        let job = process.manager().every("job:overlap", PERIOD);
+        tokio::spawn(job.limit(PERIOD * 2).run(move |run| {
+            tokens.lock().unwrap().push(run.fencing_token());
+            work(journal.clone(), 125)
+        }));
+    }
+    sleep(SECOND * 190).await;
+    assert_eq!(journal.seconds_of("start"), [0, 130]);
+    assert!(tokens.lock().unwrap().is_sorted_by(|one, next| one < next));
+}
+
+#[distributed_lock(key = "payout:<id>", once = "30d", wait = "3s", max_hold = "10s")]
+async fn pay_out(id: u64, journal: &Journal) -> Result<(), Failure> {
+    work(journal.clone(), 9).await
+}
+
+async fn pay_all(run: JobRun, journal: Journal) -> Result<(), Failure> {
+    for id in 0..9 {
+        if run.should_stop() {
+            return Ok(());
+        }
+        pay_out(id, &journal).await?;
+    }
+    journal.add("paid all");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_overruns_stops_between_payments_and_continues_after_the_usual_pause() {
+    let (process, _, journal) = start_period(PERIOD * 2).await;
+    let own = journal.clone();
+    let job = process.manager().every("job:overrun", PERIOD * 2);
+    let job = job.limit(SECOND * 20);
+    tokio::spawn(job.run(move |run| pay_all(run, own.clone())));
+    sleep(SECOND * 190).await;
+    let starts = [0, 9, 18, 47, 56, 65, 94, 103, 112];
+    assert_eq!(journal.seconds_of("start"), starts);
+    assert_eq!(journal.seconds_of("end"), starts.map(|start| start + 9));
+    assert_eq!(journal.seconds_of("paid all"), [121]);
+    assert_eq!(warnings("job:overrun", "stopped at its limit").len(), 2);
+    assert_eq!(warnings("job:overrun", "").len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deploy_stops_a_batch_between_payments_and_another_instance_pays_the_rest() {
+    let (first, _, journal) = start_period(PERIOD * 2).await;
+    let second = first.another_process();
+    for process in [&first, &second] {
+        let journal = journal.clone();
+        let job = process.manager().every("job:deployed", PERIOD * 2);
+        tokio::spawn(job.run(move |run| pay_all(run, journal.clone())));
+        sleep(SECOND).await;
+    }
+    let serving = first
+        .manager()
+        .serve(sleep(SECOND * 8), BUDGET, idle_server);
+    serving.await.unwrap();
+    assert_eq!(journal.seconds_of("end"), [9, 18]);
+    // `main` returns now, so a later line would be lost.
+    let notices = logs::notices_about("key=job:deployed");
+    assert!(matches!(&notices[..], [line] if line.contains("job stopped early")));
+    sleep(SECOND * 170).await;
+    assert_eq!(journal.seconds_of("start").len(), 9);
+    assert_eq!(journal.seconds_of("paid all"), [84]);
+    assert_eq!(warnings("job:deployed", ""), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_keeps_failing_backs_off_until_its_period_ends() {
+    let (process, period, journal) = start_period(PERIOD).await;
+    let own = journal.clone();
+    let job = process.manager().every("job:failing", PERIOD);
+    tokio::spawn(job.run(move |_| {
+        own.add("start");
+        ready(Err("no printer"))
+    }));
+    sleep(SECOND * 135).await;
+    let starts = [0, 10, 30, 55, 80, 100, 110, 130];
+    assert_eq!(journal.seconds_of("start"), starts);
+    assert_eq!(warnings("job:failing", "").len(), starts.len());
+    let words = format!("period={period} error=\"no printer\"");
+    assert_eq!(warnings("job:failing", &words).len(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_hangs_is_cancelled_after_its_grace_and_its_period_still_finishes() {
+    for (key, period, restart) in [
+        ("job:hung", 100, 50 + 14 + 10),
+        ("job:short", 20, 10 + 5 + 2),
+    ] {
+        let (process, _, journal) = start_period(SECOND * period).await;
+        let own = journal.clone();
+        let job = process.manager().every(key, SECOND * period);
+        let mut seconds = [u32::MAX].into_iter();
+        tokio::spawn(job.run(move |_| work(own.clone(), seconds.next().unwrap_or(1))));
+        sleep(SECOND * (period - 1)).await;
+        assert_eq!(journal.seconds_of("end"), [restart + 1]);
+        assert!(matches!(&warnings(key, "")[..], [line] if line.contains("raise its `limit`")));
+        process.manager().shutdown(BUDGET).await;
+    }
+}
+
+struct PanicsOnDisplay;
+
+impl std::fmt::Display for PanicsOnDisplay {
+    fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        panic!("in Display")
+    }
+}
+
+struct PanicsOnDrop;
+
+impl Drop for PanicsOnDrop {
+    fn drop(&mut self) {
+        panic!("in Drop");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_survives_a_panic_in_its_closure_its_future_its_error_and_its_destructor() {
+    let (process, _, journal) = start_period(DAY).await;
+    let own = journal.clone();
+    let mut count = 0;
+    let job = process.manager().every("job:panics", DAY).limit(SECOND);
+    tokio::spawn(job.run(move |_| {
+        count += 1;
+        assert!(count != 1, "in the closure");
+        let journal = own.clone();
+        async move {
+            assert!(count != 2, "in run {count}");
+            if count == 3 {
+                return Err(PanicsOnDisplay);
+            }
+            if count == 4 {
+                let _local = PanicsOnDrop;
+                pending::<()>().await;
+            }
+            journal.add("end");
+            Ok(())
+        }
+    }));
+    sleep(DAY / 24).await;
+    assert_eq!(journal.seconds_of("end").len(), 1);
+    for place in ["in the closure", "in run 2", "in Display", "in Drop"] {
+        let words = format!("it panicked: {place}");
+        assert_eq!(warnings("job:panics", &words).len(), 1, "{place}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_is_logged_once_and_delays_the_run_by_one_pause_at_most() {
+    let (process, _, journal) = start_period(PERIOD * 6).await;
+    let cut_off = process.another_process();
+    cut_off.cut();
+    let own = journal.clone();
+    let job = cut_off.manager().every("job:outage", PERIOD * 6);
+    tokio::spawn(job.run(move |_| work(own.clone(), 1)));
+    sleep(PERIOD * 3).await;
+    cut_off.heal();
+    sleep(SECOND * 62).await;
+    assert_eq!(journal.seconds_of("end").len(), 1);
+    assert!(
+        matches!(&warnings("job:outage", "")[..], [line] if line.contains("can't get its lock"))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_killed_instance_does_not_cost_a_short_period_its_run() {
+    let (first, _, journal) = start_period(SECOND * 20).await;
+    let second = first.another_process();
+    for process in [&first, &second] {
+        let journal = journal.clone();
+        let job = process.manager().every("job:killed", SECOND * 20);
+        let seconds = if std::ptr::eq(process, &first) { 99 } else { 1 };
+        tokio::spawn(job.run(move |_| work(journal.clone(), seconds)));
+        sleep(SECOND / 10).await;
+    }
+    first.cut();
+    sleep(SECOND * 19).await;
+    assert_eq!(journal.seconds_of("end"), [17]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_the_future_lets_the_step_finish_and_starts_no_other() {
+    let (process, _, journal) = start_period(PERIOD).await;
+    let own = journal.clone();
+    let job = process.manager().every("job:dropped", PERIOD);
+    let job = job.run(move |run| pay_all(run, own.clone()));
+    timeout(SECOND * 10, job).await.unwrap_err();
+    sleep(PERIOD * 2).await;
+    assert_eq!(journal.seconds_of("start"), [0, 9]);
+    assert_eq!(journal.seconds_of("end"), [9, 18]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn as_a_workers_server_it_ends_when_its_run_has_finished_the_period() {
+    let (process, period, journal) = start_period(PERIOD).await;
+    let other = process.another_process();
+    let own = journal.clone();
+    let job = process.manager().every("job:worker", PERIOD);
+    let worker = |_stop| job.run(move |_| work(own.clone(), 13));
+    let serving = process.manager().serve(sleep(SECOND), BUDGET, worker);
+    serving.await.unwrap();
+    journal.add("exit");
+    assert_eq!(journal.seconds_of("exit"), [13]);
+    let key = format!("job:worker:{period}");
+    assert!(other.manager().stored_result(&key).await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_a_shutdown_cancels_is_logged_before_serve_returns() {
+    let (process, _, journal) = start_period(PERIOD).await;
+    spawn_job(&process, "job:cut-off", &journal, 45);
+    let serving = process.manager().serve(sleep(SECOND), BUDGET, idle_server);
+    serving.await.unwrap();
+    assert_eq!(warnings("job:cut-off", "job failed").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_run_starts_after_the_signal() {
+    for delay in [Duration::ZERO, SECOND / 20] {
+        let process = TestLocks::new();
+        let journal = Journal::new();
+        // With a delay, the signal arrives while the job's first request is on its way.
+        process.slow_down(SECOND / 10);
+        spawn_job(&process, "job:late", &journal, 1);
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        let busy_server = async |_stop| work(Journal::new(), 4).await;
+        let serving = process.manager().serve(ready(()), BUDGET, busy_server);
+        serving.await.unwrap();
+        assert_eq!(journal.seconds_of("start"), [0; 0]);
+    }
+    assert_eq!(warnings("job:late", ""), [""; 0]);
+}
+
+#[distributed_lock(key = "job:mixed:<period>", mode = "skip", once = PERIOD * 2)]
+#[distributed_lock(key = "job:mixed", mode = "skip")]
+async fn report_by_attribute(period: u64, journal: &Journal) -> Result<(), LockError> {
+    journal.add("attribute");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_attribute_and_every_replay_each_others_periods() {
+    let (process, period, journal) = start_period(PERIOD).await;
+    let old = process.another_process();
+    let attempt = |period| old.manager().scope(report_by_attribute(period, &journal));
+    attempt(period).await.unwrap();
+    spawn_job(&process, "job:mixed", &journal, 1);
+    sleep(PERIOD + SECOND * 5).await;
+    attempt(period + 1).await.unwrap();
+    assert_eq!(journal.seconds_of("attribute"), [0]);
+    assert_eq!(journal.seconds_of("start"), [100]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_period_with_a_stored_value_of_another_type_counts_as_finished() {
+    let (process, period, journal) = start_period(PERIOD).await;
+    let key = format!("job:typed:{period}");
+    let once = process.manager().lock(&key).once(PERIOD * 2);
+    once.run(ready(Ok::<_, ()>(42))).await.unwrap().unwrap();
+    spawn_job(&process, "job:typed", &journal, 1);
+    sleep(PERIOD + SECOND).await;
+    assert_eq!(journal.seconds_of("start"), [100]);
+    assert_eq!(warnings("job:typed", ""), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_job_that_can_never_run_returns_and_logs_an_error() {
+    logs::listen();
+    let locks = LockManager::memory();
+    let only_within = LockManager::without_storage("billing", "test").unwrap();
+    let masters = tests::masters::Masters::start(3);
+    let quorum = LockManager::from_url(&masters.url()).unwrap();
+    let job = |period| locks.every("job:invalid", period);
+    for (job, words) in [
+        (job(Duration::ZERO), "between 1 ms and half a year"),
+        (job(Duration::from_micros(999)), "got 999µs"),
+        (job(DAY * 183), "got 15811200s"),
+        (job(Duration::MAX), "got 18446744073709551615"),
+        (job(DAY).offset(DAY), "offset must be shorter"),
+        (job(DAY).limit(Duration::ZERO), "limit is zero"),
+        (job(DAY).lease(Duration::ZERO), "the lease must be between"),
+        (locks.every("", DAY), "invalid lock key"),
+        (only_within.every("job:invalid", DAY), "has no backend"),
+        (quorum.every("job:invalid", DAY), "doesn't support `once`"),
+    ] {
+        let job = job.run(|_| ready(Err("it has run")));
+        let error = tests::timing::soon(words, job).await.unwrap_err();
+        let error = error.to_string();
+        assert!(error.contains(words), "{error}");
+        let lines = logs::warnings_about(&[&error]);
+        assert!(matches!(&lines[..], [line] if line.starts_with("ERROR")));
+    }
+    assert_eq!(warnings("job:invalid", "it has run"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_longest_period_and_an_endless_limit_work() {
+    let process = TestLocks::new();
+    let journal = Journal::new();
+    let own = journal.clone();
+    let job = process.manager().every("job:long", DAY * 365 / 2);
+    tokio::spawn(job.limit(Duration::MAX).run(move |run| {
+        assert!(!run.should_stop());
+        work(own.clone(), 100)
+    }));
+    sleep(PERIOD * 3).await;
+    assert_eq!(journal.seconds_of("end").first(), Some(&100));
+}
+
+#[test]
+fn outside_a_runtime_the_error_asks_for_one() {
+    use futures_util::FutureExt;
+
+    let job = LockManager::memory().every("job:no-runtime", DAY);
+    let outcome = job.run(|_| ready(Ok::<_, Failure>(()))).now_or_never();
+    let error = outcome.unwrap().unwrap_err();
+    assert!(error.to_string().contains("tokio runtime"), "{error}");
+}
