@@ -26,6 +26,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::select;
 use tokio::runtime::Handle;
+use tokio::task::coop::unconstrained;
 
 use crate::blocking::block_on;
 use crate::watchdog::{Watchdog, Work};
@@ -254,7 +255,8 @@ impl<F: Future> Running<F> {
     /// Runs the rest of a future that has started. Nobody is there to get its output.
     pub(crate) async fn rest(mut self) {
         let progress = Arc::clone(&self.progress);
-        let stopped = progress.wait_until_stopped();
+        // A future that is always ready would leave no cooperative budget to notice the stop.
+        let stopped = unconstrained(progress.wait_until_stopped());
         let ends = std::future::poll_fn(|context| self.poll(context).map(drop));
         select(pin!(ends), pin!(stopped)).await;
     }

@@ -15,6 +15,8 @@
 //!    whose clients have disconnected. Its `RunToEnd` says so, and tracks its requests. Any other
 //!    server has drained when it returns.
 //! 4. The server is polled until it returns, because dropping it stops actix-web's workers too.
+//! 5. The stages advance even if the server is always ready. Such a server uses up the task's
+//!    cooperative budget, after which tokio's channels stay pending, so ours are `unconstrained`.
 //!
 //! The future can be dropped at any point, because [`Serving`] then starts a shutdown that is due,
 //! and the watchdog's thread finishes it.
@@ -27,6 +29,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join, maybe_done, select};
 use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
 
 use super::LockManager;
 use crate::clock::{self, Moment};
@@ -124,6 +127,7 @@ impl LockManager {
             drop(late_stop);
             !watchdog.has_stopped_functions()
         };
+        let finish_locks = unconstrained(finish_locks);
         let (has_server_finished, has_work_finished) = join(finish_server, finish_locks).await;
         if !has_work_finished {
             telemetry::advise(&format!(
@@ -209,6 +213,6 @@ impl Drop for Serving<'_> {
 
 /// Returns whether the future has finished in time. It needs no timer of the caller's runtime.
 async fn run_until(watchdog: &Watchdog, deadline: Moment, future: impl Future) -> bool {
-    let timeout = watchdog.sleep(deadline.since(clock::now()));
+    let timeout = unconstrained(watchdog.sleep(deadline.since(clock::now())));
     matches!(select(pin!(future), pin!(timeout)).await, Either::Left(_))
 }

@@ -10,6 +10,7 @@ use lockruntime::testing::TestLocks;
 use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, LockManager, ServeStop};
 use tests::timing;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -155,4 +156,39 @@ async fn actix_web_stops_at_a_signal_from_before_its_start_with_and_without_the_
         });
         timing::soon("it stops", serving).await.unwrap();
     }
+}
+
+/// Uses up the task's cooperative budget in every poll, like a worker whose channel is never empty.
+async fn stay_ready() {
+    loop {
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_is_always_ready_ends_with_the_budget() {
+    let locks = LockManager::memory();
+    let server = |_stop| stay_ready().map(Ok::<(), io::Error>);
+    let serving = locks.serve(ready(()), timing::millis(200), server);
+    timing::soon("it returns", serving).await.unwrap();
+    let call = locks.lock("key").run(async {}).await;
+    assert!(matches!(call, Err(LockError::ShuttingDown { .. })));
+}
+
+#[tokio::test]
+async fn a_shutdown_stops_abandoned_work_that_is_always_ready() {
+    let locks = LockManager::memory();
+    let (started, has_started) = oneshot::channel();
+    let (alive, dropped) = oneshot::channel::<()>();
+    let own = locks.clone();
+    let caller = tokio::spawn(locks.run_to_end(async move {
+        let _alive = alive;
+        let payment = own.lock("key").once(BUDGET).run(ready(Ok::<_, ()>(())));
+        started.send(payment.await).unwrap();
+        stay_ready().await;
+    }));
+    has_started.await.unwrap().unwrap().unwrap();
+    caller.abort();
+    locks.shutdown(timing::millis(200)).await;
+    timing::soon("it is dropped", dropped).await.unwrap_err();
 }
