@@ -13,7 +13,7 @@
 //!    `call/run_to_end.rs`.
 //! 3. actix-web stops last, because a worker without connections exits and drops the handlers
 //!    whose clients have disconnected. Its `RunToEnd` says so, and tracks its requests. Any other
-//!    server has drained when it returns.
+//!    server has drained when it returns, but beside actix-web its `RunToEnd` tracks requests too.
 //! 4. The server is polled until it returns, because dropping it stops actix-web's workers too.
 //! 5. The stages advance even if the server is always ready. Such a server uses up the task's
 //!    cooperative budget, after which tokio's channels stay pending, so ours are `unconstrained`.

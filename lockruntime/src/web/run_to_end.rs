@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use futures_util::FutureExt;
 use tokio::runtime::Handle;
 
 use super::moved::{Movable, explained};
@@ -144,7 +145,12 @@ mod axum {
         }
 
         fn call(&mut self, request: R) -> Self::Future {
+            // Beside actix-web, `serve` can't wait for this server to return, so it needs to know
+            // the server's requests.
+            let drain = self.locks.watchdog().drain();
+            let in_flight = drain.stops_server_last().then(|| drain.track());
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
+            let handler = handler.inspect(move |_| drop(in_flight));
             let request = RunsToEnd::new(
                 in_current_span(handler),
                 self.locks.watchdog(),
@@ -166,7 +172,6 @@ mod actix {
     use std::future::{Ready, ready};
 
     use actix_web::dev::{Service, Transform};
-    use futures_util::FutureExt;
 
     use super::*;
 

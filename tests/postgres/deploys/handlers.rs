@@ -310,3 +310,16 @@ async fn a_plain_shutdown_refuses_no_within_call() {
     let handler = async move { book(&own, &mut db.begin().await.unwrap()).await };
     assert_eq!(request(&locks, handler).await.unwrap(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_drain_waits_for_a_tower_request_beside_actix_web() {
+    let locks = TestLocks::new().manager().clone();
+    let app = actix_web::App::new().wrap(RunToEnd::new(locks.clone()));
+    let _actix = actix_web::test::init_service(app).await;
+    let own = locks.clone();
+    let handler = async move {
+        sleep(SECOND * 4).await;
+        hold(own, "a", 0).await
+    };
+    request_during_deploy(&locks, handler).await.unwrap();
+}
