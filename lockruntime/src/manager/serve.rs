@@ -59,7 +59,7 @@ impl LockManager {
     /// ```
     ///
     /// For actix-web, pass `|stop| server.shutdown_signal(stop).run()`. A
-    /// [worker](crate::guide::background) passes its loop.
+    /// [worker](crate::guide::background) passes its job, leader or consumer.
     ///
     /// 1. At the signal, [`is_shutting_down`](Self::is_shutting_down) becomes true. Requests still
     ///    get their locks.
@@ -76,7 +76,12 @@ impl LockManager {
     ///
     /// If the server returns or panics before the signal, the locks shut down first, and `serve`
     /// then does the same. A call of `shutdown` elsewhere also stops the server, but skips the
-    /// drain, and the shorter budget applies.
+    /// drain, and the shorter budget applies. A manager only shuts down once, so a later `serve`
+    /// logs a warning, and stops its server at once.
+    ///
+    /// **Spawn actix-web's server if it shares your future with other work.** Dropping that server
+    /// stops its workers in the middle of their handlers, and `select!`, `try_join!` or a panic in
+    /// a `join!` drop it. The guide shows [two servers](crate::guide::shutdown#two-servers).
     ///
     /// # Cancel safety
     ///
@@ -95,6 +100,12 @@ impl LockManager {
         S: IntoFuture<Output = Result<(), E>>,
     {
         let watchdog = self.watchdog();
+        if watchdog.is_shutting_down() {
+            telemetry::advise(
+                "`serve` was called on a lock manager that has already shut down, so its server \
+                 stops at once; build a new manager for each server that you start later",
+            );
+        }
         let drain = watchdog.drain();
         let mut serving = Serving::new(watchdog);
         let in_flight = drain.track();

@@ -192,3 +192,15 @@ async fn a_shutdown_stops_abandoned_work_that_is_always_ready() {
     locks.shutdown(timing::millis(200)).await;
     timing::soon("it is dropped", dropped).await.unwrap_err();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_second_serve_warns_that_its_manager_has_shut_down() {
+    tests::logs::listen();
+    let locks = TestLocks::new().manager().clone();
+    let warnings = || tests::logs::warnings_about(&["has already shut down"]).len();
+    locks.serve(ready(()), BUDGET, idle_server).await.unwrap();
+    let before = warnings();
+    let second = locks.serve(pending::<()>(), BUDGET, idle_server);
+    second.await.unwrap();
+    assert!(warnings() > before);
+}
