@@ -139,6 +139,18 @@ async fn contention_emits_events() {
 }
 
 #[tokio::test]
+async fn a_loss_that_the_release_finds_is_a_warning_like_any_other() {
+    logs::listen();
+    let process = lockruntime::testing::TestLocks::new();
+    let call = process.manager().lock("events:unnoticed");
+    call.run(async { process.forget_all() }).await.unwrap();
+    let warnings = || logs::warnings_about(&["events:unnoticed"]);
+    timing::until("it warns", timing::timeout(), || !warnings().is_empty()).await;
+    let words = ["lock lost", "its release found it gone"];
+    assert!(matches!(&warnings()[..], [line] if words.iter().all(|it| line.contains(it))));
+}
+
+#[tokio::test]
 async fn losses_caps_and_outages_emit_events() {
     let events = Events::default();
     let mut server = RedisServer::start();

@@ -128,11 +128,7 @@ pub(super) fn event(event: &Event<'_>) {
             log!(info, lock, %error, "lock release not confirmed, retrying");
         }
         Event::NotOurs { lock } => {
-            log!(
-                info,
-                lock,
-                "lock had already been lost when it was released"
-            );
+            log!(warn, lock, reason = %"its release found it gone", "lock lost")
         }
         Event::Lost {
             lock,
