@@ -83,11 +83,8 @@ pub(super) fn event(event: &Event<'_>) {
             warn,
             lock,
             "function with `once` was cancelled before it finished, so a retry may repeat its \
-             work. If an outer lock was lost or reached its `max_hold`, as with stacked \
-             attributes, see that lock's error. `try_join`, `select!` and timeouts cancel it even \
-             inside `web::RunToEnd`: use `join!` or `join_all`, and put timeouts outside that \
-             layer. If the client disconnected, use `web::RunToEnd` or `LockManager::run_to_end`. \
-             If the service was stopping, run its server with `LockManager::serve`"
+             work; unless an outer lock was lost or reached its `max_hold`, see \
+             `guide::cancellation` for the cause"
         ),
         Event::Interrupted { lock, .. } => log!(info, lock, "function with `once` was interrupted"),
         Event::MarkFound {
@@ -103,8 +100,7 @@ pub(super) fn event(event: &Event<'_>) {
             info,
             lock,
             "running the function again after an interrupted attempt, which may have done some or \
-             all of its work; if that work isn't safe to repeat, check for duplicates, and set \
-             `on_interrupted = \"refuse\"`"
+             all of its work; see `guide::once` if that work isn't idempotent"
         ),
         Event::Busy { lock, remaining } => log!(debug, lock, ?remaining, "lock busy"),
         Event::Waiting { lock, rank, .. } => log!(debug, lock, rank, "waiting for lock"),
