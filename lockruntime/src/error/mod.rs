@@ -173,7 +173,7 @@ pub enum LockError {
     ///
     /// If `misused` is set, the call itself is wrong. For example, a `within` call has no open
     /// transaction, or is nested in an unfinished `once` call with the same key.
-    #[error("invalid lock key {template:?}: {reason}")]
+    #[error("invalid {} {template:?}: {reason}", if *.misused { "use of lock" } else { "lock key" })]
     #[non_exhaustive]
     InvalidKey {
         /// The template or text of the key, as written.

@@ -187,6 +187,7 @@ async fn an_option_that_needs_a_storage_is_refused() {
     ] {
         let error = request.acquire_within(&mut tx).await.unwrap_err();
         assert!(matches!(error, LockError::InvalidKey { misused: true, .. }));
+        assert!(error.to_string().starts_with("invalid use of lock"));
         assert!(error.to_string().contains(option), "{error}");
     }
     let refuses = request.once(DAY).on_interrupted(OnInterrupted::Refuse);
