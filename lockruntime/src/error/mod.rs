@@ -299,7 +299,10 @@ pub enum LockError {
         source: BackendError,
     },
     /// Too few masters of a quorum replied. If some of them granted the lock, the manager releases the lock in the background.
-    #[error("lock {key:?} failed to reach a quorum: {source}")]
+    #[error(
+        "lock {key:?} failed to reach a quorum: {source}; retry, and run `lockctl doctor` to check \
+         each master"
+    )]
     #[non_exhaustive]
     NoQuorum {
         /// The key of the call.

@@ -389,7 +389,8 @@ pub(super) async fn check_before_commit(
         Some("open") => Ok(()),
         Some("ended") => Err(DriverError::of_server(
             OTHER_TRANSACTION,
-            "the transaction has already ended",
+            "the transaction has already ended; a function must not run COMMIT or ROLLBACK, so \
+             check which of its writes were committed",
         )),
         _ => Err(unexpected()),
     }

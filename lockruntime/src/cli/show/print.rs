@@ -227,7 +227,10 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> io::Result<()> {
                 ),
                 Tone::Bad,
             ),
-            RenewalState::Unknown => cell("unknown: its record has no lease"),
+            RenewalState::Unknown => cell(
+                "renewals can't be checked for this lock; run this command again, and the holder \
+                 is alive if the time left has grown",
+            ),
         },
     );
     if !held.sharing.is_alone() {

@@ -219,7 +219,9 @@ impl Attempt {
         let response = entry.response.ok_or_else(|| LockError::NoResult {
             key: key(),
             mode,
-            reason: "the response was too large to store, or its body was incomplete".to_owned(),
+            reason: "the response's body was incomplete, or too large to store (for later \
+                     requests, raise the layer's `largest_response`)"
+                .to_owned(),
             claimed: false,
         })?;
         let replay = Replay::from(response).readable_for(&self.accepted);
