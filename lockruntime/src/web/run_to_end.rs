@@ -23,7 +23,8 @@ use crate::telemetry::in_current_span;
 /// | no function with `once` has started | is dropped, and its calls leave their queues |
 /// | one has started, however deeply nested, or [`IdempotencyKeys`](super::IdempotencyKeys) has read a request with a key | runs to completion in a new task, so the retry gets the stored result |
 ///
-/// [`for_every_lock`](Self::for_every_lock) extends this to functions without `once`.
+/// [`for_every_lock`](Self::for_every_lock) extends this to functions without `once`. Over HTTP/2,
+/// actix-web never drops a handler, so even one that is still waiting runs to completion.
 ///
 /// **Run your server in [`LockManager::serve`], on this layer's manager.** A server's own graceful
 /// shutdown doesn't wait for a handler without a client, but `serve` does, even if the function
