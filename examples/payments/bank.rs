@@ -1,13 +1,11 @@
 //! The service's work: a payment, a transfer over two keys, and a job. Amounts are in cents.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use lockruntime::{LockError, LockManager, distributed_lock};
+use lockruntime::{LockError, distributed_lock};
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, PgPool, query, query_as, query_scalar};
 
@@ -111,28 +109,9 @@ async fn balance(tx: &mut PgConnection, name: &str) -> Result<i64, BankError> {
     balance.ok_or(BankError::Refused("there is no such account"))
 }
 
-const PERIOD: Duration = Duration::from_secs(60);
-
-/// Tries each period many times, so that a deploy, a crash or an outage only delays its closing.
-pub(crate) async fn schedule_closings(locks: LockManager, db: PgPool) {
-    while !locks.is_shutting_down() {
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-        let closing = close_books(locks.clone(), db.clone(), now.as_secs() / PERIOD.as_secs());
-        // The task keeps a panic from ending this loop.
-        if let Ok(Err(error)) = tokio::spawn(locks.scope(closing)).await {
-            eprintln!("the books weren't closed: {error}");
-        }
-        tokio::time::sleep((PERIOD / 10).min(Duration::from_secs(60))).await;
-    }
-}
-
-/// The first key remembers that a period is done. The second keeps two periods from overlapping.
-#[distributed_lock(key = "job:close-books:<period>", mode = "skip", lease = "10s", once = PERIOD * 2, transaction = tx, pool = db)]
-#[distributed_lock(key = "job:close-books", mode = "skip", lease = "10s", max_hold = PERIOD / 2)]
-async fn close_books(locks: LockManager, db: PgPool, period: u64) -> Result<(), BankError> {
-    if locks.is_shutting_down() {
-        return Err(BankError::Refused("the service is shutting down"));
-    }
+/// The row and its period are one commit, so even a crash can't close a period twice.
+#[distributed_lock(key = "closing:<period>", once = "24h", transaction = tx, pool = db)]
+pub(crate) async fn close_books(db: PgPool, period: u64) -> Result<(), BankError> {
     let close = query("INSERT INTO closings (payments) SELECT count(*) FROM payments");
     close.execute(tx).await?;
     Ok(())

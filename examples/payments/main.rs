@@ -8,7 +8,8 @@
 //! It uses `DATABASE_URL` and `LOCK_URL`. For each that isn't set, it starts a temporary server. `ADDRESS` says where it listens. With
 //! `--demo` it sends itself some requests, and ends.
 //!
-//! To begin your own service, copy this file and `bank.rs`. You need `lockruntime` with the features `axum` and `sqlx-0_9`.
+//! To begin your own service, copy this file and `bank.rs`. You need `lockruntime` with the features `axum` and `sqlx-0_9`,
+//! and `tracing-subscriber`.
 //! Add your authentication: here anybody can name any payer.
 
 #![expect(clippy::print_stdout, reason = "the program shows what happens")]
@@ -40,8 +41,10 @@ async fn serve(
     lockruntime::transaction::migrate(&db).await?;
     locks.scope(bank::create_tables(&db)).await?;
 
-    // every replica has this timer, and one of them runs the job
-    tokio::spawn(bank::schedule_closings(locks.clone(), db.clone()));
+    // Every replica starts the job, and one of them runs it each minute.
+    let closings = locks.every("job:close-books", Duration::from_secs(60));
+    let pool = db.clone();
+    tokio::spawn(closings.run(move |run| bank::close_books(pool.clone(), run.period())));
 
     // `RunToEnd` lets a payment end even if its client leaves. The payment then loses the task-local values of outer layers, so add all
     // layers but timeouts before it.
@@ -73,6 +76,8 @@ async fn run() -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    // Without a subscriber, the job's failures would be silent.
+    tracing_subscriber::fmt::init();
     match run().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

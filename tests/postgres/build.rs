@@ -26,7 +26,8 @@ fn main() -> io::Result<()> {
         ("transfer", PAYMENTS, "\"transfer:"),
         ("within_transfer", WITHIN, "\"transfer:"),
         ("within_alone", WITHIN, "fn main("),
-        ("job", BACKGROUND, "fn pay_all("),
+        ("batch", BACKGROUND, "fn pay_all("),
+        ("row_handler", BACKGROUND, "fn insert_order("),
         ("checkout", PAYMENTS, "fn checkout("),
     ] {
         write(name, &snippet(page, words)?)?;
@@ -46,6 +47,8 @@ fn main() -> io::Result<()> {
     let main = replace(&main, "(routes)", "(|config| routes(config, &data))")?;
     write("actix_main", &main)?;
     write("scaled_actix_main", &scale_service(&main)?)?;
+    let servers = snippet(SHUTDOWN, "let admin =")?;
+    write("two_servers", &format!("{{ {servers} }}"))?;
     write_recipes()?;
     let layer = [
         snippet(IDEMPOTENCY, "fn with_replays(")?,
@@ -85,6 +88,12 @@ fn main() -> io::Result<()> {
     write("guide_within", &tested.replace(SQLX_TEST, ""))?;
     let main = replace_line(&main, "from_env()", "")?;
     let main = replace_line(&main, ROUTER, &snippet(WITHIN, "from_env()")?)?;
+    let page = fs::read_to_string(WITHIN)?;
+    let shutdown = page
+        .split('`')
+        .find(|code| code.contains("LOCKS.shutdown("));
+    let shutdown = shutdown.ok_or_else(|| io::Error::other("`LOCKS.shutdown(` is missing"))?;
+    let main = replace(&main, "Ok(())", &format!("{shutdown} Ok(())"))?;
     write(
         "within_after_readme",
         &format!("mod payments;\n{handler}{main}"),
@@ -92,23 +101,41 @@ fn main() -> io::Result<()> {
 }
 
 fn write_recipes() -> io::Result<()> {
-    let repeat = snippet(BACKGROUND, "fn repeat<")?;
-    let job = snippet(BACKGROUND, "fn schedule(")?;
-    let job = replace(&job, "std::time::UNIX_EPOCH.elapsed()", "read_clock()")?;
-    let daily = replace(&job, "15 * 60", "24 * 60 * 60")?;
-    write("daily_job", &format!("{repeat}{daily}"))?;
-    let recipes = [
-        repeat,
-        replace_line(&job, "const PERIOD", "")?.replace("PERIOD", "seconds(50)"),
-        snippet(BACKGROUND, "fn consume(")?,
-        snippet(BACKGROUND, "fn campaign(")?,
-    ];
-    write("recipes", &scale(&recipes.concat()))?;
-    let main = snippet(BACKGROUND, "fn main(")?;
+    // This is the page's advice for a job that has its own scheduler.
+    let batch = snippet(BACKGROUND, "fn pay_all(")?;
+    let batch = replace(&batch, "run: &JobRun", "locks: &LockManager")?;
+    let batch = replace(&batch, "run.should_stop()", "locks.is_shutting_down()")?;
     write(
-        "worker_main",
-        &scale(&replace(&main, "schedule(", "run_recipe(")?),
-    )
+        "job",
+        &replace(&batch, "break;", "return Err(\"stopped\".into());")?,
+    )?;
+
+    // The library's defaults aren't scaled, so the tests set those options.
+    let main = snippet(BACKGROUND, "fn main(")?;
+    let job = main.lines().find(|line| line.contains(".every("));
+    let job = replace(
+        job.unwrap_or(&main),
+        "Duration::from_secs(15 * 60)",
+        "period()",
+    )?;
+    let options = ".offset(read_offset()).lease(seconds(10)).limit(seconds(15)).run(";
+    let job = replace(&job, ".run(", options)?;
+    let leader = snippet(BACKGROUND, ".leader(")?;
+    let options = ".lease(seconds(10)).timeout(seconds(14)).run(";
+    let leader = replace(&leader, ".run(", options)?;
+    let handler = snippet(BACKGROUND, "apply(message)")?;
+    let recipes = [
+        format!("async fn schedule(locks: LockManager) {{ {job} worker.await.unwrap() }}"),
+        format!("async fn campaign(locks: LockManager) {{ {leader} worker.await.unwrap() }}"),
+        replace(&handler, "wait =", "lease = seconds(10), wait =")?,
+        snippet(BACKGROUND, "fn consume(")?,
+    ];
+    write("recipes", &scale(&recipes.join("\n")))?;
+    let worker = "let worker = run_recipe(locks.clone()).map(Ok::<(), LockError>);";
+    let main = replace_line(&main, ".every(", worker)?;
+    // The program has installed its subscriber already.
+    let main = replace(&main, "tracing_subscriber::fmt::init();", "")?;
+    write("worker_main", &scale(&main))
 }
 
 /// Scales a service's `main`, and starts background work beside it as the guide says.

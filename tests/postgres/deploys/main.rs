@@ -1,9 +1,9 @@
-//! `LockManager::serve`, and the recipes for background work. Most tests run the pages' code as
+//! `LockManager::serve`, and jobs, consumers and leaders. Most tests run the pages' code as
 //! processes with scaled durations; `pages/services` has that program.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 
-mod daily;
+mod consumer_example;
 mod fleet;
 mod handlers;
 mod jobs;

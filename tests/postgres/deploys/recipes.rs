@@ -1,13 +1,13 @@
 //! The job, the consumer and the leader of the guide, as several processes. Each fault hits the
 //! middle of the first piece of work, and [`assert_promises`] then checks what the page promises.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tests::timing;
 
 use crate::fleet::{Fleet, Instance, wait_until};
 
-/// The job's period in a page's seconds, which `build.rs` has put into the recipe.
+/// The job's period in a page's seconds, as in `pages/services/background.rs`.
 const PERIOD: u32 = 50;
 
 fn fleet(recipe: &'static str, host: &'static str) -> Fleet {
@@ -92,7 +92,7 @@ async fn work_that_hangs_is_cancelled_and_logged(fleet: Fleet) {
     fleet.set("hang");
     fleet.clear("pause");
     assert_promises(&fleet).await;
-    assert!(fleet.read("log").contains("background work failed"));
+    assert!(fleet.read("log").contains(" failed"));
 }
 
 async fn an_outage_only_delays_the_work(fleet: Fleet) {
@@ -103,6 +103,7 @@ async fn an_outage_only_delays_the_work(fleet: Fleet) {
     fleet.proxy.heal();
     fleet.clear("pause");
     assert_promises(&fleet).await;
+    assert_eq!(fleet.count("reject"), 0);
 }
 
 async fn assert_promises(fleet: &Fleet) {
@@ -194,12 +195,35 @@ async fn a_new_job_runs_in_the_middle_of_a_period_and_makes_up_no_earlier_one() 
 }
 
 #[tokio::test]
+async fn the_recipe_of_0_1_5_runs_beside_every_whichever_starts_first() {
+    let upgrade = async |first, second| {
+        let mut fleet = fleet(first, "worker");
+        fleet.set("pause");
+        let mut first = fleet.start().await;
+        fleet.wait_for(1, "start 0").await;
+        fleet.recipe = second;
+        let second = fleet.start().await;
+        fleet.clear("pause");
+        fleet.wait_for(1, "effect 0").await;
+        first.process.terminate();
+        first.wait_for_clean_exit().await;
+        fleet.wait_for(1, "effect 1").await;
+        assert_eq!(effects(&fleet), ["0", "1"]);
+        assert_eq!(fleet.count_of(&second, "start"), 1);
+        assert!(!fleet.read("log").contains(" failed"));
+    };
+    tokio::join!(upgrade("old_job", "job"), upgrade("job", "old_job"));
+}
+
+#[tokio::test]
 async fn a_job_runs_again_if_the_backend_loses_its_data() {
     let fleet = fleet("job", "worker");
     let _instance = fleet.start().await;
     // A result that is still on its way would be stored after the loss.
     let locks = fleet.manager();
-    let is_stored = async || locks.stored_result("job:report:0").await.unwrap().is_some();
+    let period = fleet.epoch.as_millis() / (fleet.second * PERIOD).as_millis();
+    let key = format!("job:report:{period}");
+    let is_stored = async || locks.stored_result(&key).await.unwrap().is_some();
     timing::until_async("the result is stored", is_stored).await;
     fleet.redis.raw().run::<()>(&["FLUSHALL"]);
     fleet.wait_for(2, "effect 0").await;
@@ -222,6 +246,11 @@ async fn a_job_that_keeps_failing_is_retried_until_its_period_ends() {
 #[ignore = "belongs to the long run"]
 async fn clocks_that_differ_by_most_of_a_period_repeat_no_run() {
     let mut fleet = fleet("job", "worker");
+    // The test moves a clock by lowering the job's offset, which must not fall below zero.
+    let period = (fleet.second * PERIOD).as_millis();
+    let wait = (2 * period - 1 - fleet.epoch.as_millis() % period) % period;
+    fleet.epoch += Duration::from_millis(wait.try_into().unwrap());
+    wait_for_clock(&fleet, 0).await;
     let _slow = fleet.start().await;
     fleet.wait_for(1, "effect 0").await;
     fleet.epoch -= fleet.second * (PERIOD * 9 / 10);

@@ -204,3 +204,45 @@ async fn a_second_serve_warns_that_its_manager_has_shut_down() {
     second.await.unwrap();
     assert!(warnings() > before);
 }
+
+/// The guide's two servers. axum is idle, so it returns at the signal, while actix-web still has a
+/// handler without a client.
+#[tokio::test]
+async fn beside_axum_a_spawned_actix_web_finishes_its_handlers() -> io::Result<()> {
+    let locks = LockManager::memory();
+    let (sender, steps) = std::sync::mpsc::channel();
+    let own = locks.clone();
+    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let transfer = move || {
+        let locks = own.clone();
+        let sender = sender.clone();
+        async move {
+            let debit = async {
+                sender.send("debit").unwrap();
+                locks.shutdown_requested().await;
+                timing::pass(timing::moment()).await;
+            };
+            locks.lock("from").run(debit).await?;
+            let credit = async { sender.send("credit").unwrap() };
+            locks.lock("to").run(credit).await.map(|()| "done")
+        }
+    };
+    let admin_app = axum::Router::new().layer(layer.clone());
+    let app = move || {
+        let app = actix_web::App::new().default_service(actix_web::web::to(transfer.clone()));
+        app.wrap(layer.clone())
+    };
+    let server = actix_web::HttpServer::new(app).workers(1);
+    let server = server.h1_allow_half_closed(false).bind("127.0.0.1:0")?;
+    let address = *server.addrs().first().unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let signal = async {
+        let _call = examples::Call::post(address, "/", "").await.unwrap();
+        let has_started = || steps.try_recv() == Ok("debit");
+        timing::until("the debit starts", timing::timeout(), has_started).await;
+    };
+    let budget = timing::timeout();
+    include!(concat!(env!("OUT_DIR"), "/two_servers.rs"));
+    assert_eq!(steps.try_recv(), Ok("credit"));
+    Ok(())
+}

@@ -108,10 +108,41 @@ mod once {
     }
 }
 
-#[test]
-fn the_examples_use_the_guides_loop_for_background_work() {
-    let page = include_str!("../../../lockruntime/src/docs/guide/background.md");
-    let example = include_str!("../../../examples/background/mod.rs");
-    let (_, function) = example.split_once("async fn repeat").unwrap();
-    assert!(page.contains(function));
+mod consumer {
+    use lockruntime::{LockManager, distributed_lock};
+
+    type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+    struct Message {
+        id: String,
+    }
+
+    include!(concat!(env!("OUT_DIR"), "/row_handler.rs"));
+
+    #[tokio::test]
+    async fn duplicates_of_a_message_write_one_row_and_a_failure_stores_nothing() {
+        let table = "CREATE TABLE orders (id text CHECK (id <> 'bad'))";
+        let schema = [lockruntime::schema::WITHIN, table];
+        let (_, db) = crate::pages::database("row_handler", &schema).await;
+        let locks = LockManager::without_storage("orders", "test").unwrap();
+        let deliver = |id: &str| {
+            let db = db.clone();
+            let message = Message { id: id.to_owned() };
+            locks.run_to_end(async move { handle(&db, &message).await })
+        };
+        tokio::try_join!(deliver("good"), deliver("good")).unwrap();
+        for _ in 0..2 {
+            assert!(deliver("bad").await.unwrap_err().is::<sqlx::Error>());
+        }
+        let ids = sqlx::query_scalar::<_, String>("SELECT id FROM orders");
+        assert_eq!(ids.fetch_all(&db).await.unwrap(), ["good"]);
+    }
+
+    #[test]
+    fn the_example_has_the_guides_loop() {
+        let page = include_str!("../../../lockruntime/src/docs/guide/background.md");
+        let example = include_str!("../../../examples/consumer/recipe.rs");
+        let (_, functions) = example.split_once("async fn consume").unwrap();
+        assert!(page.contains(functions));
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
 
 use crate::steps::{perform, read_millis, record, record_shutdown, seconds};
 
@@ -17,19 +16,31 @@ pub(crate) async fn run_recipe(locks: LockManager) {
     record("ready");
     match &*std::env::var("RECIPE").unwrap() {
         "job" => schedule(locks).await,
-        "consumer" => consume(locks).await,
+        "old_job" => crate::old_job::schedule(locks).await,
+        "consumer" => consume(locks).await.unwrap(),
         "leader" => campaign(locks).await,
         other => assert_eq!(other, "none"),
     }
 }
 
-/// The wall clock, shifted so that each test starts with a new period.
-fn read_clock() -> Result<Duration, Failure> {
-    Ok(UNIX_EPOCH.elapsed()? - read_millis("EPOCH_MS"))
+pub(crate) fn period() -> Duration {
+    seconds(50)
 }
 
-async fn write_report(period: u128) -> Result<(), Failure> {
-    work_in_two_steps(&period.to_string(), "report").await
+/// The offset with which a period starts at the test's epoch.
+pub(crate) fn read_offset() -> Duration {
+    let millis = read_millis("EPOCH_MS").as_millis() % period().as_millis();
+    Duration::from_millis(millis.try_into().unwrap())
+}
+
+async fn write_report(run: JobRun) -> Result<(), Failure> {
+    write_period(run.period()).await
+}
+
+/// The journal counts periods from the test's epoch.
+pub(crate) async fn write_period(number: u64) -> Result<(), Failure> {
+    let first = read_millis("EPOCH_MS").as_millis() / period().as_millis();
+    work_in_two_steps(&(u128::from(number) - first).to_string(), "report").await
 }
 
 async fn apply(message: &Message) -> Result<(), Failure> {
@@ -90,7 +101,17 @@ impl Queue {
 }
 
 impl Message {
-    async fn acknowledge(self) -> Result<(), Failure> {
+    async fn extend(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Dropping the message then unlocks its file.
+    async fn reject(&self) -> Result<(), Failure> {
+        record(&format!("reject {}", self.id));
+        Ok(())
+    }
+
+    async fn acknowledge(&self) -> Result<(), Failure> {
         // This stands for the round trip, during which no lock is held.
         tests::timing::pass(seconds(1) / 2).await;
         fs::remove_file(&self.path)?;

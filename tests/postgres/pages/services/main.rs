@@ -18,6 +18,7 @@ macro_rules! snippet {
 mod background;
 mod layer;
 mod ledger;
+mod old_job;
 mod routes;
 mod steps;
 mod transfers;

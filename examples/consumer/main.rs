@@ -1,0 +1,59 @@
+//! The guide's consumer on Redis Streams, which needs Redis 6.2. It runs until SIGTERM or Ctrl-C.
+//!
+//! ```text
+//! export BROKER_URL=redis://127.0.0.1:6379 LOCK_URL=redis://127.0.0.1:6379
+//! cargo run -p examples --features consumer --example consumer
+//! redis-cli XADD orders '*' id 1 body 20      # shipped once, however often you send it
+//! redis-cli XADD orders '*' id 2 body oops    # parked in `orders:dead` after five deliveries
+//! ```
+//!
+//! Copy `recipe.rs` as it is, and replace `streams.rs` if you have another broker.
+
+mod recipe;
+mod streams;
+
+use std::time::Duration;
+
+use lockruntime::{LockManager, distributed_lock};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::streams::Message;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+#[distributed_lock(
+    key = "orders:<message.id>",
+    once = "7d",
+    wait = "3s",
+    max_hold = "10s"
+)]
+async fn handle(message: &Message) -> Result<(), Failure> {
+    ship(message).await
+}
+
+/// Stands for a call to a carrier, which takes the body's number of milliseconds. Send a real one
+/// the message's id as its idempotency key, because a crash can repeat the call.
+#[expect(clippy::print_stdout, reason = "the program shows what happens")]
+async fn ship(message: &Message) -> Result<(), Failure> {
+    let millis = std::str::from_utf8(&message.body)?.parse()?;
+    println!("shipping {}", message.id);
+    tokio::time::sleep(Duration::from_millis(millis)).await;
+    println!("shipped {}", message.id);
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    tracing_subscriber::fmt::init();
+    // A wrong address should end the process, instead of being retried forever.
+    streams::client()?;
+    let locks = LockManager::from_env()?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let signal = async {
+        tokio::select! { _ = terminate.recv() => {}, _ = tokio::signal::ctrl_c() => {} }
+    };
+    // This must be below your supervisor's limit, which is 10 s by default in Docker.
+    let budget = Duration::from_secs(20);
+    let worker = recipe::consume(locks.clone());
+    locks.serve(signal, budget, |_stop| worker).await
+}

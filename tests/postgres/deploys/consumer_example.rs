@@ -1,0 +1,144 @@
+//! The consumer example, as processes with its real durations.
+
+use std::fs::{self, File};
+use std::process::Command;
+use std::time::Duration;
+
+use tests::fault::Proxy;
+use tests::server::Folder;
+use tests::{Child, RedisServer, timing, wire};
+
+use crate::fleet::wait_until;
+
+/// The locks have a Redis of their own, so that only they suffer an outage.
+struct Site {
+    broker: RedisServer,
+    locks: RedisServer,
+    proxy: Proxy,
+    folder: Folder,
+}
+
+impl Site {
+    fn new() -> Self {
+        let locks = RedisServer::start();
+        Self {
+            broker: RedisServer::start(),
+            proxy: Proxy::before(&locks.address()),
+            locks,
+            folder: Folder::new("streams"),
+        }
+    }
+
+    fn start(&self, name: &str) -> Child {
+        let log = File::create(self.folder.path().join(name)).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_consumer_example"));
+        command
+            .env("BROKER_URL", format!("redis://{}", self.broker.address()))
+            .env("LOCK_URL", self.locks.url_at(&self.proxy.address()))
+            .stdout(log.try_clone().unwrap())
+            .stderr(log);
+        Child::start(command).unwrap()
+    }
+
+    fn publish(&self, id: &str, body: &str) {
+        let command = ["XADD", "orders", "*", "id", id, "body", body];
+        self.broker.raw().run::<String>(&command);
+    }
+
+    /// The rest of each line that starts with these words, in the logs of all instances.
+    fn lines(&self, words: &str) -> Vec<String> {
+        let logs = fs::read_dir(self.folder.path()).unwrap();
+        let logs = logs.map(|log| fs::read_to_string(log.unwrap().path()).unwrap());
+        let text: String = logs.collect();
+        let rests = text.lines().filter_map(|line| line.strip_prefix(words));
+        rests.map(str::to_owned).collect()
+    }
+
+    /// The id of each pending entry, its consumer, its idle time and its number of deliveries.
+    fn pending(&self) -> Vec<(String, String, u64, u64)> {
+        let command = ["XPENDING", "orders", "shipping", "-", "+", "1000"];
+        self.broker.raw().run(&command)
+    }
+
+    fn parked(&self) -> Vec<Vec<String>> {
+        let command = ["XRANGE", "orders:dead", "-", "+"];
+        let entries: Vec<(String, Vec<String>)> = self.broker.raw().run(&command);
+        entries.into_iter().map(|(_, fields)| fields).collect()
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.lines("").join("\n"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn through_a_kill_and_an_outage_each_healthy_message_is_applied_once_and_the_bad_one_parked()
+{
+    let site = Site::new();
+    for id in 0..100 {
+        let body = match id {
+            10 => "oops",
+            20 => "3000",
+            _ => "20",
+        };
+        site.publish(&id.to_string(), body);
+    }
+    site.publish("5", "20");
+    let mut first = site.start("first");
+    wait_until("it is busy", || !site.lines("shipping 20").is_empty()).await;
+    first.kill();
+    // This stands for the 30 s of the killed consumer's lease.
+    let expire = ["PEXPIRE", &wire::record("orders:20"), "1000"];
+    site.locks.raw().run::<()>(&expire);
+
+    let mut others = [site.start("second"), site.start("third")];
+    wait_until("they work", || site.lines("shipped ").len() > 30).await;
+    site.proxy.refuse();
+    timing::pass(Duration::from_secs(5)).await;
+    site.proxy.heal();
+    wait_until("all are shipped", || site.lines("shipped ").len() >= 99).await;
+    wait_until("one is parked", || !site.parked().is_empty()).await;
+    wait_until("all are acknowledged", || site.pending().is_empty()).await;
+    for instance in &mut others {
+        instance.terminate();
+        wait_until("it exits", || !instance.runs()).await;
+        assert!(instance.wait().success());
+    }
+
+    let shipped = site.lines("shipped ");
+    let mut shipped: Vec<u32> = shipped.iter().map(|id| id.parse().unwrap()).collect();
+    shipped.sort_unstable();
+    assert_eq!(shipped, Vec::from_iter((0..100).filter(|id| *id != 10)));
+    assert_eq!(site.parked(), [["id", "10", "body", "oops"]]);
+}
+
+#[tokio::test]
+async fn an_outage_of_the_locks_uses_up_no_delivery() {
+    let site = Site::new();
+    site.proxy.refuse();
+    site.publish("1", "0");
+    let _instances = [site.start("first"), site.start("second")];
+    // Three attempts take longer than an entry may be idle without its extensions.
+    let attempts = || site.lines("message 1 failed").len();
+    wait_until("it is retried", || attempts() >= 3).await;
+    assert!(matches!(site.pending()[..], [(_, _, _, 1)]));
+    site.proxy.heal();
+    wait_until("it is acknowledged", || site.pending().is_empty()).await;
+    assert_eq!(site.lines("shipped "), ["1"]);
+}
+
+#[tokio::test]
+async fn a_message_without_an_id_is_parked_and_blocks_no_other() {
+    let site = Site::new();
+    let without_id = ["XADD", "orders", "*", "body", "0"];
+    site.broker.raw().run::<String>(&without_id);
+    site.publish("1", "0");
+    let _instance = site.start("first");
+    wait_until("it is parked", || !site.parked().is_empty()).await;
+    assert_eq!(site.parked(), [["body", "0"]]);
+    assert_eq!(site.lines("shipped "), ["1"]);
+}
