@@ -702,7 +702,7 @@ async fn a_release_reports_a_loss_to_readers() {
     let reader = locks.lock(key).read().acquire().await.unwrap();
     assert!(guard.release().await.unwrap_err().is_lost());
     reader.release().await.unwrap();
-    tidy::end(&server, key, timing::lease(), 0).await;
+    tidy::end(&server, key, timing::lease(), 1).await;
 }
 
 /// A cancelled call couldn't withdraw its ticket, and the heartbeats for another call keep it alive. It must not keep the lock.

@@ -88,7 +88,7 @@ async fn an_old_holder_never_releases_the_lock_of_a_new_one() {
         assert!(guard.is_held());
         guard.release().await.unwrap();
     }
-    tidy::end(&server, "boleto:old-holder", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:old-holder", timing::lease(), 4).await;
 }
 
 /// The same while the old holder still runs. It notices with its next renewal, which doesn't affect the new holder.

@@ -172,14 +172,20 @@ async fn release_fails(fault: Fault, end: End) {
             .await
             .unwrap();
     }
+    // A lost lock is a warning, and a release that is retried is a notice.
+    let warnings = usize::from(matches!(fault, Fault::NotOwner));
     timing::until("the failure is reported", timing::timeout(), || {
-        !tests::logs::notices_about(&key).is_empty()
+        tests::logs::notices_about(&key).len() + tests::logs::warnings_about(&[&key]).len() > 0
     })
     .await;
     proxy.heal();
-    tidy::end(&server, &key, timing::lease(), 0).await;
+    tidy::end(&server, &key, timing::lease(), warnings).await;
     let notices = tests::logs::notices_about(&key);
-    assert_eq!(notices.len(), 1, "{fault:?}, {end:?}: {notices:?}");
+    assert_eq!(
+        notices.len(),
+        1 - warnings,
+        "{fault:?}, {end:?}: {notices:?}"
+    );
 }
 
 fn payload(error: tokio::task::JoinError) -> Declined {
