@@ -21,7 +21,7 @@ jobs:
       - run: cargo bench -p lockruntime --features quorum --bench lock -- --gate --short
       - run: cargo run --release -p tests_postgres --bin payment_cost -- --gate --short
         if: ${{ !cancelled() }}
-      - run: cargo fetch && tests/compile_cost/run --gate 100
+      - run: cargo fetch && tests/tools/compile_cost/run --gate 100
         if: ${{ !cancelled() }}
       - uses: actions/upload-artifact@v7
         if: always()

@@ -1,6 +1,6 @@
 # Each job is one command that you can run on your own machine. See CONTRIBUTING.md.
 # The compiler is pinned, because each version has new lints and messages. weekly.yml tries stable.
-# To update it, also change tests/macro_ui/compiler.rs.
+# To update it, also change tests/macro/ui/compiler.rs.
 name: CI
 
 on:
@@ -42,8 +42,8 @@ jobs:
           - .ci/minimal-versions
           - .ci/package --advisories
           - tests/releases/semver
-          - tests/other_servers/run
-          - tests/proxies/run
+          - tests/tools/other_servers/run
+          - tests/redis/proxies/run
     steps:
       - uses: actions/checkout@v6
         with:

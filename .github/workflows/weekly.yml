@@ -24,7 +24,7 @@ jobs:
           # on the newest stable compiler, while ci.yml pins its own
           - .ci/run
           - tests/run --long
-          - tests/mutants/run
+          - tests/deep/mutants/run
     steps:
       - uses: actions/checkout@v6
         with:
@@ -40,7 +40,7 @@ jobs:
       - run: sudo systemctl stop redis-server postgresql pgbouncer || true
       - run: ${{ matrix.command }}
       - uses: actions/upload-artifact@v7
-        if: failure() && matrix.command == 'tests/mutants/run'
+        if: failure() && matrix.command == 'tests/deep/mutants/run'
         with:
           name: mutants
           path: target/mutants/logs

@@ -1,4 +1,4 @@
-//! Doors for the fuzz targets in `tests/fuzz`. Only built with `--cfg fuzzing`, never part of the library.
+//! Doors for the fuzz targets in `tests/deep/fuzz`. Only built with `--cfg fuzzing`, never part of the library.
 
 use crate::manager::LockManager;
 

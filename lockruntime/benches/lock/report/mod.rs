@@ -63,7 +63,7 @@ impl Report {
             .expect("the target folder is writable");
         say(&table::whole(&self.rows));
         say(&format!("written: {}", folder.join("lock.json").display()));
-        say("what the attribute costs the compiler: tests/compile_cost/run");
+        say("what the attribute costs the compiler: tests/tools/compile_cost/run");
         let missed = self
             .rows
             .iter()

@@ -1,0 +1,24 @@
+//! The protocol between processes and Redis as a model, searched through completely, and compared with the real scripts.
+
+#![expect(
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    clippy::wildcard_enum_match_arm,
+    reason = "a test that panics has failed, as it should; most steps concern one or two phases and nothing else"
+)]
+
+mod acquisition;
+mod checker;
+mod fast_paths;
+mod heartbeats;
+mod holds;
+mod left_out;
+mod marks;
+mod quorum;
+mod rules;
+#[path = "../../../lockruntime/src/backend/redis/script_texts.rs"]
+#[expect(dead_code, reason = "the model has no quorum and no lists")]
+mod script_texts;
+mod scripts;
+mod server;
+mod world;

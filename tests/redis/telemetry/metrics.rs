@@ -1,0 +1,319 @@
+//! The metrics by their documented names, and the files for Grafana and Prometheus.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lockruntime::testing::TestLocks;
+use lockruntime::{LockManager, OnLost};
+use tests::calls::variant;
+use tests::{RedisServer, meters, tidy, timing, wire};
+
+const DOCS: &str = include_str!("../../../lockruntime/src/docs/operating.md");
+const DASHBOARD: &str = include_str!("../../../examples/ops/grafana-dashboard.json");
+const ALERTS: &str = include_str!("../../../examples/ops/prometheus-alerts.yml");
+const FINISHED: &str = "lockruntime_job_finished_timestamp_seconds";
+
+/// Makes everything happen that is counted.
+async fn everything() {
+    meters::count();
+    let mut server = RedisServer::start();
+    let after = timing::millis(30);
+    let builder = server.manager_builder().warn_after(after).warn_queue(0);
+    let locks = builder.build().unwrap();
+    let guard = locks.lock("counted").acquire().await.unwrap();
+    locks.lock("counted").try_acquire().await.unwrap_err();
+    locks
+        .lock("counted")
+        .wait(after * 2)
+        .acquire()
+        .await
+        .unwrap_err();
+    let renewed = || meters::value("lockruntime_renewals_total", &["result=\"ok\""]) > 0.0;
+    timing::until("it is renewed", timing::timeout(), renewed).await;
+    guard.release().await.unwrap();
+    for _ in 0..2 {
+        let once = locks.lock("counted").once(after * 10);
+        let done = once.run(async { Ok::<_, String>(1) });
+        done.await.unwrap().unwrap();
+    }
+    let cap = locks
+        .lock("counted")
+        .max_hold(after)
+        .run(std::future::pending::<()>());
+    cap.await.unwrap_err();
+    for _ in 0..2 {
+        let once = locks.lock("marked").max_hold(after).once(timing::timeout());
+        once.run(std::future::pending::<Result<(), ()>>())
+            .await
+            .unwrap_err();
+    }
+    let job = locks.every("job:everything", timing::timeout());
+    let job = tokio::spawn(job.run(|_| std::future::ready(Ok::<_, String>(()))));
+    let is_finished = || meters::value(FINISHED, &["job:everything"]) > 0.0;
+    timing::until("the job runs", timing::timeout(), is_finished).await;
+    job.abort();
+    let raw = server.raw();
+    let lost = locks.lock("counted").on_lost(OnLost::Cancel).run(async {
+        raw.run::<()>(&["DEL", &wire::record("counted")]);
+        std::future::pending::<()>().await;
+    });
+    lost.await.unwrap_err();
+    let guard = locks.lock("counted").acquire().await.unwrap();
+    server.kill();
+    drop(guard);
+    let failed = || meters::value("lockruntime_release_failures_total", &[]) > 0.0;
+    timing::until("a release fails", timing::timeout(), failed).await;
+}
+
+/// All words of a text that begin like a metric of ours, without what Prometheus adds to a histogram's name.
+fn named(text: &str) -> BTreeSet<String> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let ours = words.filter(|word| word.starts_with("lockruntime_"));
+    let plain = |word: &str| {
+        let ends = ["_bucket", "_sum", "_count"];
+        let end = ends.iter().find_map(|end| word.strip_suffix(end));
+        end.unwrap_or(word).to_owned()
+    };
+    ours.map(plain).collect()
+}
+
+#[tokio::test]
+async fn documented_exported_and_watched_are_the_same_names() {
+    everything().await;
+    let exported = meters::names();
+    let documented = named(DOCS);
+    assert_eq!(exported, documented);
+    for (file, text) in [("dashboard", DASHBOARD), ("alerts", ALERTS)] {
+        let watched = named(text);
+        assert!(watched.len() > 3, "{file}: {watched:?}");
+        assert!(
+            watched.is_subset(&exported),
+            "{file}: {:?}",
+            &watched - &exported
+        );
+    }
+    // no label can explode: no key, only what is written in the source, and the addresses of servers
+    let text = meters::scrape();
+    assert!(!text.contains("counted"), "{text}");
+}
+
+#[test]
+fn the_files_load() {
+    let dashboard: serde_json::Value = serde_json::from_str(DASHBOARD).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap();
+    assert!(panels.len() >= 6, "{}", panels.len());
+    let mut ids = BTreeSet::new();
+    for panel in panels {
+        assert!(
+            ids.insert(panel["id"].as_u64().unwrap()),
+            "two panels of one id"
+        );
+        for target in panel["targets"].as_array().unwrap() {
+            balanced(target["expr"].as_str().unwrap());
+        }
+    }
+    let rules: Vec<_> = ALERTS.split("- alert: ").skip(1).collect();
+    assert!(rules.len() >= 5, "{}", rules.len());
+    for rule in rules {
+        let line = |name: &str| {
+            let found = rule.lines().find_map(|line| line.trim().strip_prefix(name));
+            found.unwrap_or_else(|| panic!("no {name} in {rule}"))
+        };
+        balanced(line("expr: "));
+        assert!(
+            ["critical", "warning"].contains(&line("severity: ")),
+            "{rule}"
+        );
+        assert!(
+            line("summary: ").len() > 10 && line("description: ").len() > 20,
+            "{rule}"
+        );
+    }
+}
+
+/// Brackets open and close in order.
+fn balanced(expression: &str) {
+    let mut open = Vec::new();
+    for c in expression.chars() {
+        match c {
+            '(' | '[' | '{' => open.push(c),
+            ')' => assert_eq!(open.pop(), Some('('), "{expression}"),
+            ']' => assert_eq!(open.pop(), Some('['), "{expression}"),
+            '}' => assert_eq!(open.pop(), Some('{'), "{expression}"),
+            _ => {}
+        }
+    }
+    assert!(open.is_empty(), "{expression}");
+}
+
+/// As Prometheus itself reads them.
+#[test]
+#[ignore = "needs promtool; ./tests/run --long runs it"]
+fn prometheus_takes_rules_and_queries() {
+    let ops = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/ops");
+    promtool(ops, &["test", "rules", "prometheus-alerts.test.yml"]);
+    let dashboard: serde_json::Value = serde_json::from_str(DASHBOARD).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap().iter();
+    let targets = panels.flat_map(|panel| panel["targets"].as_array().unwrap());
+    let rules: Vec<_> = targets
+        .map(|target| {
+            let query = target["expr"].as_str().unwrap();
+            // what Grafana fills in
+            let query = query.replace("$__rate_interval", "5m");
+            serde_json::json!({ "record": "query", "expr": query, "labels": { "of": query } })
+        })
+        .collect();
+    assert!(rules.len() > 10, "{rules:?}");
+    // JSON is YAML
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/dashboard-queries.yml");
+    let groups = serde_json::json!({ "groups": [{ "name": "dashboard", "rules": rules }] });
+    std::fs::write(file, groups.to_string()).unwrap();
+    promtool(ops, &["check", "rules", file]);
+}
+
+fn promtool(folder: &str, words: &[&str]) {
+    let mut command = std::process::Command::new("promtool");
+    let output = command.current_dir(folder).args(words).output();
+    let output = output.expect("promtool is installed by ./tests/run --long");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_jobs_gauge_shows_the_start_of_the_last_period_that_any_instance_has_finished() {
+    const HOUR: Duration = Duration::from_secs(60 * 60);
+    meters::count();
+    let process = TestLocks::new();
+    let locks = process.manager();
+    let label = "template=\"job:gauge\"";
+    let (sender, mut periods) = tokio::sync::mpsc::unbounded_channel();
+    let job = locks.every("job:gauge", HOUR).offset(HOUR / 4);
+    tokio::spawn(job.run(move |run| {
+        sender.send(run.period()).unwrap();
+        std::future::ready(Err("it fails on this instance"))
+    }));
+    let first = periods.recv().await.unwrap();
+    while periods.recv().await == Some(first) {}
+    let length = meters::value("lockruntime_job_period_seconds", &[label]);
+    assert_eq!(length, 3_600.0);
+    assert_eq!(meters::value(FINISHED, &[label]), 0.0);
+
+    tokio::time::sleep(HOUR / 120).await;
+    let key = format!("job:gauge:{}", first + 1);
+    let elsewhere = locks.lock(&key).once(HOUR * 2);
+    let finished = elsewhere.run(async { Ok::<_, ()>(()) });
+    finished.await.unwrap().unwrap();
+    tokio::time::sleep(HOUR * 3).await;
+    let start = HOUR * u32::try_from(first + 1).unwrap() + HOUR / 4;
+    assert_eq!(meters::value(FINISHED, &[label]), start.as_secs_f64());
+    assert!(!meters::scrape().contains(&key));
+}
+
+/// The guard API only has a template if the caller sets one.
+#[tokio::test]
+async fn what_is_locked_by_hand_is_counted_by_its_template() {
+    meters::count();
+    let locks = LockManager::memory();
+    let label = "template=\"by-hand:<n>\"";
+    locks
+        .lock("by-hand:1")
+        .template("by-hand:<n>")
+        .run(async {})
+        .await
+        .unwrap();
+    assert_eq!(
+        meters::value("lockruntime_hold_seconds_count", &[label]),
+        1.0
+    );
+}
+
+/// Two hundred refusals, as many timeouts and as many successful calls cause no warning, but one lost lock does. The metrics count all
+/// of them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn contention_is_counted_and_causes_no_warning() {
+    const TIMES: u32 = 200;
+    meters::count();
+    let server = RedisServer::start();
+    let locks = server.manager();
+    let template = "contended:<n>";
+    let by = format!("template=\"{template}\"");
+    let guard = locks
+        .lock("contended:held")
+        .template(template)
+        .acquire()
+        .await
+        .unwrap();
+    for _ in 0..TIMES {
+        let busy = locks
+            .lock("contended:held")
+            .template(template)
+            .try_acquire()
+            .await
+            .unwrap_err();
+        assert_eq!(variant(&busy), "Busy");
+    }
+    let waits = (0..TIMES).map(|_| {
+        locks
+            .lock("contended:held")
+            .template(template)
+            .wait(timing::millis(1))
+            .acquire()
+    });
+    for wait in futures_util::future::join_all(waits).await {
+        // with so many callers, some may get no reply within such a short wait
+        let error = wait.unwrap_err();
+        assert!(error.is_busy() || variant(&error) == "Backend", "{error}");
+    }
+    for _ in 0..TIMES {
+        locks
+            .lock("contended:good")
+            .template(template)
+            .acquire()
+            .await
+            .unwrap()
+            .release()
+            .await
+            .unwrap();
+    }
+    server
+        .raw()
+        .run::<()>(&["DEL", &wire::record("contended:held")]);
+    timing::soon("the loss is noticed", guard.lost()).await;
+    drop(guard);
+
+    let refused = |reason: &str| meters::value("lockruntime_refused_total", &[&by, reason]);
+    let times = f64::from(TIMES);
+    assert_eq!(refused("reason=\"busy\""), times);
+    assert_eq!(
+        refused("reason=\"wait_timed_out\"") + refused("reason=\"failed\""),
+        times
+    );
+    assert_eq!(
+        meters::value("lockruntime_wait_seconds_count", &[&by]),
+        times + 1.0
+    );
+    assert_eq!(
+        meters::value("lockruntime_hold_seconds_count", &[&by]),
+        times
+    );
+    assert_eq!(meters::value("lockruntime_lost_total", &[&by]), 1.0);
+    tidy::end(&server, "contended", timing::lease(), 1).await;
+}
+
+#[tokio::test]
+async fn with_both_features_the_exporter_of_each_version_counts_a_call_once() {
+    meters::count();
+    let older = metrics_exporter_prometheus_0_18::PrometheusBuilder::new();
+    let older = older.install_recorder().unwrap();
+    let locks = LockManager::from_url("memory://").unwrap();
+    locks
+        .lock("both")
+        .template("both")
+        .run(async {})
+        .await
+        .unwrap();
+    let line = "lockruntime_wait_seconds_count{template=\"both\",mode=\"queue\"} 1\n";
+    for text in [older.render(), meters::scrape()] {
+        assert!(text.contains(line), "{text}");
+    }
+}
