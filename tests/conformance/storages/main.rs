@@ -1,4 +1,4 @@
-//! The conformance suite on each storage of this repository.
+//! The conformance suite on each backend that needs a server. `../in_memory` has the others.
 
 #![expect(
     clippy::unwrap_used,
@@ -6,31 +6,9 @@
 )]
 
 mod cluster;
-mod custom;
-mod memory;
 mod postgres;
 mod processes;
 mod quorum;
 mod redis;
 mod sentinel;
 mod servers;
-mod short_grants;
-
-#[test]
-fn the_suite_lists_every_case() {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/conformance/src");
-    let suite = std::fs::read_to_string(format!("{source}/suite.rs")).unwrap();
-    let mut count = 0;
-    for file in std::fs::read_dir(format!("{source}/cases")).unwrap() {
-        let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
-        for rest in text.split("\npub async fn ").skip(1) {
-            let case = rest.split('(').next().unwrap();
-            assert!(
-                suite.contains(&format!(" {case}\n")),
-                "add {case} to suite.rs"
-            );
-            count += 1;
-        }
-    }
-    assert!(count > 0);
-}

@@ -10,7 +10,6 @@ mod keys;
 mod leader;
 mod limits;
 mod manager;
-mod on_a_server;
 mod or_else;
 mod outcomes;
 mod reentry;
