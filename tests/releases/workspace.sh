@@ -69,7 +69,12 @@ END
   # This driver is a crate of its own, so it uses `Driver`, `Connection` and `TransactionClient` as anybody's driver does.
   cp -Rp "$old/lockruntime/diesel-async" "$workspace/released/driver"
   sed -e 's/^name = "/&old_/' -e 's|path = "\.\."|path = "../../lockruntime"|' "$old/lockruntime/diesel-async/Cargo.toml" > "$workspace/released/driver/Cargo.toml"
-  cp -Rp "$old"/tests/{macro_pass,postgres,src} "$workspace/released/tests"
+  # Releases up to ea02b87 have these two folders under other names.
+  local kit=kit forms=macro/pass
+  [ -d "$old/tests/kit" ] || kit=src forms=macro_pass
+  cp -Rp "$old/tests/$kit" "$workspace/released/tests/src"
+  cp -Rp "$old/tests/$forms" "$workspace/released/tests/macro_pass"
+  cp -Rp "$old/tests/postgres" "$workspace/released/tests"
   cat > "$workspace/released/tests/Cargo.toml" << END
 package = { name = "old_tests", edition = "2024", autobins = false }
 lib = { name = "tests" }
