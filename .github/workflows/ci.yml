@@ -15,9 +15,23 @@ permissions:
   contents: read
 
 jobs:
-  basics:
+  # Together, these jobs do what .ci/run does.
+  tests:
+    name: ${{ matrix.command }}
     runs-on: ubuntu-latest
     timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - .ci/lint
+          - tests/run
+          - tests/run --rest redis
+          - tests/run --rest postgres
+          - tests/run --rest deep
+          - tests/run --rest macro
+          - tests/run --rest examples
+          - tests/run --rest releases && tests/releases/run
     steps:
       - uses: actions/checkout@v6
         with:
@@ -26,10 +40,12 @@ jobs:
       - uses: dtolnay/rust-toolchain@1.95.0
         with:
           components: clippy, rustfmt
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.command }}
+      - run: ${{ matrix.command }}
 
   more:
-    needs: basics
     name: ${{ matrix.command }}
     runs-on: ubuntu-latest
     timeout-minutes: 40
@@ -37,6 +53,8 @@ jobs:
       fail-fast: false
       matrix:
         command:
+          # No server is installed in this job, so it fails if one of these tests needs one.
+          - cargo test
           - .ci/features
           - .ci/msrv
           - .ci/minimal-versions
@@ -51,5 +69,8 @@ jobs:
       - uses: dtolnay/rust-toolchain@1.95.0
         with:
           components: clippy
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.command }}
       - uses: mamba-org/setup-micromamba@v3
       - run: ${{ matrix.command }}
