@@ -874,12 +874,22 @@ impl<'a> Step<'a> {
             }
             Phase::Granted { lease, .. } => lease.deadline().since(self.now),
             Phase::Held { renewals, .. } => renewals.lease.deadline().since(self.now),
-            // Other calls wait for it, or a shutdown does. A reject call only has a second.
-            Phase::Leaving(_) if self.state.blocks_key || self.state.shutting_down => {
+            // A reject call that waits for it only has a second, and so does a release by default.
+            Phase::Leaving(leaving) if self.is_needed_soon(leaving) => {
                 lease.min(Duration::from_secs(1))
             }
             Phase::Lost { .. } | Phase::Leaving(_) | Phase::Done(_) => lease / 2,
         }
+    }
+
+    /// Whether more than time is lost if this release is late. A function's caller gets its value
+    /// anyway, but a guard's gets an error, and a result is lost if its process exits.
+    fn is_needed_soon(&self, leaving: &Leaving) -> bool {
+        let is_guard = !self.acquisition.spec.stoppable;
+        self.state.blocks_key
+            || self.state.shutting_down
+            || leaving.delivery.is_some()
+            || is_guard && leaving.awaited_until.is_some()
     }
 
     fn timed_out(&mut self) -> LockError {

@@ -541,6 +541,20 @@ fn a_request_is_never_valid_beyond_its_call() {
     }
 }
 
+#[test]
+fn only_the_release_of_a_guard_or_a_result_doubts_its_connection_soon() {
+    let time_left = |bench: &Bench| bench.acquisition.time_left(at(300), &bench.timing);
+    for (stoppable, left) in [(true, 15_000), (false, 1_000)] {
+        let mut bench = Bench::held(CallSpec {
+            stoppable,
+            ..spec(Mode::Queue, None)
+        });
+        bench.leave(5);
+        assert_eq!(time_left(&bench), ms(left), "{stoppable}");
+    }
+    assert_eq!(time_left(&delivering(10, 60_000)), ms(1_000));
+}
+
 /// The request is sent after 25 s, because earlier ones have filled the window.
 #[test]
 fn a_call_gives_up_after_a_lease_in_which_nobody_was_served() {

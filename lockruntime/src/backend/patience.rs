@@ -5,7 +5,8 @@
 //!    allows, and keeps its place in the watchdog's window meanwhile.
 //! 2. **Only a dead connection is replaced.** A silent connection is *doubted* after
 //!    [`LONGEST_SILENCE`], or sooner if a request has something at [`Stake`]. The backend then opens
-//!    one spare connection at a time, and only switches if the spare answers first.
+//!    one spare connection at a time, and only switches if the spare answers first. It only
+//!    tries a second one beside it if the first hangs: see [`open_spare`].
 
 #![allow(
     dead_code,
@@ -13,6 +14,9 @@
     reason = "only optional backends use all of it"
 )]
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use super::notifier::Notifier;
@@ -26,6 +30,11 @@ pub(crate) const SHORTEST_SILENCE: Duration = Duration::from_millis(200);
 /// After this time without requests, a NAT gateway, load balancer or proxy may have dropped a
 /// connection. So the next request doubts it soon.
 pub(crate) const IDLE: Duration = Duration::from_secs(1);
+
+/// An attempt to connect gets at least this long before another one starts.
+const SHORTEST_ATTEMPT: Duration = Duration::from_secs(1);
+/// How often a spare that is being opened is looked at.
+pub(crate) const SPARE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a request goes on after its timeout. By default it doesn't, which is what custom
 /// backends get: they may wrap a built-in one, and rely on the request's public timeout.
@@ -66,5 +75,69 @@ impl Stake {
             Self::Call(ticket) | Self::Lease(ticket) => notifier.time_left(ticket),
         };
         (left / 2).clamp(SHORTEST_SILENCE, LONGEST_SILENCE)
+    }
+}
+
+/// Opens a spare connection with `connect`, which must have a timeout.
+///
+/// The network may have lost an attempt, or a name may lead to a new master by now. So a second one
+/// starts after [`LONGEST_SILENCE`], or sooner if `lease_limit` returns what a lease allows. The first
+/// continues, because connecting may just be slow, while each further one replaces the second.
+pub(crate) async fn open_spare<T, E, F: Future<Output = Result<T, E>>>(
+    connect: impl Fn() -> F,
+    mut lease_limit: impl FnMut() -> Option<Duration>,
+) -> Result<T, E> {
+    let mut first = Box::pin(connect());
+    let mut second: Option<Pin<Box<F>>> = None;
+    let mut begun = clock::now();
+    let mut limit = LONGEST_SILENCE;
+    loop {
+        let either = poll_fn(|context| {
+            match second.as_mut().map(|second| second.as_mut().poll(context)) {
+                Some(Poll::Ready(Ok(spare))) => return Poll::Ready(Ok(spare)),
+                Some(Poll::Ready(Err(_))) => second = None,
+                Some(Poll::Pending) | None => {}
+            }
+            first.as_mut().poll(context)
+        });
+        if let Some(outcome) = clock::within(SPARE_INTERVAL, either).await {
+            return outcome;
+        }
+        limit = limit.min(lease_limit().unwrap_or(limit));
+        if clock::now().since(begun) >= limit.max(SHORTEST_ATTEMPT) {
+            second = Some(Box::pin(connect()));
+            begun = clock::now();
+            limit = LONGEST_SILENCE;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// Returns the number of the attempt that has connected. Each takes its time from `times`.
+    async fn connected(times: [Duration; 2]) -> usize {
+        let attempts = Cell::new(0);
+        let connect = || {
+            let number = attempts.replace(attempts.get() + 1);
+            async move {
+                clock::sleep(times.get(number).copied().unwrap_or(Duration::MAX)).await;
+                Ok::<_, ()>(number)
+            }
+        };
+        open_spare(connect, || Some(Duration::ZERO)).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_slow_attempt_continues_while_a_lease_asks_for_others() {
+        assert_eq!(connected([SHORTEST_ATTEMPT * 2, Duration::MAX]).await, 0);
+    }
+
+    #[tokio::test]
+    async fn a_lost_attempt_does_not_hold_up_the_next() {
+        assert_eq!(connected([Duration::MAX, Duration::ZERO]).await, 1);
     }
 }

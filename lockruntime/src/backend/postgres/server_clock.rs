@@ -11,6 +11,8 @@ pub(super) struct ServerClock {
     offset: i128,
     /// The latest round trips, with the disk's share.
     round_trips: [Option<Duration>; 4],
+    /// When the latest of them ended.
+    sampled_until: Moment,
     reported_slow: bool,
 }
 
@@ -31,6 +33,16 @@ impl ServerClock {
     /// What the server's clock shows at least at this moment.
     pub(super) fn at(&self, moment: Moment) -> u64 {
         u64::try_from(micros(moment) + self.offset).unwrap_or(0)
+    }
+
+    /// Whether this request counts as a round trip. One that overlaps the last doesn't, because a
+    /// single stall delays the requests of all connections.
+    pub(super) fn starts_sample(&mut self, sent: Moment, received: Moment) -> bool {
+        let is_new = sent >= self.sampled_until;
+        if is_new {
+            self.sampled_until = received;
+        }
+        is_new
     }
 
     /// Returns the round trip to report to the manager: while it is long, and once when it no longer is. One slow reply doesn't count.
@@ -62,6 +74,14 @@ mod tests {
         assert_eq!(clock.at(at(101)), 9_000_000);
         clock.saw(500_000, at(110), at(111));
         assert_eq!(clock.at(at(111)), 500_000);
+    }
+
+    #[test]
+    fn one_stall_is_one_round_trip() {
+        let at = |millis| Moment::ZERO + MS * millis;
+        let mut clock = ServerClock::default();
+        let counts = [10, 400, 800, 3_001].map(|sent| clock.starts_sample(at(sent), at(3_001)));
+        assert_eq!(counts, [true, false, false, true]);
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub(super) struct Pool {
     clock: Mutex<ServerClock>,
     /// Held while a spare connection is being opened.
     spare: tokio::sync::Mutex<()>,
+    /// How long that may take, if a lease depends on it.
+    lease_limit: Mutex<Option<Duration>>,
 }
 
 /// How one request waits for its reply.
@@ -92,6 +94,7 @@ impl Pool {
             state: watch::Sender::default(),
             clock: Mutex::default(),
             spare: tokio::sync::Mutex::new(()),
+            lease_limit: Mutex::default(),
         }
     }
 
@@ -286,6 +289,7 @@ impl Pool {
         let (mut clock, now) = (lock(&self.clock), clock::now());
         clock.saw(server, sent, now);
         if let Some(notifier) = notifier
+            && clock.starts_sample(sent, now)
             && let Some(time) = clock.took(now.since(sent))
         {
             notifier.round_trip(time);

@@ -3,11 +3,12 @@
 //! A connection is dead if a spare one gets answers, and the server isn't working on its statement
 //! (invariant 7). The pool opens one spare at a time.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use super::Pool;
 use crate::backend::Notifier;
-use crate::backend::patience::{LONGEST_SILENCE, Stake};
+use crate::backend::patience::{self, LONGEST_SILENCE, Stake};
 use crate::backend::postgres::connect::Purpose;
 use crate::backend::postgres::connection::Connection;
 use crate::clock::{self, Moment};
@@ -57,11 +58,7 @@ impl Pool {
             while clock::now().since(since) < self.doubt_after(late, notifier).max(shortest) {
                 clock::sleep(POLL_INTERVAL).await;
             }
-            let _one_at_a_time = self.spare.lock().await;
-            match self
-                .connect(Purpose::Spare { of: late.tag }, notifier)
-                .await
-            {
+            match self.open_spare(late, notifier).await {
                 Ok(spare) => {
                     clock::sleep(LAST_WAIT).await;
                     return spare;
@@ -80,6 +77,31 @@ impl Pool {
             }
             since = clock::now();
             shortest = SHORTEST_PAUSE;
+        }
+    }
+
+    async fn open_spare(
+        &self,
+        late: &Late<'_>,
+        notifier: &Notifier,
+    ) -> Result<Connection, BackendError> {
+        let mut opening = pin!(async {
+            let _one_at_a_time = self.spare.lock().await;
+            let connect = || self.connect(Purpose::Spare { of: late.tag }, notifier);
+            patience::open_spare(connect, || lock(&self.lease_limit).take()).await
+        });
+        loop {
+            if let Some(outcome) = clock::within(POLL_INTERVAL, &mut opening).await {
+                return outcome;
+            }
+            // The spare that is being opened may be another connection's.
+            let queued = lock(&self.queue).stakes();
+            let stakes = late.stakes.iter().chain(&queued);
+            let leases = stakes.filter(|stake| matches!(stake, Stake::Lease(_)));
+            let limits = leases.map(|stake| stake.doubt_after(notifier));
+            let known = *lock(&self.lease_limit);
+            let shortest = limits.chain(known).min();
+            *lock(&self.lease_limit) = shortest;
         }
     }
 

@@ -5,23 +5,17 @@
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures_util::future::{self, Either};
 
 use super::handshake::Connected;
 use super::{PAUSES, Supervisor};
 use crate::backend::Notifier;
-use crate::backend::patience::LONGEST_SILENCE;
+use crate::backend::patience::{self, SPARE_INTERVAL};
 use crate::backend::redis::connect::connection::Connection;
-use crate::backend::redis::connect::endpoint::CONNECT_TIMEOUT;
+use crate::backend::redis::connect::endpoint::{CONNECT_TIMEOUT, LONGEST_ATTEMPT};
 use crate::backend::redis::connect::failure::Failure;
 use crate::clock;
-
-/// How often the old connection is looked at while a spare is being opened.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Connecting takes at most this many round trips, with TLS and sentinels.
-const ROUND_TRIPS_TO_CONNECT: u32 = 10;
 
 impl Supervisor {
     /// Completes with the connection that replaces `old`, if that one dies silently.
@@ -47,7 +41,7 @@ impl Supervisor {
             };
             let answers = async {
                 while silence.is_doubted() {
-                    clock::sleep(POLL_INTERVAL).await;
+                    clock::sleep(SPARE_INTERVAL).await;
                 }
             };
             if let Either::Left((spare, _)) = future::select(pin!(opening), pin!(answers)).await
@@ -62,27 +56,24 @@ impl Supervisor {
         }
     }
 
-    /// One attempt. The network may have lost it, or a name may lead to a new master by now, so it
-    /// is given up for the next one in time for the leases that depend on it.
+    /// Reports an outage if the spare gets no answer soon either.
     async fn open_spare(
         &self,
         old: &Connection,
         channel: &str,
         notifier: &Notifier,
     ) -> Result<Connected, Failure> {
-        let begun = clock::now();
-        let shortest = CONNECT_TIMEOUT.max(old.round_trip() * ROUND_TRIPS_TO_CONNECT);
-        let mut limit = LONGEST_SILENCE;
-        let mut connecting = pin!(self.connect(channel, notifier, true));
-        while clock::now().since(begun) < limit.max(shortest) {
-            if let Some(outcome) = clock::within(POLL_INTERVAL, &mut connecting).await {
-                return outcome;
-            }
-            if clock::now().since(begun) >= CONNECT_TIMEOUT {
-                self.emit_lost(&self.source.no_reply());
-            }
-            limit = limit.min(old.liveness.silence.take_lease_limit().unwrap_or(limit));
+        let connect = || async {
+            let outcome =
+                clock::within(LONGEST_ATTEMPT, self.connect(channel, notifier, true)).await;
+            outcome.unwrap_or_else(|| Err(self.source.no_reply()))
+        };
+        let lease_limit = || old.liveness.silence.take_lease_limit();
+        let mut opening = pin!(patience::open_spare(connect, lease_limit));
+        if let Some(outcome) = clock::within(CONNECT_TIMEOUT, &mut opening).await {
+            return outcome;
         }
-        Err(self.source.no_reply())
+        self.emit_lost(&self.source.no_reply());
+        opening.await
     }
 }
