@@ -44,7 +44,7 @@ async fn ship(message: &Message) -> Result<(), Failure> {
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
-    tracing_subscriber::fmt::init();
+    tracing_subscriber::fmt().init();
     // A wrong address should end the process, instead of being retried forever.
     streams::client()?;
     let locks = LockManager::from_env()?;

@@ -58,9 +58,11 @@ async fn settle(locks: LockManager, message: Message) -> Result<(), Failure> {
 }
 
 fn is_outage(error: &Failure) -> bool {
-    use LockError::{HoldCapReached, InvalidKey, NoResult};
+    use LockError::{Backend, HoldCapReached, NotConfigured, Permission, Unsupported};
     match error.downcast_ref() {
-        None | Some(HoldCapReached { .. } | InvalidKey { .. } | NoResult { .. }) => false,
-        Some(error) => error.is_retryable() || !error.is_rolled_back(),
+        None | Some(HoldCapReached { .. }) => false,
+        Some(NotConfigured { .. } | Unsupported { .. } | LockError::ShuttingDown { .. }) => true,
+        Some(error @ (Backend { .. } | Permission { .. })) if !error.is_rolled_back() => true,
+        Some(error) => error.is_retryable(),
     }
 }

@@ -77,7 +77,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
 #[tokio::main]
 async fn main() -> ExitCode {
     // Without a subscriber, the job's failures would be silent.
-    tracing_subscriber::fmt::init();
+    tracing_subscriber::fmt().init();
     match run().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -130,11 +130,16 @@ fn write_recipes() -> io::Result<()> {
         replace(&handler, "wait =", "lease = seconds(10), wait =")?,
         snippet(BACKGROUND, "fn consume(")?,
     ];
+    let consumer = snippet(BACKGROUND, "fn consume(")?;
+    let start = consumer
+        .find("fn is_outage(")
+        .ok_or_else(|| io::Error::other("the consumer has no is_outage"))?;
+    write("is_outage", consumer.split_at(start).1)?;
     write("recipes", &scale(&recipes.join("\n")))?;
     let worker = "let worker = run_recipe(locks.clone()).map(Ok::<(), LockError>);";
     let main = replace_line(&main, ".every(", worker)?;
     // The program has installed its subscriber already.
-    let main = replace(&main, "tracing_subscriber::fmt::init();", "")?;
+    let main = replace(&main, "tracing_subscriber::fmt().init();", "")?;
     write("worker_main", &scale(&main))
 }
 

@@ -30,7 +30,8 @@ impl LockManager {
     /// Periods count from 1970 in UTC, and can last from 1 ms to half a year. Each instance tries
     /// the current period at its start, and then ten times per period or once a minute, whichever
     /// is more often. The first run that returns `Ok` finishes the period, so a deploy, a crash or
-    /// an outage only delays it. See [the guide](crate::guide::background#a-scheduled-job).
+    /// an outage only delays it, if the outage or the killed instance's lease ends within the
+    /// period. See [the guide](crate::guide::background#a-scheduled-job).
     ///
     /// The job locks `key` and `key:PERIOD`. `key` is static, because it is the label of the job's
     /// metrics.
@@ -232,16 +233,18 @@ impl JobRequest {
         let longest_lease = max_hold.max(SHORTEST_DEFAULT_LEASE);
         let default_lease = self.locks.default_lease().min(longest_lease);
         let lease = self.lease.unwrap_or(default_lease);
+        // Both locks are `endless`, because `max_hold` ends a run that hangs, while `warn_after`
+        // would report every long one as stuck.
         let exclusive = async {
             let request = self.locks.lock(self.key).template(self.key).lease(lease);
-            match request.max_hold(max_hold).run_or_skip(work).await {
+            match request.endless().max_hold(max_hold).run_or_skip(work).await {
                 Ok(result) => result.unwrap_or(Err(Outcome::Skipped)),
                 Err(error) => Err(Outcome::NotLocked(error)),
             }
         };
         let key = format!("{}:{period}", self.key);
         let request = self.locks.lock(&key).template(intern_template(self.key));
-        let once = request.lease(lease).once(self.period * 2);
+        let once = request.endless().lease(lease).once(self.period * 2);
         match once.try_run(exclusive).await {
             // The attribute may have stored another value than `()` for this period.
             Ok(Ok(_)) | Err(LockError::NoResult { .. }) => Outcome::Finished,

@@ -289,6 +289,17 @@ async fn a_job_survives_a_panic_in_its_closure_its_future_its_error_and_its_dest
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_run_within_its_limit_is_not_reported_as_stuck() {
+    let (process, _, journal) = start_period(DAY).await;
+    let own = journal.clone();
+    let job = process.manager().every("job:long", DAY);
+    tokio::spawn(job.run(move |_| work(own.clone(), 3_600)));
+    sleep(SECOND * 3_601).await;
+    assert_eq!(journal.seconds_of("end"), [3_600]);
+    assert_eq!(warnings("job:long", ""), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outage_is_logged_once_and_delays_the_run_by_one_pause_at_most() {
     let (process, _, journal) = start_period(PERIOD * 6).await;
     let cut_off = process.another_process();

@@ -146,3 +146,33 @@ mod consumer {
         assert!(page.contains(functions));
     }
 }
+
+mod outages {
+    use std::time::Duration;
+
+    use lockruntime::LockError;
+    use lockruntime::testing::TestLocks;
+
+    type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+    include!(concat!(env!("OUT_DIR"), "/is_outage.rs"));
+
+    /// The consumer keeps its message during an outage, so any other error would block it forever.
+    #[tokio::test(start_paused = true)]
+    async fn an_error_that_one_message_causes_is_no_outage() {
+        let process = TestLocks::new();
+        let locks = process.manager();
+        let charge = async |cents: u32| {
+            let lock = locks.lock("charge:1").wait(Duration::from_secs(1));
+            let once = lock.once(Duration::from_secs(60)).fingerprint(&cents);
+            once.run(async { Ok::<_, ()>(()) }).await
+        };
+        charge(1).await.unwrap().unwrap();
+        let other_request = charge(2).await.unwrap_err();
+        assert!(matches!(other_request, LockError::OtherRequest { .. }));
+        assert!(!is_outage(&other_request.into()));
+
+        process.cut();
+        assert!(is_outage(&charge(1).await.unwrap_err().into()));
+    }
+}
