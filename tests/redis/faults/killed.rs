@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use tests::calls::connect;
-use tests::fault::Proxy;
+use tests::fault::{Close, Proxy};
 use tests::history::What;
 use tests::process::{Api, Body, Holder, Instruction, Setup};
 use tests::register::Register;
@@ -102,8 +102,9 @@ async fn a_paused_server_does_not_lengthen_the_presence() {
     let check = async {
         let queue = wire::queue(key);
         timing::until("it waits", timing::timeout(), || raw.has(&queue)).await;
-        // long enough for the manager to give up its connection, and for the next one to take seconds
+        // The next connection takes seconds.
         server.pause();
+        proxy.cut(Close::Reset);
         timing::pass(heartbeat * 20).await;
         server.resume();
         let reconnected = || raw.calls("subscribe") > 1;

@@ -127,7 +127,7 @@ async fn a_call_with_several_keys_waits_until_the_first_is_renewed() {
     assert!(remaining > lease / 2, "{remaining:?}");
 }
 
-/// The masters set the whole lease, but their replies are lost.
+/// Only one master of three sets the whole lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_frees_a_lock_whose_second_round_has_failed() {
     let masters = Masters::start(3);
@@ -138,13 +138,11 @@ async fn a_quorum_frees_a_lock_whose_second_round_has_failed() {
     timing::until_async("the masters reply", is_connected).await;
     let record = wire::record("boleto:whole-second");
     let mut request = AcquireRequest::new(&record, OwnerToken::new(ProcessId::random()), "wake");
-    request.lease = Duration::from_secs(60);
+    request.lease = timing::timeout() * 2;
     request.valid = timing::lease();
     let is_renewal = |request: &_| Verb::of(request) == Some(Verb::Renew);
-    let proxies = masters.proxies.iter();
-    let traps: Vec<_> = proxies
-        .map(|it| it.swallow_reply(is_renewal, None))
-        .collect();
+    let majority = masters.proxies.iter().skip(1);
+    let traps: Vec<_> = majority.map(|it| it.refuse_requests(is_renewal)).collect();
 
     backend.acquire(request).await.outcome.unwrap_err();
 
