@@ -162,17 +162,17 @@ mod outages {
     async fn an_error_that_one_message_causes_is_no_outage() {
         let process = TestLocks::new();
         let locks = process.manager();
-        let charge = async |cents: u32| {
+        let charge = async |amount: &str| {
             let lock = locks.lock("charge:1").wait(Duration::from_secs(1));
-            let once = lock.once(Duration::from_secs(60)).fingerprint(&cents);
+            let once = lock.once(Duration::from_secs(60)).fingerprint(amount);
             once.run(async { Ok::<_, ()>(()) }).await
         };
-        charge(1).await.unwrap().unwrap();
-        let other_request = charge(2).await.unwrap_err();
+        charge("1").await.unwrap().unwrap();
+        let other_request = charge("2").await.unwrap_err();
         assert!(matches!(other_request, LockError::OtherRequest { .. }));
         assert!(!is_outage(&other_request.into()));
 
         process.cut();
-        assert!(is_outage(&charge(1).await.unwrap_err().into()));
+        assert!(is_outage(&charge("1").await.unwrap_err().into()));
     }
 }
