@@ -773,8 +773,14 @@ impl<'a> Step<'a> {
         let spec = &self.acquisition.spec;
         let before = self.state.failures.take();
         let first = (unserved_since.min(sent), 0);
-        let (since, tries) = before.map_or(first, |failures| (failures.since, failures.tries));
+        let (since, tries) = (before.as_ref()).map_or(first, |it| (it.since, it.tries));
         let kind = error.kind();
+        // A request expires with its call, so the last one's timeout mustn't hide the real cause.
+        let was_cut_short = self.wait_ends() < sent + self.timing.request_timeout(spec.lease);
+        let error = match before {
+            Some(before) if kind == BackendErrorKind::Timeout && was_cut_short => before.error,
+            _ => error,
+        };
         let unbounded = self.wait().is_none();
         // if the storage has never replied, the address is probably wrong
         let misconfigured = kind == BackendErrorKind::Unreachable && !known && unbounded;

@@ -618,6 +618,23 @@ fn only_final_errors_end_a_call_at_once() {
 }
 
 #[test]
+fn a_request_that_expires_with_its_call_does_not_hide_the_cause() {
+    use BackendErrorKind::{NotReady, Timeout};
+    for (sent, reported) in [(4_998, NotReady), (1_000, Timeout)] {
+        let mut bench = Bench::new(spec(Mode::Queue, Some(5_000)));
+        bench.no_reply(NotReady, 0, 0, 1);
+        assert_eq!(bench.tick(sent), Some(Request::Acquire));
+        bench.no_reply(Timeout, 0, sent, 4_999);
+        bench.tick(5_000);
+        let error = bench.refusal(5_001);
+        let LockError::Backend { source, .. } = &error else {
+            panic!("{error}");
+        };
+        assert_eq!(source.kind(), reported);
+    }
+}
+
+#[test]
 fn an_unbounded_wait_outlives_an_outage_of_less_than_a_lease() {
     let mut bench = Bench::queue();
     let (mut now, mut pauses) = (0, Vec::new());
