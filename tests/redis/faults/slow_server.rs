@@ -214,3 +214,13 @@ async fn the_lock_of_a_dropped_call_is_withdrawn_however_late_its_request_arrive
     timing::until("the request arrives", timing::timeout(), is_granted).await;
     tidy::gone(&server).await;
 }
+
+/// A debug build keeps about ten copies of this future on the watchdog's stack of 2 MiB.
+#[tokio::test]
+async fn the_future_that_keeps_the_connections_is_small() {
+    let server = RedisServer::start();
+    let backend = lockruntime::backend_from_url(&server.url()).unwrap();
+    let connections = backend.run("wake", lockruntime::backend::Notifier::new(|_| {}));
+    let size = size_of_val(&*connections);
+    assert!(size < 32 * 1024, "{size}");
+}

@@ -226,7 +226,7 @@ async fn await_late<T>(
     let spare = pin!(async {
         // The server doesn't show a statement that it is still receiving.
         clock::sleep(transfer).await;
-        pool.spare_for(late, notifier).await
+        Box::pin(pool.spare_for(late, notifier)).await
     });
     let first = future::select(reply, spare);
     Some(

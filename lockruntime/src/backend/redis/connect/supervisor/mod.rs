@@ -266,11 +266,12 @@ impl Supervisor {
                 self.follow_round_trip(&connection, channel, notifier).await;
             };
             let upkeep = self.upkeep(&connection, channel);
-            let background = future::join3(checking, upkeep, connected.task).map(drop);
+            // These futures are so large that their copies would overflow the stack of a debug build.
+            let background = Box::pin(future::join3(checking, upkeep, connected.task).map(drop));
+            let dead = Box::pin(self.spare_for(&connection, channel, notifier));
             let ended = async {
                 let unusable = until_unusable(&new.liveness, background);
-                let dead = self.spare_for(&connection, channel, notifier);
-                match future::select(pin!(unusable), pin!(dead)).await {
+                match future::select(pin!(unusable), dead).await {
                     Either::Left(((), _)) => None,
                     Either::Right((spare, _)) => Some(spare),
                 }
