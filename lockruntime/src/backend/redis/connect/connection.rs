@@ -372,7 +372,7 @@ impl Connection {
     }
 
     /// Adds the time that a request took on a slow network. If the network has recovered, the timeouts must not wait for the next
-    /// measurement: until then, they would find a dropped connection too late for a short lease.
+    /// measurement: until then, calls would notice an outage later, and a dead waiter would keep its place for longer.
     fn add_reply(&self, took: Duration) {
         if took < self.round_trip() / 2 {
             self.add_round_trip(took);
