@@ -155,6 +155,7 @@
 
 mod caller_connection;
 mod capability;
+mod interrupted;
 mod listing;
 pub mod memory;
 pub(crate) mod none;
@@ -177,6 +178,7 @@ use std::time::Duration;
 pub use caller_connection::CallerConnections;
 pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Repeat};
 pub use capability::Capabilities;
+pub use interrupted::{InterruptedKey, InterruptedList};
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
 pub use notifier::{Handoff, Notification, Notifier};
 pub(crate) use patience::Patience;
@@ -281,6 +283,20 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         drop(listing);
         Box::pin(std::future::ready(Err(unsupported("listing locks"))))
+    }
+
+    /// Lists the keys that have the [mark](self#marks) of an interrupted attempt, but no result and
+    /// no running attempt, sorted by key. The rules of [`list`](Self::list) apply.
+    ///
+    /// The default returns [`BackendErrorKind::Unsupported`], because an empty list would tell the
+    /// caller that no payment needs a decision.
+    fn list_interrupted(
+        &self,
+        listing: Listing,
+    ) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        drop(listing);
+        let error = unsupported("listing interrupted attempts");
+        Box::pin(std::future::ready(Err(error)))
     }
 
     /// Checks each server, for operators. The default implementation returns an empty list.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 #[cfg(feature = "dashboard")]
 use std::time::Duration;
 
-use crate::backend::{Inventory, Listing, ServerInfo, Snapshot};
+use crate::backend::{InterruptedList, Inventory, Listing, ServerInfo, Snapshot};
 use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
 use crate::manager::LockManager;
@@ -88,6 +88,26 @@ impl LockManager {
         let listing = Listing::new(self.inner.naming.prefix(), pattern);
         self.watchdog()
             .call(move |backend| backend.list(listing))
+            .await
+    }
+
+    /// Lists the keys whose last attempt with `once` was interrupted, sorted by key.
+    ///
+    /// A key is listed if it has a mark, but no result and no running attempt. `pattern` and
+    /// [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`list`](Self::list), and
+    /// [`Unsupported`](crate::BackendErrorKind::Unsupported) if the backend can't list marks.
+    pub async fn list_interrupted(&self, pattern: &str) -> Result<InterruptedList, BackendError> {
+        let listing = Listing::new(self.inner.naming.prefix(), pattern);
+        self.watchdog()
+            .call(move |backend| backend.list_interrupted(listing))
             .await
     }
 
