@@ -4,8 +4,8 @@ use std::future::{pending, ready};
 
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
-    Replies, Snapshot, WithdrawRequest, Withdrawn,
+    HeartbeatReply, HeartbeatRequest, InterruptedList, Listing, Notifier, ReleaseRequest, Released,
+    RenewRequest, Renewed, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::error::ConfigError;
 use crate::lock_url::{self, LockUrl};
@@ -64,6 +64,13 @@ impl Backend for NoStorage {
 
     fn withdraw(&self, _: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
         Box::pin(ready(Ok(Withdrawn::new(Released::NotHeld, u64::MAX))))
+    }
+
+    fn list_interrupted(&self, _: Listing) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        let message = "none:// has no backend, so it has no marks of interrupted attempts to \
+                       list; use the backend URL of the service that has them";
+        let error = BackendError::new(BackendErrorKind::Unsupported, message);
+        Box::pin(ready(Err(error)))
     }
 
     fn snapshot(&self, _: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

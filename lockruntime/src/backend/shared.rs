@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnections,
-    Capabilities, HeartbeatReply, HeartbeatRequest, Inventory, Listing, Notifier, ReleaseRequest,
-    Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
+    Capabilities, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
+    WithdrawRequest, Withdrawn,
 };
 use crate::health::Health;
 
@@ -66,6 +67,13 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
 
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         B::list(self, listing)
+    }
+
+    fn list_interrupted(
+        &self,
+        listing: Listing,
+    ) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        B::list_interrupted(self, listing)
     }
 
     fn server_info(&self, listing: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, Inventory, Listing, Notification, Notifier, ReleaseRequest,
-    Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
+    HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notification, Notifier,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
+    WithdrawRequest, Withdrawn,
 };
 use crate::clock;
 use crate::health::Health;
@@ -240,6 +241,13 @@ impl Backend for FaultyBackend {
 
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         self.call(INSPECTION, |inner| inner.list(listing))
+    }
+
+    fn list_interrupted(
+        &self,
+        listing: Listing,
+    ) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        self.call(INSPECTION, |inner| inner.list_interrupted(listing))
     }
 
     fn result(

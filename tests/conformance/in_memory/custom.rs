@@ -20,3 +20,11 @@ lockconformance::suite! {
     capabilities: [fifo, handoff_messages],
     time: Virtual,
 }
+
+#[tokio::test]
+async fn a_backend_that_can_not_list_marks_says_so() {
+    let builder = lockruntime::LockManager::builder().backend(table::Table::new());
+    let list = builder.build().unwrap().list_interrupted("*").await;
+    let kind = list.unwrap_err().kind();
+    assert_eq!(kind, lockruntime::BackendErrorKind::Unsupported);
+}

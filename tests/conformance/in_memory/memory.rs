@@ -28,6 +28,24 @@ mod virtual_time {
         capabilities: [fifo, handoff_messages, shares, once, marks],
         time: Virtual,
     }
+
+    lockconformance::list_interrupted_suite! { storage: super::Memory::default(), time: Virtual }
+}
+
+/// Our wrappers forward the list.
+mod wrapped {
+    use super::{Arc, Backend, MemoryBackend, Storage};
+
+    struct Wrapped(MemoryBackend);
+
+    impl Storage for Wrapped {
+        fn backend(&self) -> Arc<dyn Backend> {
+            let faulty = lockruntime::testing::FaultyBackend::new(self.0.clone());
+            Arc::new(Arc::new(faulty))
+        }
+    }
+
+    lockconformance::list_interrupted_suite! { storage: Wrapped(MemoryBackend::new()), time: Virtual }
 }
 
 /// With threads, and with callers that access the store directly.

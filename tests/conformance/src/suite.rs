@@ -35,6 +35,38 @@ macro_rules! suite {
     };
 }
 
+/// Generates the tests of `Backend::list_interrupted`, which is optional. `storage` and `time` are
+/// as in [`suite!`](crate::suite).
+#[macro_export]
+macro_rules! list_interrupted_suite {
+    (storage: $storage:expr $(, time: $time:ident)? $(,)?) => {
+        fn run_list_case(case: $crate::Case) {
+            let [time, ..] = [$($crate::Time::$time,)? $crate::Time::Real];
+            $crate::run(time, async { $storage }, case);
+        }
+
+        $crate::list_interrupted_suite! { @cases
+            a_marked_key_is_listed_once_with_the_ttl_of_its_last_mark
+            a_key_is_not_listed_while_an_attempt_runs
+            a_holder_without_a_running_attempt_does_not_hide_a_mark
+            a_dead_holders_key_is_listed_when_its_lease_has_expired
+            a_key_with_a_result_is_not_listed
+            an_expired_mark_is_not_listed
+            only_the_matching_keys_of_one_environment_are_listed_in_order
+        }
+    };
+    (@cases $($case:ident)*) => {
+        mod interrupted_list {$(
+            #[test]
+            fn $case() {
+                super::run_list_case(|scene| {
+                    ::std::boxed::Box::pin($crate::cases::interrupted_list::$case(scene))
+                });
+            }
+        )*}
+    };
+}
+
 /// The cases of each capability. For each module: the time that it allows, its essential cases, and the others.
 #[doc(hidden)]
 #[macro_export]

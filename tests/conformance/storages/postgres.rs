@@ -59,6 +59,8 @@ lockconformance::suite! {
     capabilities: [fifo, handoff_messages, shares, once, marks],
 }
 
+lockconformance::list_interrupted_suite! { storage: Postgres(SERVER.address()) }
+
 across_processes!(Postgres::with_url(SERVER.address()));
 
 /// In transaction mode. Each statement goes to another process of the server.
@@ -70,6 +72,8 @@ mod pooled {
         capabilities: [fifo, handoff_messages, shares, once, marks],
         inessential: #[ignore = "long"],
     }
+
+    lockconformance::list_interrupted_suite! { storage: Postgres(POOLER.address()) }
 
     across_processes!(Postgres::with_url(POOLER.address()));
 }

@@ -36,6 +36,10 @@ lockconformance::suite! {
     capabilities: [fifo, handoff_messages, shares, once, marks],
 }
 
+lockconformance::list_interrupted_suite! {
+    storage: Redis { server: RedisServer::start(), url: |address| lock_url("", address) },
+}
+
 /// As a user with exactly the documented rights, over RESP2.
 mod least_rights {
     use super::{Redis, RedisServer, lock_url, servers};
@@ -47,5 +51,12 @@ mod least_rights {
         },
         capabilities: [fifo, handoff_messages, shares, once, marks],
         inessential: #[ignore = "repeats another storage; ./tests/run --long runs it"],
+    }
+
+    lockconformance::list_interrupted_suite! {
+        storage: Redis {
+            server: RedisServer::with(servers::least_rights("")),
+            url: |address| format!("{}&protocol=2", lock_url("lister:password@", address)),
+        },
     }
 }

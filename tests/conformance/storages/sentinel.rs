@@ -43,4 +43,14 @@ lockconformance::suite! {
     inessential: #[ignore = "repeats another storage; ./tests/run --long runs it"],
 }
 
+struct Listing;
+
+impl Storage for Listing {
+    fn backend(&self) -> Arc<dyn Backend> {
+        servers::as_lister(&SERVERS.url_in(ENVIRONMENT))
+    }
+}
+
+lockconformance::list_interrupted_suite! { storage: Listing }
+
 across_processes!((Shared, SERVERS.url_in(ENVIRONMENT)));

@@ -12,10 +12,19 @@ use tests::{logs, tidy};
 /// The part of a URL that names the user of [`least_rights`].
 pub(crate) const USER: &str = "locks:password@";
 
-/// A server with a user who has exactly the documented rights, and `more`.
+/// A server with a user who has exactly the documented rights, and `more`. The user of
+/// [`as_lister`] also has `+scan`.
 pub(crate) fn least_rights(more: &str) -> Settings {
     let rights = documented_rights(APP, "*").join(" ");
-    Settings::default().line(&format!("user locks on >password {rights} {more}"))
+    Settings::default()
+        .line(&format!("user locks on >password {rights} {more}"))
+        .line(&format!("user lister on >password {rights} {more} +scan"))
+}
+
+/// A backend like that of `url`, whose user may also list.
+pub(crate) fn as_lister(url: &str) -> Arc<dyn Backend> {
+    assert!(url.contains(USER), "{url}");
+    backend(&url.replace(USER, "lister:password@"))
 }
 
 pub(crate) fn backend(url: &str) -> Arc<dyn Backend> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lockruntime::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
-    Replies, Snapshot, WithdrawRequest, Withdrawn,
+    HeartbeatReply, HeartbeatRequest, InterruptedList, Listing, Notifier, ReleaseRequest, Released,
+    RenewRequest, Renewed, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use tokio::sync::watch;
 
@@ -156,6 +156,18 @@ impl<B: Backend + Clone> Backend for FaultyBackend<B> {
         Box::pin(async move {
             reach.await?;
             inner.withdraw(request).await
+        })
+    }
+
+    fn list_interrupted(
+        &self,
+        listing: Listing,
+    ) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        let reach = self.reach(Duration::ZERO);
+        let inner = self.inner.clone();
+        Box::pin(async move {
+            reach.await?;
+            inner.list_interrupted(listing).await
         })
     }
 

@@ -131,4 +131,6 @@ mod haproxy {
         storage: super::Behind::<super::Haproxy>::start(),
         capabilities: [fifo, handoff_messages, shares, once, marks],
     }
+
+    lockconformance::list_interrupted_suite! { storage: super::Behind::<super::Haproxy>::start() }
 }

@@ -91,6 +91,18 @@ impl AllAttempts {
         (until > now).then(|| until.since(now))
     }
 
+    /// The locks that have a mark, which may have expired.
+    pub(super) fn marked(&self) -> impl Iterator<Item = &str> {
+        let all = self.by_record.iter();
+        all.filter(|(_, attempts)| !attempts.marks.is_empty())
+            .map(|(record, _)| &**record)
+    }
+
+    pub(super) fn is_running(&self, record: &str, holder: Option<OwnerToken>) -> bool {
+        let attempts = self.by_record.get(record);
+        attempts.is_some_and(|attempts| attempts.marks.iter().any(|mark| mark.is_running(holder)))
+    }
+
     pub(super) fn forget(&mut self, record: &str, holder: Option<OwnerToken>) {
         if let Some(attempts) = self.by_record.get_mut(record) {
             attempts.result = None;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnection,
-    CallerConnections, Capabilities, FindConnection, HeartbeatReply, HeartbeatRequest, Inventory,
-    Listing, Notifier, Pending, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
-    WithdrawRequest, Withdrawn,
+    CallerConnections, Capabilities, FindConnection, HeartbeatReply, HeartbeatRequest,
+    InterruptedList, Inventory, Listing, Notifier, Pending, ReleaseRequest, Released, RenewRequest,
+    Renewed, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::clock;
 use crate::mutex::lock;
@@ -120,6 +120,15 @@ impl Backend for MemoryBackend {
         let mut listed = lock(&self.store).list(&listing, clock::now());
         listed.sort_by(|a, b| a.key.cmp(&b.key));
         Box::pin(ready(Ok(listed.into())))
+    }
+
+    fn list_interrupted(
+        &self,
+        listing: Listing,
+    ) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        let mut keys = lock(&self.store).list_interrupted(&listing, clock::now());
+        keys.sort_by(|a, b| a.key.cmp(&b.key));
+        Box::pin(ready(Ok(keys.into())))
     }
 
     fn result(

@@ -17,8 +17,8 @@ use std::time::Duration;
 use super::attempts::{AllAttempts, Waiters};
 use crate::backend::{
     AcquireReply, AcquireRequest, Acquired, AttemptEnd, Handoff, HeartbeatReply, HeartbeatRequest,
-    Held, Holder, Listed, Listing, LockState, Notifier, ReleaseRequest, Released, RenewRequest,
-    Renewed, Snapshot, WaitingTicket, WithdrawRequest,
+    Held, Holder, InterruptedKey, Listed, Listing, LockState, Notifier, ReleaseRequest, Released,
+    RenewRequest, Renewed, Snapshot, WaitingTicket, WithdrawRequest,
 };
 use crate::clock::{self, Moment};
 use crate::options::{Mode, Sharing};
@@ -549,6 +549,20 @@ impl Store {
             })
         };
         self.locks.iter().filter_map(listed).collect()
+    }
+
+    /// The keys aren't sorted.
+    pub(super) fn list_interrupted(&self, listing: &Listing, now: Moment) -> Vec<InterruptedKey> {
+        let entry = |record| {
+            let key = listing.key_of(record)?;
+            let is_running = self.attempts.is_running(record, self.holder(record, now));
+            let has_result = self.attempts.result_left(record, now).is_some();
+            if is_running || has_result {
+                return None;
+            }
+            Some(InterruptedKey::new(key, self.mark(record, now)?))
+        };
+        self.attempts.marked().filter_map(entry).collect()
     }
 
     pub(super) fn result(&mut self, record: &str, forget: bool, now: Moment) -> Option<Duration> {

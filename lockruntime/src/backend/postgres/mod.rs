@@ -40,6 +40,8 @@
 //! 8. **Requests of one kind for one key keep their order**, because a key is on one connection
 //!    until its batch is answered or late.
 //! 9. **No request depends on a sweep.** Each one checks expiry times itself.
+//! 10. **A key's name lasts as long as its marks.** Only the table `locks` has the name, so a
+//!     manager extends the rows of marked keys before it sweeps.
 //!
 //! # Dropping
 //!
@@ -55,6 +57,7 @@ mod connection;
 mod failure;
 mod health;
 mod inspect;
+mod interrupted;
 mod listener;
 mod login;
 mod migrate;
@@ -76,8 +79,9 @@ use futures_util::future::{join_all, join4};
 
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, Inventory, Listing, Notifier, ReleaseRequest, Released,
-    RenewRequest, Renewed, Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
+    HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
+    WithdrawRequest, Withdrawn,
 };
 use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
@@ -229,6 +233,13 @@ impl Backend for PostgresBackend {
 
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         self.with(async move |parts| inspect::list(&parts.pool, &listing).await)
+    }
+
+    fn list_interrupted(
+        &self,
+        listing: Listing,
+    ) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        self.with(async move |parts| interrupted::list(&parts.pool, &listing).await)
     }
 
     fn server_info(&self, _: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {

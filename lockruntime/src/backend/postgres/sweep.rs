@@ -6,10 +6,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::health::schema;
+use super::interrupted;
 use super::pool::Pool;
 use super::value::Value;
 use crate::backend::Notifier;
 use crate::clock;
+use crate::error::BackendError;
 use crate::health::Finding;
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -48,7 +50,6 @@ impl Sweeper {
             ));
             notifier.found(pool.connector().name(), &finding);
         }
-        let sql = "SELECT lockruntime.sweep_locks($1) AS more";
         let mut knows_schema = false;
         loop {
             if !knows_schema {
@@ -59,9 +60,7 @@ impl Sweeper {
                 }
             }
             // after an error, the next sweep tries again
-            while let Ok(row) = pool.row(sql, vec![Value::number(BATCH)]).await
-                && row.get("more").unwrap_or(false)
-            {}
+            while let Ok(true) = sweep(pool).await {}
             clock::sleep(INTERVAL).await;
         }
     }
@@ -74,5 +73,22 @@ impl Sweeper {
             None => pool.row(sql, Vec::new()).await.ok()?.get("schema").ok()?,
         };
         Some(schema).filter(|it| !matches!(&**it, "" | "public" | "lockruntime"))
+    }
+}
+
+/// Sweeps for up to one interval, because new marks must get their turn too (invariant 10).
+/// Returns whether there is more to delete.
+async fn sweep(pool: &Pool) -> Result<bool, BackendError> {
+    if !interrupted::keep_names(pool, BATCH).await? {
+        return Ok(false);
+    }
+    let sql = "SELECT lockruntime.sweep_locks($1) AS more";
+    let until = clock::now() + INTERVAL;
+    loop {
+        let row = pool.row(sql, vec![Value::number(BATCH)]).await?;
+        let has_more: bool = row.get("more")?;
+        if !has_more || clock::now() >= until {
+            return Ok(has_more);
+        }
     }
 }

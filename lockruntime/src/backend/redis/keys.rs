@@ -76,6 +76,11 @@ pub(super) fn record_of(name: &str) -> Option<&str> {
     }
 }
 
+/// The record's key, from the key of its marks.
+pub(super) fn record_of_marks(name: &str) -> Option<&str> {
+    name.strip_prefix("lib_mutex_queue:{")?.strip_suffix("}:m")
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

@@ -43,9 +43,9 @@ use tokio::sync::{Notify, Semaphore};
 use super::patience::Patience;
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture,
-    CallerConnections, Capabilities, HeartbeatReply, HeartbeatRequest, Inventory, Listing,
-    Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
-    WithdrawRequest, Withdrawn,
+    CallerConnections, Capabilities, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory,
+    Listing, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo,
+    Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, Moment, millis_up};
 use crate::health::Health;
@@ -512,6 +512,14 @@ impl Backend for RedisBackend {
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move { shared.list(&listing).await })
+    }
+
+    fn list_interrupted(
+        &self,
+        listing: Listing,
+    ) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.list_interrupted(&listing).await })
     }
 
     fn server_info(&self, listing: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {

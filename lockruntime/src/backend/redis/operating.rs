@@ -1,43 +1,82 @@
-//! What an operator can do: list all locks, and check each server.
+//! What an operator can do: list locks and interrupted attempts, and check each server.
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 
 use super::connect::Connection;
+use super::scan::Found;
 use super::{
     CONNECT_LIMIT, RedisBackend, RedisShared, SNAPSHOT_TIMEOUT, keys, scan, server_info, trial,
 };
 use crate::backend::{
-    BackendError, BackendErrorKind, CheckState, Inventory, Listed, Listing, ServerInfo,
+    BackendError, BackendErrorKind, CheckState, InterruptedList, Inventory, Listing, ServerInfo,
 };
 use crate::health::{Finding, Health};
 
 impl RedisShared {
-    /// Lists the locks of all servers. If some don't reply, the result has gaps; if none replies, it is an error.
+    /// Lists the locks of all servers.
     pub(super) async fn list(&self, listing: &Listing) -> Result<Inventory, BackendError> {
-        let mut inventory = Inventory::default();
+        let script = &self.scripts.list;
+        let scan = |connection: Arc<Connection>| async move {
+            scan::locks(&connection, script, listing).await
+        };
+        let Found { mut entries, gaps } = self.scan_all(scan).await?;
+        entries.sort_by(|a, b| a.key.cmp(&b.key));
+        Ok(Inventory {
+            locks: entries,
+            gaps,
+        })
+    }
+
+    /// Lists the interrupted attempts of all servers.
+    pub(super) async fn list_interrupted(
+        &self,
+        listing: &Listing,
+    ) -> Result<InterruptedList, BackendError> {
+        let script = &self.scripts.interrupted;
+        let scan = |connection: Arc<Connection>| async move {
+            scan::interrupted(&connection, script, listing).await
+        };
+        let Found { mut entries, gaps } = self.scan_all(scan).await?;
+        entries.sort_by(|a, b| a.key.cmp(&b.key));
+        // A key whose slot has moved during the scans can be found on two servers.
+        entries.dedup_by(|a, b| a.key == b.key);
+        Ok(InterruptedList {
+            keys: entries,
+            gaps,
+        })
+    }
+
+    /// Scans each server. One that doesn't reply is a gap, and it is an error if none replies.
+    async fn scan_all<T, F>(
+        &self,
+        scan: impl Fn(Arc<Connection>) -> F,
+    ) -> Result<Found<T>, BackendError>
+    where
+        F: Future<Output = Result<Found<T>, BackendError>>,
+    {
+        let mut all = Found::new();
         let mut failed = None;
         let mut replied = false;
         for (_, connection) in self.topology.connections(CONNECT_LIMIT).await? {
             let found = match connection {
-                Ok(connection) => scan::list(&connection, &self.scripts.list, listing).await,
+                Ok(connection) => scan(connection).await,
                 Err(error) => Err(error),
             };
             match found {
                 Ok(found) => {
                     replied = true;
-                    inventory.locks.extend(found.locks);
-                    inventory.gaps.extend(found.gaps);
+                    all.entries.extend(found.entries);
+                    all.gaps.extend(found.gaps);
                 }
                 Err(error) => {
-                    inventory.gaps.push(error.to_string());
+                    all.gaps.push(error.to_string());
                     failed = Some(error);
                 }
             }
         }
-        inventory.locks.sort_by(|a: &Listed, b| a.key.cmp(&b.key));
-        failed.filter(|_| !replied).map_or(Ok(inventory), Err)
+        failed.filter(|_| !replied).map_or(Ok(all), Err)
     }
 
     /// The findings of all servers, on each of which a lock is tried.

@@ -1,6 +1,11 @@
-//! Lists the locks of one server with `SCAN`: many short commands instead of a long one, so that no other client has to wait.
+//! Lists the locks or the marks of one server with `SCAN`: many short commands instead of a long
+//! one, so that no other client has to wait.
+//!
+//! Results of `once` can outnumber everything else by millions. So the lists use patterns that
+//! leave them on the server, and no function keeps a name that it doesn't need.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use redis::{Cmd, RedisError, Value};
@@ -8,7 +13,7 @@ use redis::{Cmd, RedisError, Value};
 use super::connect::Connection;
 use super::script::Script;
 use super::{SNAPSHOT_TIMEOUT, keys, no_reply, reply, server_error};
-use crate::backend::{BackendError, BackendErrorKind, Inventory, Listed, Listing};
+use crate::backend::{BackendError, BackendErrorKind, InterruptedKey, Listed, Listing};
 
 /// How many keys one `SCAN` examines.
 const BATCH: usize = 500;
@@ -17,33 +22,85 @@ const AT_ONCE: usize = 32;
 /// How many waiting tickets of a lock are read.
 const TICKETS: usize = 50;
 
-/// All keys of these locks, of every kind, each once.
-pub(super) async fn names(
-    connection: &Connection,
-    listing: &Listing,
-) -> Result<BTreeSet<String>, BackendError> {
-    if connection.has_strict_proxy().await == Some(true) {
-        let message = format!(
-            "the proxy at {} supports only commands with a key, so it can't list locks; use the address of the server behind it",
-            connection.address()
-        );
-        return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+/// The entries of a list, and why some may be missing.
+pub(super) struct Found<T> {
+    pub(super) entries: Vec<T>,
+    pub(super) gaps: Vec<String>,
+}
+
+impl<T> Found<T> {
+    pub(super) fn new() -> Self {
+        Self {
+            entries: Vec::new(),
+            gaps: Vec::new(),
+        }
     }
-    let pattern = format!("*{}{}*", listing.prefix, escaped(&listing.pattern));
-    let mut names = BTreeSet::new();
-    let mut cursor = "0".to_owned();
-    loop {
+
+    /// Adds a gap for the locks that can't be read, because the cluster is moving them.
+    fn note_migrating(&mut self, count: usize, connection: &Connection) {
+        if count > 0 {
+            self.gaps.push(format!(
+                "{count} locks are migrating between Redis at {} and another server; list them \
+                 again shortly",
+                connection.address()
+            ));
+        }
+    }
+}
+
+/// One pass over the keys of a server. It may return a name more than once.
+struct Scan<'a> {
+    connection: &'a Connection,
+    pattern: String,
+    /// `None` after the last page.
+    cursor: Option<String>,
+}
+
+impl<'a> Scan<'a> {
+    async fn start(connection: &'a Connection, pattern: String) -> Result<Self, BackendError> {
+        if connection.has_strict_proxy().await == Some(true) {
+            let message = format!(
+                "the proxy at {} supports only commands with a key, so it can't list locks; use the address of the server behind it",
+                connection.address()
+            );
+            return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+        }
+        Ok(Self {
+            connection,
+            pattern,
+            cursor: Some("0".to_owned()),
+        })
+    }
+
+    async fn next_page(&mut self) -> Result<Option<Vec<String>>, BackendError> {
+        let Some(cursor) = self.cursor.take() else {
+            return Ok(None);
+        };
+        let connection = self.connection;
         let mut scan = redis::cmd("SCAN");
-        scan.arg(&cursor).arg("MATCH").arg(&pattern);
+        scan.arg(cursor).arg("MATCH").arg(&self.pattern);
         scan.arg("COUNT").arg(BATCH);
         let page = read_reply(connection, connection.send(&scan)).await?;
         let page = page.as_ref().and_then(page_of);
         let (next, found) = page.ok_or_else(|| connection.unreadable_reply())?;
-        names.extend(found.iter().filter_map(reply::text).map(str::to_owned));
-        next.clone_into(&mut cursor);
-        if cursor == "0" {
-            return Ok(names);
+        self.cursor = (next != "0").then(|| next.to_owned());
+        let names = found.iter().filter_map(reply::text).map(str::to_owned);
+        Ok(Some(names.collect()))
+    }
+
+    /// The records of `listing` that the names belong to, each once.
+    async fn into_records(
+        mut self,
+        listing: &Listing,
+        record_of: fn(&str) -> Option<&str>,
+    ) -> Result<BTreeSet<String>, BackendError> {
+        let mut records = BTreeSet::new();
+        while let Some(names) = self.next_page().await? {
+            let found = names.iter().filter_map(|name| record_of(name));
+            let listed = found.filter(|record| listing.key_of(record).is_some());
+            records.extend(listed.map(str::to_owned));
         }
+        Ok(records)
     }
 }
 
@@ -55,34 +112,23 @@ fn page_of(reply: &Value) -> Option<(&str, &[Value])> {
     Some((reply::text(next)?, reply::sequence(found)?))
 }
 
-/// The locks that are held or waited for. Those that the cluster is moving can't be read, and are a gap.
-pub(super) async fn list(
+/// The locks that are held or waited for.
+pub(super) async fn locks(
     connection: &Connection,
     script: &Script,
     listing: &Listing,
-) -> Result<Inventory, BackendError> {
-    let names = names(connection, listing).await?;
-    let records: BTreeSet<String> = names
-        .iter()
-        .filter_map(|name| keys::record_of(name))
-        .filter(|record| listing.key_of(record).is_some())
-        .map(str::to_owned)
-        .collect();
+) -> Result<Found<Listed>, BackendError> {
+    let scan = Scan::start(connection, pattern_of_locks(listing)).await?;
+    let records = scan.into_records(listing, keys::record_of).await?;
     let reads = records
         .into_iter()
         .map(|record| read(connection, script, listing, record));
     let seen: Vec<_> = stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
-    let elsewhere = seen.iter().filter(|lock| lock.is_none()).count();
-    let locks = seen.into_iter().flatten().flatten().collect();
-    let mut gaps = Vec::new();
-    if elsewhere > 0 {
-        gaps.push(format!(
-            "{elsewhere} locks are migrating between Redis at {} and another server; list them \
-             again shortly",
-            connection.address()
-        ));
-    }
-    Ok(Inventory { locks, gaps })
+    let mut found = Found::new();
+    let migrating = seen.iter().filter(|lock| lock.is_none()).count();
+    found.note_migrating(migrating, connection);
+    found.entries.extend(seen.into_iter().flatten().flatten());
+    Ok(found)
 }
 
 /// Reads one lock. The outer `None` means that the cluster is moving it, the inner one that it is gone.
@@ -112,15 +158,71 @@ async fn read(
     })
 }
 
-/// The keys of these locks that never expire. Locks never write such keys.
+/// The keys that have a mark, but no result and no running attempt.
+pub(super) async fn interrupted(
+    connection: &Connection,
+    script: &Script,
+    listing: &Listing,
+) -> Result<Found<InterruptedKey>, BackendError> {
+    let start = escaped(&literal_start(listing));
+    let scan = Scan::start(connection, format!("lib_mutex_queue:{{{start}*}}:m")).await?;
+    let records = scan.into_records(listing, keys::record_of_marks).await?;
+    let reads = records
+        .into_iter()
+        .map(|record| read_marks(connection, script, record));
+    let mut replies = stream::iter(reads).buffered(AT_ONCE);
+    let mut found = Found::new();
+    let mut migrating = 0;
+    while let Some((record, reply)) = replies.try_next().await? {
+        let key = listing.key_of(&record).unwrap_or(&record);
+        match reply {
+            None => migrating += 1,
+            Some(Value::Int(0)) => {}
+            Some(Value::Int(-1)) => found.gaps.push(format!(
+                "Redis at {} has foreign data in place of the marks of {record}; find out what \
+                 wrote it, and then delete it manually",
+                connection.address()
+            )),
+            Some(left) => {
+                let left = reply::number(&left).ok_or_else(|| connection.unreadable_reply())?;
+                let entry = InterruptedKey::new(key, Duration::from_millis(left));
+                found.entries.push(entry);
+            }
+        }
+    }
+    found.note_migrating(migrating, connection);
+    Ok(found)
+}
+
+/// Returns the record with the reply of `interrupted.lua`, which is `None` if the key is migrating.
+async fn read_marks(
+    connection: &Connection,
+    script: &Script,
+    record: String,
+) -> Result<(String, Option<Value>), BackendError> {
+    let write = |command: &mut Cmd| keys::write_with(&record, keys::ALONE, true, command);
+    let call = script.call(connection, false, keys::ALONE + keys::ONCE, write);
+    let reply = read_reply(connection, call).await?;
+    Ok((record, reply))
+}
+
+/// Counts the keys of every kind that never expire, and returns one of them too. Locks never write
+/// such keys.
 pub(super) async fn endless(
     connection: &Connection,
     listing: &Listing,
-) -> Result<Vec<String>, BackendError> {
-    let names = names(connection, listing).await?;
-    let checks = names.into_iter().map(|name| is_endless(connection, name));
-    let endless: Vec<_> = stream::iter(checks).buffered(AT_ONCE).try_collect().await?;
-    Ok(endless.into_iter().flatten().collect())
+) -> Result<Option<(usize, String)>, BackendError> {
+    let pattern = format!("*{}*", escaped(&literal_start(listing)));
+    let mut scan = Scan::start(connection, pattern).await?;
+    let mut count = 0;
+    let mut first = None;
+    while let Some(names) = scan.next_page().await? {
+        let checks = names.into_iter().map(|name| is_endless(connection, name));
+        let page: Vec<_> = stream::iter(checks).buffered(AT_ONCE).try_collect().await?;
+        count += page.iter().flatten().count();
+        first = page.into_iter().flatten().chain(first).min();
+    }
+    Ok(first.map(|first| (count, first)))
 }
 
 /// The name, if the key never expires.
@@ -144,10 +246,28 @@ async fn read_reply(
     }
 }
 
-/// Escapes the characters that have a meaning for `SCAN` but not in our patterns.
-fn escaped(pattern: &str) -> String {
+/// The text that all records of a listing start with. The server doesn't get the wildcards,
+/// because its `?` matches one byte, while ours matches one character.
+fn literal_start(listing: &Listing) -> String {
+    let literal = listing.pattern.split(['*', '?']).next();
+    [&*listing.prefix, literal.unwrap_or_default()].concat()
+}
+
+/// A pattern for records and queues. All other names end with `}:` and a letter, and no record
+/// contains a brace, so the third character from the end tells them apart.
+fn pattern_of_locks(listing: &Listing) -> String {
+    let mut start = literal_start(listing);
+    // A record may end right after `start`, so these characters can be its last three.
+    for _ in 0..3 {
+        start.pop();
+    }
+    format!("*{}*[^}}]??", escaped(&start))
+}
+
+/// Escapes the characters that have a meaning for `SCAN`.
+fn escaped(text: &str) -> String {
     let mut escaped = String::new();
-    for c in pattern.chars() {
+    for c in text.chars() {
         if matches!(c, '[' | ']' | '\\' | '^') {
             escaped.push('\\');
         }

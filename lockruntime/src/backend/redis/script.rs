@@ -104,6 +104,7 @@ pub(super) struct Scripts {
     pub(super) renew_many: Script,
     pub(super) snapshot: Script,
     pub(super) list: Script,
+    pub(super) interrupted: Script,
     pub(super) group: Arc<GroupScript>,
     /// For calls with `once`.
     pub(super) acquire_once: Pair,
@@ -135,6 +136,7 @@ impl Scripts {
             renew_many: script(texts::RENEW_MANY),
             snapshot: script(texts::SNAPSHOT),
             list: script(texts::LIST),
+            interrupted: script(texts::INTERRUPTED),
             group: Arc::new(GroupScript { text, hash }),
             acquire_once: pair(texts::ACQUIRE_ONCE, true),
             release_once: pair(texts::RELEASE_ONCE, true),

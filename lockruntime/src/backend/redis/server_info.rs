@@ -37,14 +37,13 @@ pub(super) async fn collect(connection: &Connection, listing: &Listing) -> Serve
     }
     rights(&mut info, connection);
     clock(&mut info, connection).await;
-    let (state, result) = match scan::endless(connection, listing).await.as_deref() {
-        Ok([]) => (Good, "every lock key has a TTL".to_owned()),
-        Ok(all @ [first, ..]) => (
+    let (state, result) = match scan::endless(connection, listing).await {
+        Ok(None) => (Good, "every lock key has a TTL".to_owned()),
+        Ok(Some((count, first))) => (
             Warning,
             format!(
-                "{} keys have no TTL, such as {first}; locks always set one, so find out what \
-                 wrote these keys, and then delete them manually",
-                all.len()
+                "{count} keys have no TTL, such as {first}; locks always set one, so find out what \
+                 wrote these keys, and then delete them manually"
             ),
         ),
         Err(_) => (

@@ -7,7 +7,7 @@ use super::once_requests::{assert_done, forget};
 use crate::process::{BRIEF, Process, changed};
 use crate::timing::LONG;
 
-fn attempt(process: &Process) -> AcquireRequest {
+pub(super) fn attempt(process: &Process) -> AcquireRequest {
     process.ticket_with(|request| (request.once, request.mark) = (true, Some(LONG)))
 }
 
@@ -17,13 +17,13 @@ async fn is_told(process: &Process, ticket: &AcquireRequest) -> bool {
     process.acquire_with_mark(ticket).await.1
 }
 
-async fn end(process: &Process, ticket: &AcquireRequest, how: AttemptEnd) {
+pub(super) async fn end(process: &Process, ticket: &AcquireRequest, how: AttemptEnd) {
     process
         .release_with(ticket, |release| release.attempt = Some(how))
         .await;
 }
 
-async fn succeed(process: &Process, ticket: &AcquireRequest, text: &[u8]) -> Released {
+pub(super) async fn succeed(process: &Process, ticket: &AcquireRequest, text: &[u8]) -> Released {
     let released = process.release_with(ticket, |release| {
         release.attempt = Some(AttemptEnd::Succeeded);
         release.result = Some(StoredResult::new(text, LONG));
@@ -32,7 +32,7 @@ async fn succeed(process: &Process, ticket: &AcquireRequest, text: &[u8]) -> Rel
 }
 
 /// An attempt whose lease is over.
-async fn expired(scene: &Scene, process: &Process) -> AcquireRequest {
+pub(super) async fn expired(scene: &Scene, process: &Process) -> AcquireRequest {
     let late = changed(&attempt(process), |request| request.lease = BRIEF);
     process.holds(&late).await;
     scene.until_expired().await;

@@ -5,6 +5,7 @@ pub mod exits;
 pub mod fifo;
 pub mod handoff_requests;
 pub mod holding;
+pub mod interrupted_list;
 pub mod loss;
 pub mod mark_requests;
 pub mod marks;

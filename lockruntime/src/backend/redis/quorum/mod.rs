@@ -37,9 +37,10 @@ use futures_util::future::join_all;
 
 use crate::backend::redis::Node;
 use crate::backend::{
-    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, HeartbeatReply,
-    HeartbeatRequest, Holder, Inventory, Listing, Notifier, Patience, ReleaseRequest, Released,
-    RenewRequest, Renewed, Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
+    AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
+    HeartbeatReply, HeartbeatRequest, Holder, InterruptedList, Inventory, Listing, Notifier,
+    Patience, ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
+    WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, Moment};
 use crate::error::ConfigError;
@@ -476,6 +477,13 @@ impl Backend for QuorumBackend {
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move { Ok(shared.list(&listing).await?.into()) })
+    }
+
+    fn list_interrupted(&self, _: Listing) -> BoxFuture<Result<InterruptedList, BackendError>> {
+        let message = "a quorum doesn't store the marks of interrupted attempts, so it can't list \
+                       them; use one Redis, Sentinel, Cluster or PostgreSQL for calls with `once`";
+        let error = BackendError::new(BackendErrorKind::Unsupported, message);
+        Box::pin(std::future::ready(Err(error)))
     }
 
     fn server_info(&self, listing: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {
