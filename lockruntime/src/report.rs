@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 #[cfg(feature = "cli")]
 use crate::backend::ServerInfo;
 use crate::backend::{
-    Held, Holder, Inventory, Listed, LockState, RenewalState, Snapshot, WaitingTicket,
+    Held, Holder, InterruptedList, Inventory, Listed, LockState, RenewalState, Snapshot,
+    WaitingTicket,
 };
 
 pub(crate) fn millis(time: Duration) -> u64 {
@@ -81,6 +82,15 @@ fn listed(lock: &Listed) -> Value {
 pub(crate) fn list(inventory: &Inventory) -> Value {
     let locks: Vec<_> = inventory.locks.iter().map(listed).collect();
     json!({ "locks": locks, "gaps": inventory.gaps })
+}
+
+/// The keys of interrupted attempts, and why some may be missing.
+pub(crate) fn interrupted(list: &InterruptedList) -> Value {
+    let entries = list.keys.iter();
+    let keys: Vec<_> = entries
+        .map(|entry| json!({ "key": entry.key, "remainingMs": millis(entry.remaining) }))
+        .collect();
+    json!({ "keys": keys, "gaps": list.gaps })
 }
 
 /// One lock and its queue.

@@ -69,7 +69,7 @@ fn url_option(option: &str, variable: &str, url: Option<&str>) -> String {
 }
 
 /// Quotes a text for a shell.
-fn word(text: &str) -> String {
+pub(super) fn word(text: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() && !is_deceptive(c) || "_-:./@%+,=".contains(c);
     if !text.is_empty() && text.chars().all(plain) {
         return text.to_owned();

@@ -8,6 +8,7 @@ const EXAMPLES: &str = "\
 Examples:
   lockctl --url redis://host:6379 ls               all locks and their holders
   lockctl ls 'boleto:*'                            only matching keys (using LOCK_URL)
+  lockctl ls --interrupted                         attempts whose outcome is unknown
   lockctl show boleto:42                           one lock's holder and queue
   lockctl ls --database postgres://host/shop       include locks held by transactions
   lockctl --app payments --env prod ls             the locks of this app and environment
@@ -64,11 +65,14 @@ pub(super) struct StorageArguments {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List all locks that have a holder or waiters
+    /// List all locks that have a holder or waiters, or the keys of interrupted attempts
     Ls {
         /// Key pattern: `*` matches any text, and `?` matches one character
         #[arg(default_value = "*")]
         pattern: String,
+        /// List the keys that have the mark of an interrupted attempt, but no result and no running attempt
+        #[arg(long, conflicts_with = "database")]
+        interrupted: bool,
         #[command(flatten)]
         transactions: ListArguments,
     },
@@ -179,6 +183,16 @@ Exit code 4: there is a problem, or something couldn't be checked.")]
 }
 
 impl Command {
+    pub(super) fn is_about_marks(&self) -> bool {
+        matches!(
+            self,
+            Self::Ls {
+                interrupted: true,
+                ..
+            }
+        )
+    }
+
     /// The URL of `--database`, if the command takes one and has got one.
     pub(super) fn database(&self, has_storage: bool) -> Option<String> {
         let url = match self {

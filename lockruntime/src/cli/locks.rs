@@ -108,6 +108,10 @@ pub(super) async fn list(
     if is_empty && !screen.json {
         // A mark or a result can keep a function from running although nobody holds its key.
         if inventory.gaps.is_empty() {
+            if locks.has_storage() && locks.capabilities().marks {
+                let command = screen.advice.command("ls", pattern, " --interrupted");
+                writeln!(screen.out, "to list interrupted attempts: {command}")?;
+            }
             writeln!(
                 screen.out,
                 "ls doesn't list stored results or marks of interrupted attempts; to check a key: {}",
@@ -252,13 +256,7 @@ fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Res
         return writeln!(screen.out, "{}", render::json(&value));
     }
     let Inventory { locks, gaps } = &overview.inventory;
-    for gap in gaps {
-        writeln!(
-            screen.complaints,
-            "lockctl: the list is incomplete: {}",
-            clean(gap)
-        )?;
-    }
+    write_gaps(gaps, screen)?;
     if let Some(lock) = &overview.table_lock {
         transaction_table::write_table_lock(lock, screen.out)?;
     } else if locks.is_empty() && transactions.is_empty() && gaps.is_empty() {
@@ -280,6 +278,17 @@ fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Res
         screen.out,
         "in transactions: {held} held, {waiting} waiting"
     )
+}
+
+pub(super) fn write_gaps(gaps: &[String], screen: &mut Screen<'_>) -> io::Result<()> {
+    for gap in gaps {
+        writeln!(
+            screen.complaints,
+            "lockctl: the list is incomplete: {}",
+            clean(gap)
+        )?;
+    }
+    Ok(())
 }
 
 fn write_locks(locks: &[Listed], redraws: bool, screen: &mut Screen<'_>) -> io::Result<()> {

@@ -7,6 +7,7 @@ mod database;
 mod doctor;
 #[cfg(feature = "dashboard")]
 mod hosts;
+mod interrupted;
 mod locks;
 mod release;
 mod render;
@@ -43,6 +44,10 @@ pub const PROBLEM: u8 = 4;
 /// What a command that needs a storage says on `none://`.
 const NO_STORAGE: &str = "none:// has no backend, because `within` keeps its locks in PostgreSQL: \
     only ls, watch, show, forget, doctor and sweep are available, with --database URL";
+
+/// What a command for marks says on `none://`.
+const NO_MARKS: &str = "none:// has no backend, so it has no marks of interrupted attempts; to see \
+    a claim of `within`, use lockctl show KEY --database URL";
 
 /// The program's output.
 pub struct Screen<'a> {
@@ -172,6 +177,9 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             return sweep::sweep(database.url(), screen).await;
         }
         let locks = manager(&line.storage)?;
+        if !locks.has_storage() && line.command.is_about_marks() {
+            return Err(Stop::Failed(NO_MARKS.to_owned(), USAGE_ERROR));
+        }
         let database = line.command.database(locks.has_storage());
         if !locks.has_storage() && database.is_none() {
             return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
@@ -179,6 +187,11 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         let database = database.as_deref();
         screen.advice = Advice::new(&line.storage, locks.system());
         match line.command {
+            Command::Ls {
+                pattern,
+                interrupted: true,
+                ..
+            } => interrupted::list(&locks, all_if_empty(&pattern), screen).await,
             Command::Ls { pattern, .. } => {
                 locks::list(&locks, all_if_empty(&pattern), database, screen).await
             }

@@ -93,8 +93,12 @@ impl LockManager {
 
     /// Lists the keys whose last attempt with `once` was interrupted, sorted by key.
     ///
-    /// A key is listed if it has a mark, but no result and no running attempt. `pattern` and
-    /// [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
+    /// A key is listed if it has a mark, but no result and no running attempt. An attempt whose
+    /// process has died counts as running until its lease expires, and a mark ends with its TTL.
+    ///
+    /// `pattern`, permissions and [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
+    /// On PostgreSQL, a mark is also a gap if a version before 0.1.8 has deleted its key's name.
+    /// The claims of `within` and `transaction` are in your database, and aren't listed.
     ///
     /// # Cancel safety
     ///
@@ -103,7 +107,8 @@ impl LockManager {
     /// # Errors
     ///
     /// Same as [`list`](Self::list), and
-    /// [`Unsupported`](crate::BackendErrorKind::Unsupported) if the backend can't list marks.
+    /// [`Unsupported`](crate::BackendErrorKind::Unsupported) if the backend can't list marks. That
+    /// includes a quorum and `none://`, which store none.
     pub async fn list_interrupted(&self, pattern: &str) -> Result<InterruptedList, BackendError> {
         let listing = Listing::new(self.inner.naming.prefix(), pattern);
         self.watchdog()
@@ -149,7 +154,7 @@ impl LockManager {
     }
 
     /// This manager's `app` and `environment`.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) fn system(&self) -> (&str, &str) {
         let mut names = self.inner.naming.prefix().split(':').skip(1);
         (
@@ -169,9 +174,31 @@ impl LockManager {
             .await;
         // only a hint, so ignore errors
         let locks = listed.unwrap_or_default().locks;
+        self.other_systems(locks.into_iter().map(|lock| lock.key), pattern)
+    }
+
+    /// Like [`elsewhere`](Self::elsewhere), for the keys of interrupted attempts.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn interrupted_elsewhere(&self, pattern: &str) -> BTreeSet<(String, String)> {
+        let listing = Listing::new("lib_lock:", &format!("*:*:{pattern}"));
+        let listed = self
+            .watchdog()
+            .call(move |backend| backend.list_interrupted(listing))
+            .await;
+        let entries = listed.unwrap_or_default().keys;
+        self.other_systems(entries.into_iter().map(|entry| entry.key), pattern)
+    }
+
+    /// The other systems among names of the form `app:environment:key` whose key matches.
+    #[cfg(feature = "cli")]
+    fn other_systems(
+        &self,
+        names: impl Iterator<Item = String>,
+        pattern: &str,
+    ) -> BTreeSet<(String, String)> {
         let filter = Listing::new("", pattern);
-        let systems = locks.iter().filter_map(|lock| {
-            let (app, rest) = lock.key.split_once(':')?;
+        let systems = names.filter_map(|name| {
+            let (app, rest) = name.split_once(':')?;
             let (environment, key) = rest.split_once(':')?;
             filter.key_of(key)?;
             Some((app.to_owned(), environment.to_owned()))
@@ -181,6 +208,14 @@ impl LockManager {
                 *self.inner.naming.prefix() != format!("lib_lock:{app}:{environment}:")
             })
             .collect()
+    }
+
+    /// The addresses of the backend's servers, without credentials.
+    #[cfg(feature = "dashboard")]
+    pub(crate) async fn backend_name(&self) -> Result<String, BackendError> {
+        self.watchdog()
+            .call(|backend| Box::pin(std::future::ready(Ok(backend.name()))))
+            .await
     }
 
     /// After this time a lock that is held or waited for counts as stuck.

@@ -6,6 +6,7 @@ mod doctor;
 mod errors;
 mod idempotency;
 mod logins;
+mod marks;
 mod operating;
 mod outages;
 mod repair;

@@ -7,10 +7,14 @@
 
 mod advice;
 mod inspecting;
+mod interrupted;
+mod lists;
 mod program;
 mod releasing;
 mod servers;
 mod topologies;
+
+use std::time::Duration;
 
 use lockruntime::{LockGuard, LockManager};
 use tests::{RedisServer, timing};
@@ -32,6 +36,22 @@ async fn waiter(locks: &LockManager, key: &'static str) -> JoinHandle<LockGuard>
         timing::pass(timing::millis(2)).await;
     }
     task
+}
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Leaves the mark of an interrupted attempt on `key`, and returns when the lock is free.
+async fn interrupt(locks: &LockManager, key: &str) {
+    let (started, has_started) = tokio::sync::oneshot::channel();
+    let attempt = locks.lock(key).once(DAY).run(async {
+        started.send(()).unwrap();
+        std::future::pending::<Result<u64, ()>>().await
+    });
+    tokio::select! {
+        _ = attempt => panic!("{key} didn't run"),
+        _ = has_started => {}
+    }
+    locks.lock(key).run(async {}).await.unwrap();
 }
 
 /// How a command that `lockctl` advises begins.

@@ -1,0 +1,78 @@
+//! `ls --interrupted`: prints the keys whose last attempt has an unknown outcome.
+
+use std::io;
+
+use super::locks::write_gaps;
+use super::render::{self, Cell, cell, table};
+use super::{NO_REPLY, Outcome, SUCCESS, Screen, advice};
+use crate::backend::InterruptedKey;
+use crate::key::is_deceptive;
+use crate::manager::LockManager;
+use crate::report::{self, time};
+
+/// `lockctl ls --interrupted`.
+pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen<'_>) -> Outcome {
+    let list = locks.list_interrupted(pattern).await?;
+    if screen.json {
+        writeln!(screen.out, "{}", render::json(&report::interrupted(&list)))?;
+    } else {
+        write_gaps(&list.gaps, screen)?;
+        if !list.keys.is_empty() {
+            write_keys(&list.keys, screen)?;
+        } else if list.gaps.is_empty() {
+            write_nothing_found(locks, pattern, screen).await?;
+        }
+    }
+    if list.keys.is_empty() {
+        advice::about_pasted(pattern, "ls", " --interrupted", screen)?;
+    }
+    Ok(if list.gaps.is_empty() {
+        SUCCESS
+    } else {
+        NO_REPLY
+    })
+}
+
+fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()> {
+    let rows: Vec<_> = keys.iter().map(row).collect();
+    table(screen.out, screen.colored, &["KEY", "MARK ENDS IN"], &rows)?;
+    writeln!(
+        screen.out,
+        "{} interrupted; find out what each attempt did, and then record it: {} with --done \
+         [JSON] or --not-done",
+        keys.len(),
+        screen.advice.command("resolve", "KEY", "")
+    )
+}
+
+fn row(entry: &InterruptedKey) -> Vec<Cell> {
+    // People paste the key into `resolve`, so it is quoted if a table can't show it exactly.
+    let key = if entry.key.contains(is_deceptive) || entry.key.trim() != entry.key {
+        advice::word(&entry.key)
+    } else {
+        entry.key.clone()
+    };
+    vec![cell(key), cell(time(entry.remaining))]
+}
+
+/// Names the system, because with a wrong `--app` or `--env` every payment looks settled.
+async fn write_nothing_found(
+    locks: &LockManager,
+    pattern: &str,
+    screen: &mut Screen<'_>,
+) -> io::Result<()> {
+    let (app, environment) = locks.system();
+    writeln!(
+        screen.out,
+        "no interrupted attempts were found under app {app} and env {environment}"
+    )?;
+    for (app, environment) in locks.interrupted_elsewhere(pattern).await {
+        let advice = screen.advice.in_system(&app, &environment);
+        writeln!(
+            screen.out,
+            "a matching mark exists under another app or env: {}",
+            advice.command("ls", pattern, " --interrupted")
+        )?;
+    }
+    Ok(())
+}
