@@ -125,6 +125,42 @@ async fn locks_appear_and_vanish() {
 }
 
 #[tokio::test]
+async fn the_page_learns_its_backend_without_credentials_even_in_an_error() {
+    let server = RedisServer::start();
+    let url = format!("redis://nobody:secret@{}?app=shop&env=qa", server.address());
+    let locks = LockManager::from_url(&url).unwrap();
+    let address = serve(Dashboard::new(locks).into_router()).await;
+    let update = Live::open(address, "/live").await.next().await;
+    assert!(update["error"].is_string(), "{update}");
+    assert_eq!(update["backend"], server.address());
+    assert_eq!([&update["app"], &update["env"]], ["shop", "qa"]);
+    assert!(!update.to_string().contains("secret"), "{update}");
+}
+
+#[tokio::test]
+async fn interrupted_keys_are_served_with_their_gaps_and_an_error_is_no_empty_list() {
+    let server = RedisServer::start();
+    let raw = server.raw();
+    let marks = |key| format!("{}:m", tests::wire::queue(key));
+    let ends = (raw.time().as_millis() + 3_600_000).to_string();
+    raw.run::<()>(&["ZADD", &marks("<b>1"), &ends, "ticket!"]);
+    raw.run::<()>(&["SET", &marks("foreign"), "text"]);
+    let address = serve(Dashboard::new(server.manager()).into_router()).await;
+    let (status, response) = request(address, "GET /interrupted", "").await;
+    assert_eq!(status, 200, "{response}");
+    assert!(response.contains("content-type: application/json"));
+    let list: Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
+    assert_eq!(list["keys"][0]["key"], "<b>1");
+    assert_eq!(list["gaps"].as_array().unwrap().len(), 1);
+
+    let none = LockManager::from_url("none://?app=a&env=b").unwrap();
+    let address = serve(Dashboard::new(none).into_router()).await;
+    let (status, response) = request(address, "GET /interrupted", "").await;
+    assert_eq!(status, 503);
+    assert!(response.contains("has no marks"), "{response}");
+}
+
+#[tokio::test]
 async fn it_is_read_only_by_default() {
     let locks = LockManager::memory();
     let guard = locks.lock("boleto:42").acquire().await.unwrap();

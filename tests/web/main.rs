@@ -19,6 +19,7 @@ mod browser;
 mod cases;
 mod client;
 mod dashboard;
+mod dashboard_scans;
 mod forms;
 mod forms_actix;
 mod forms_axum;

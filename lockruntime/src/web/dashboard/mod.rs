@@ -1,9 +1,10 @@
 //! A live web page that shows locks and queues, as an axum router.
 
+mod budget;
+mod scanner;
 mod seen;
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Query, State};
@@ -14,14 +15,14 @@ use axum::{Json, Router};
 use futures_util::stream::{self, Stream};
 use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::backend::Released;
 use crate::clock;
 use crate::manager::LockManager;
 use crate::report;
 use crate::token::OwnerToken;
-use seen::Seen;
+use scanner::Scanner;
 
 /// How often an open page is updated.
 const EVERY: Duration = Duration::from_secs(1);
@@ -32,8 +33,12 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 /// A live web page that shows who holds locks and who waits, with problems first.
 ///
 /// The page has no login and shows whole keys, so protect it like your other admin pages. It is
-/// read-only unless you call [`allow_release`](Self::allow_release). While the page is open, your
-/// HTTP server reads the backend once a second, no matter how many browsers show the page.
+/// read-only unless you call [`allow_release`](Self::allow_release). It also lists the keys of
+/// [interrupted attempts](LockManager::list_interrupted) when you ask for them.
+///
+/// While the page is open, your HTTP server reads the backend once a second, no matter how many
+/// browsers show the page. If that is slow, as beside millions of Redis keys, the updates get
+/// further apart, so that reading takes at most a tenth of the time.
 ///
 /// Have your HTTP server check the `Host` header, as `lockctl serve` does. Otherwise another
 /// website could resolve its own name to your address, and read this page through a visitor's
@@ -54,13 +59,6 @@ pub struct Dashboard {
     may_release: bool,
 }
 
-#[derive(Debug)]
-struct DashboardState {
-    locks: LockManager,
-    may_release: bool,
-    seen: tokio::sync::Mutex<Seen>,
-}
-
 impl Dashboard {
     /// Shows all locks of this manager's `app` and `environment`.
     pub fn new(locks: LockManager) -> Self {
@@ -79,18 +77,14 @@ impl Dashboard {
     /// Returns the router, with the page at `/`. You can serve this router directly, or nest it in
     /// another router.
     pub fn into_router(self) -> Router {
-        let Self { locks, may_release } = self;
-        let shared = Arc::new(DashboardState {
-            locks,
-            may_release,
-            seen: tokio::sync::Mutex::default(),
-        });
+        let scanner = Scanner::new(self.locks, self.may_release);
         Router::new()
             .route("/", get(page))
             .route("/live", get(live))
+            .route("/interrupted", get(interrupted))
             .route("/lock", get(lock))
             .route("/release", post(release))
-            .with_state(shared)
+            .with_state(scanner)
     }
 }
 
@@ -103,52 +97,28 @@ async fn page() -> Response {
     (headers, Html(include_str!("page.html"))).into_response()
 }
 
-/// Sends all locks now and every second.
+/// Sends all locks now, and then every second if scans are fast enough.
 async fn live(
-    State(shared): State<Arc<DashboardState>>,
+    State(scanner): State<Scanner>,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
-    let updates = stream::unfold((shared, false), |(shared, again)| async move {
-        if again {
+    let updates = stream::unfold((scanner, None), |(scanner, shown)| async move {
+        if shown.is_some() {
             clock::sleep(EVERY).await;
         }
-        let update = shared.update().await;
-        Some((
-            Ok(Event::default().data(update.to_string())),
-            (shared, true),
-        ))
+        let update = scanner.next_update(shown.as_ref()).await;
+        let event = Event::default().data(update.to_string());
+        Some((Ok(event), (scanner, Some(update))))
     });
     Sse::new(updates).keep_alive(KeepAlive::default())
 }
 
-impl DashboardState {
-    /// The content of an update. If several pages are open, they share one request to the storage.
-    async fn update(&self) -> Arc<Value> {
-        let mut seen = self.seen.lock().await;
-        if let Some(update) = seen.fresh(EVERY / 2) {
-            return update;
-        }
-        let update = match self.locks.list("*").await {
-            Ok(listed) => {
-                // a lock that is missing from an incomplete list hasn't ended
-                if listed.gaps.is_empty() {
-                    seen.note(&listed.locks);
-                }
-                let stuck = self.locks.warn_after();
-                let mut update = report::list(&listed);
-                let more = json!({
-                    "ended": seen.ended,
-                    "lost": seen.lost,
-                    "stuckMs": report::millis(stuck),
-                    "mayRelease": self.may_release,
-                });
-                if let (Value::Object(update), Value::Object(more)) = (&mut update, more) {
-                    update.extend(more);
-                }
-                update
-            }
-            Err(error) => json!({ "error": error.to_string() }),
-        };
-        seen.store(update)
+/// The keys of interrupted attempts. The page only asks for them when somebody clicks.
+async fn interrupted(State(scanner): State<Scanner>) -> Response {
+    let list = scanner.interrupted().await;
+    let headers = [(header::CACHE_CONTROL, "no-store")];
+    match list.get("error").and_then(Value::as_str) {
+        Some(error) => (StatusCode::SERVICE_UNAVAILABLE, headers, error.to_owned()).into_response(),
+        None => (headers, Json(&*list)).into_response(),
     }
 }
 
@@ -159,10 +129,10 @@ struct KeyQuery {
 
 /// One lock with its queue.
 async fn lock(
-    State(shared): State<Arc<DashboardState>>,
+    State(scanner): State<Scanner>,
     Query(KeyQuery { key }): Query<KeyQuery>,
 ) -> Response {
-    match shared.locks.snapshot(&key).await {
+    match scanner.locks.snapshot(&key).await {
         Ok(snapshot) => Json(report::snapshot(&key, &snapshot)).into_response(),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response(),
     }
@@ -182,11 +152,11 @@ fn is_from_elsewhere(headers: &HeaderMap) -> bool {
 
 /// Takes a lock from its holder. The request must be JSON, which browsers don't let other sites send without permission.
 async fn release(
-    State(shared): State<Arc<DashboardState>>,
+    State(scanner): State<Scanner>,
     headers: HeaderMap,
     Json(Release { key, owner }): Json<Release>,
 ) -> Response {
-    if !shared.may_release {
+    if !scanner.may_release {
         let message = "this dashboard is read-only; start it with --allow-release to release locks";
         return (StatusCode::FORBIDDEN, message).into_response();
     }
@@ -200,7 +170,7 @@ async fn release(
     let Some(owner) = OwnerToken::parse(&owner) else {
         return (StatusCode::BAD_REQUEST, "invalid owner token").into_response();
     };
-    match shared.locks.evict_owner(&key, owner).await {
+    match scanner.locks.evict_owner(&key, owner).await {
         Ok((_, Released::NotHeld)) => {
             let message = "this owner no longer holds the lock, so nothing was released";
             (StatusCode::CONFLICT, message).into_response()

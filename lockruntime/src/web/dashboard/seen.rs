@@ -1,13 +1,11 @@
 //! Remembers locks that were held, to show how long they were held and which ones were lost.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::backend::{Held, Listed, LockState, RenewalState};
-use crate::clock::{self, Moment};
+use crate::clock;
 
 /// The bounds of the histogram in milliseconds, the same as in the page.
 const BOUNDS: [u128; 6] = [10, 100, 1_000, 10_000, 60_000, 600_000];
@@ -22,23 +20,9 @@ pub(super) struct Seen {
     pub(super) ended: [u64; BOUNDS.len() + 1],
     /// The latest lost locks.
     pub(super) lost: VecDeque<Value>,
-    latest: Option<(Moment, Arc<Value>)>,
 }
 
 impl Seen {
-    /// The latest update, if it isn't older than `age`.
-    pub(super) fn fresh(&self, age: Duration) -> Option<Arc<Value>> {
-        let (when, update) = self.latest.as_ref()?;
-        (clock::now().since(*when) < age).then(|| Arc::clone(update))
-    }
-
-    /// Stores the latest update.
-    pub(super) fn store(&mut self, update: Value) -> Arc<Value> {
-        let update = Arc::new(update);
-        self.latest = Some((clock::now(), Arc::clone(&update)));
-        update
-    }
-
     /// Compares the locks with the previous ones. If a lock is gone, or has another fencing token, it has ended. If its renewal was
     /// overdue, it was lost.
     pub(super) fn note(&mut self, listed: &[Listed]) {
