@@ -80,9 +80,19 @@ impl LockKey {
             [first, second, ..] => is_digit(first) && is_digit(second),
             _ => false,
         };
+        let is_hash = |digits: &str| {
+            digits.len() == HASH_DIGITS
+                && digits
+                    .bytes()
+                    .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+        };
+        let escaped = match text.rsplit_once(SHORTENED) {
+            Some((prefix, digits)) if is_hash(digits) => prefix,
+            Some(_) | None => text,
+        };
         let stands = !text.is_empty()
             && !text.contains(|c: char| c.is_control() || matches!(c, '{' | '}'))
-            && text.split('%').skip(1).all(is_escape);
+            && escaped.split('%').skip(1).all(is_escape);
         stands.then(|| Self {
             key: text.into(),
             shown: None,
@@ -441,7 +451,9 @@ mod tests {
         filling.value("id", &"a:{b}%é\u{85}");
         let key = filling.finish(DEFAULT_LIMIT).unwrap();
         assert_eq!(LockKey::as_listed(key.as_str()), Some(key));
-        for none in ["", "50%", "50%2", "%3a", "{b}", "a\nb"] {
+        let shortened = LockKey::from_text(&"{é".repeat(200), DEFAULT_LIMIT).unwrap();
+        assert_eq!(LockKey::as_listed(shortened.as_str()), Some(shortened));
+        for none in ["", "a%~b", "50%", "50%2", "%3a", "{b}", "a\nb"] {
             assert_eq!(LockKey::as_listed(none), None, "{none:?}");
         }
     }

@@ -120,7 +120,7 @@ pub use attribute::argument::{AsManager, OrElse};
 pub use attribute::refusal::{FromLockError, FromRefusal, FromSkipped, Unrun};
 pub use background::{JobRequest, JobRun, LeaderRequest, LeaderTerm, Leadership};
 pub use call::nesting::current;
-pub use call::once::{OnceOutput, Storable};
+pub use call::once::{OnceOutput, StartedEffect, Storable, start_effect};
 pub use credentials::Credentials;
 pub use deprecated::root::*;
 pub use error::{BackendError, BackendErrorKind, ConfigError, LockError, LossReason};
@@ -134,7 +134,7 @@ pub use lockmacro::distributed_lock;
 #[cfg(feature = "transaction")]
 pub use manager::{Claim, Claimed};
 pub use manager::{Done, InstallError, LockManager, LockManagerBuilder, LockRequest, OnceRequest};
-pub use manager::{ServeStop, backend_from_url};
+pub use manager::{Resolution, ResolveKey, Resolved, ServeStop, backend_from_url};
 pub use options::{Mode, OnInterrupted, OnLost, Sharing};
 pub use redact::Redact;
 pub use telemetry::{Event, Subject};

@@ -30,7 +30,7 @@ impl fmt::Display for Mode {
 }
 
 /// What a call with `once` does if an earlier attempt was interrupted: its function started but
-/// didn't finish.
+/// didn't finish, or failed after [`start_effect`](crate::start_effect).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnInterrupted {
@@ -39,11 +39,12 @@ pub enum OnInterrupted {
     /// attempt did.
     #[default]
     Run,
-    /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for effects that
-    /// can't be checked, and must happen at most once.
+    /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for work that
+    /// must not be repeated while its outcome is unknown.
     ///
-    /// A function that returns `Err`, or a response that isn't stored, such as a 502, wasn't
-    /// interrupted, so its retry runs again. For the layer, see `web::IdempotencyKeys::store_if`.
+    /// **Call [`start_effect`](crate::start_effect) before that work.** Otherwise an `Err`, or a
+    /// response that isn't stored, such as a 502, leaves no mark, and its retry runs again. A mark
+    /// lasts for the TTL of `once`, if the backend keeps its data.
     Refuse,
 }
 

@@ -12,6 +12,7 @@ mod commits;
 mod current_schema;
 mod drivers;
 mod dropped;
+mod effects;
 mod ended;
 mod every_lock;
 mod fencing;

@@ -70,6 +70,33 @@ async fn a_panic_leaves_a_mark_and_an_error_response_neither_sets_nor_clears_one
 }
 
 #[tokio::test]
+async fn after_an_effect_a_status_that_is_not_stored_leaves_a_mark() {
+    for framework in FRAMEWORKS {
+        let handler = async |seen: Seen| {
+            let effect = lockruntime::start_effect();
+            let status = seen.header("status").parse().unwrap();
+            if status == 429 {
+                effect.did_not_happen();
+            }
+            Reply::whole(status, "")
+        };
+        let settings = Settings {
+            on_interrupted: Some(OnInterrupted::Refuse),
+            ..Settings::default()
+        };
+        let site = Site::start(framework, LockManager::memory(), settings, handler).await;
+        let post = async |key, header| site.post("/", key, &[header], "").await;
+        post("k", "status: 429").await.assert_fresh(429);
+        post("k", "status: 504").await.assert_fresh(504);
+        let refused = post("k", "status: 200").await;
+        refused.assert_problem(409, "urn:problem-type:lock-interrupted");
+
+        post("stored", "status: 402").await.assert_fresh(402);
+        post("stored", "status: 200").await.assert_replay(402, "");
+    }
+}
+
+#[tokio::test]
 async fn only_a_rerun_after_an_interruption_logs_a_warning() {
     logs::listen();
     for framework in FRAMEWORKS {

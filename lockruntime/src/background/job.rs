@@ -272,7 +272,7 @@ impl JobRequest {
         let key = format!("{}:{period}", self.key);
         let request = self.locks.lock(&key).template(intern_template(self.key));
         let once = request.endless().lease(lease).once(self.period * 2);
-        match once.try_run(exclusive).await {
+        match once.for_period().try_run(exclusive).await {
             // The attribute may have stored another value than `()` for this period.
             Ok(Ok(_)) | Err(LockError::NoResult { .. }) => Outcome::Finished,
             Err(LockError::Busy { .. } | LockError::ShuttingDown { .. }) => Outcome::Skipped,

@@ -343,12 +343,12 @@ pub enum LockError {
     /// An earlier `once` attempt was interrupted, and this call has `on_interrupted = "refuse"`, so
     /// its function didn't run.
     ///
-    /// Check what that attempt did. To let the function run again, clear the mark with
-    /// `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result).
+    /// Check what that attempt did, and record the answer with `lockctl resolve` or
+    /// [`resolve`](crate::LockManager::resolve). See [`guide::outcomes`](crate::guide::outcomes).
     #[error(
         "lock {key:?}: the function didn't run, because an earlier attempt was interrupted and \
-         may have done its work. Check what that attempt did. To let the function run again, \
-         clear its mark: lockctl forget KEY, with this service's --app and --env"
+         may have done its work. Check what that attempt did, and record the answer: lockctl \
+         resolve KEY with --done or --not-done, and with this service's --app and --env"
     )]
     #[non_exhaustive]
     Interrupted {

@@ -160,6 +160,9 @@ impl HeldLock {
     /// its work, so check before you repeat it. See
     /// [`guide::once`](crate::guide::once#after-an-interrupted-attempt).
     ///
+    /// An attempt that returned `Err` only counts if it had called
+    /// [`start_effect`](crate::start_effect), so call that before a request that can time out.
+    ///
     /// Always `false` without `once`, and on a backend without
     /// [`marks`](crate::backend::Capabilities::marks).
     #[must_use]

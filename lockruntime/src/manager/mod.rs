@@ -8,6 +8,7 @@ mod lock_request;
 mod migrate;
 mod naming;
 mod once_request;
+mod resolve;
 mod results;
 mod serve;
 mod specs;
@@ -35,6 +36,7 @@ use lock_request::Keys;
 pub use lock_request::LockRequest;
 use naming::Naming;
 pub use once_request::{Done, OnceRequest};
+pub use resolve::{Resolution, ResolveKey, Resolved};
 pub use serve::ServeStop;
 pub(crate) use specs::NamedKey;
 pub use storage::backend_from_url;
@@ -100,6 +102,7 @@ use crate::watchdog::Watchdog;
 /// | Set up and check the backend | [`migrate`], [`health`], [`server_info`], [`capabilities`] |
 /// | Inspect and release locks | [`list`], [`snapshot`], [`evict`] |
 /// | Manage stored results | [`stored_result`], [`interrupted`], [`forget_result`] |
+/// | Settle unknown outcomes | [`list_interrupted`], [`resolve`] |
 /// | Manage results in your database | [`stored_result_in`], [`forget_result_in`] |
 ///
 /// [`builder`]: Self::builder
@@ -115,10 +118,12 @@ use crate::watchdog::Watchdog;
 /// [`is_shutting_down`]: Self::is_shutting_down
 /// [`leader`]: Self::leader
 /// [`list`]: Self::list
+/// [`list_interrupted`]: Self::list_interrupted
 /// [`lock`]: Self::lock
 /// [`lock_all`]: Self::lock_all
 /// [`memory`]: Self::memory
 /// [`migrate`]: Self::migrate
+/// [`resolve`]: Self::resolve
 /// [`run_to_end`]: Self::run_to_end
 /// [`scope`]: Self::scope
 /// [`serve`]: Self::serve
@@ -223,7 +228,7 @@ impl LockManager {
     ///
     /// Spawned tasks don't inherit the manager, so wrap them in `scope` too. If a locked function
     /// does that, its task can still acquire locks during a [shutdown](crate::guide::shutdown), for
-    /// as long as the function runs.
+    /// as long as the function runs, and its [effects](crate::start_effect) belong to that function.
     ///
     /// Dropping the returned future drops `future`. To protect a function with `once` from that,
     /// use [`run_to_end`](Self::run_to_end).

@@ -123,6 +123,12 @@ impl<'a> OnceRequest<'a> {
         self
     }
 
+    /// The key is a period of `every`.
+    pub(crate) fn for_period(mut self) -> Self {
+        self.options.is_period = true;
+        self
+    }
+
     /// Waits for the lock and runs `function`, then atomically stores its value and releases the
     /// lock.
     ///
@@ -142,7 +148,7 @@ impl<'a> OnceRequest<'a> {
     /// and [`LockError::NoResult`] if the stored value can't be read.
     ///
     /// The inner `Err` is the error from `function`. It isn't stored, so the next call runs its
-    /// function.
+    /// function. After [`start_effect`](crate::start_effect), it leaves a mark.
     pub async fn run<T: Storable, E, F>(self, function: F) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,

@@ -45,6 +45,9 @@ impl LockManager {
     /// Deletes a key's stored `once` result and any mark of an interrupted attempt, so the next
     /// call runs as if it were the first. Returns whether there was a result or a mark.
     ///
+    /// To clear only a mark, use [`resolve`](Self::resolve), because this method would also delete
+    /// the result of a retry that has paid since you looked.
+    ///
     /// A function that is currently running will still store its result, and so will one whose
     /// [result is late](crate::guide::failures#a-result-that-is-late).
     ///
@@ -81,7 +84,7 @@ impl LockManager {
         self.mark(self.key_as_listed(key)?).await
     }
 
-    async fn mark(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
+    pub(super) async fn mark(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
         let record = self.inner.naming.record(&key);
         self.watchdog()
             .call(move |backend| backend.mark(&record))

@@ -7,6 +7,7 @@
 //! transaction and the call. If `transaction` has to write it again, it has the function's name and the fingerprint, no value, and a line
 //! of blanks. Older versions read that as a result without a value.
 
+mod effects;
 mod function;
 
 use std::fmt;
@@ -19,6 +20,7 @@ use sha2::{Digest, Sha256};
 
 use crate::clock::Moment;
 use crate::options::OnInterrupted;
+use effects::Effects;
 pub(crate) use function::Function;
 
 /// The largest value that is stored, in bytes of JSON.
@@ -38,6 +40,8 @@ pub(crate) struct OnceOptions {
     pub(crate) largest_value: usize,
     /// The function is a middleware's call of a handler. That the middleware has begun says nothing about the handler's work.
     pub(crate) is_middleware: bool,
+    /// The key is a period of `every`. Its mark protects nothing, so it takes no effects.
+    pub(crate) is_period: bool,
     /// The lock's storage gets the result. With `transaction`, usually only the database does.
     pub(crate) stores_with_lock: bool,
 }
@@ -50,6 +54,7 @@ impl OnceOptions {
             on_interrupted: OnInterrupted::Run,
             largest_value: LARGEST_VALUE,
             is_middleware: false,
+            is_period: false,
             stores_with_lock: true,
         }
     }
@@ -68,6 +73,7 @@ pub struct OnceCall {
     open: AtomicBool,
     /// A call inside the function was interrupted, so an error of the function may leave work half done.
     interrupted_inside: AtomicBool,
+    pub(crate) effects: Effects,
     begun: OnceLock<Moment>,
     /// When the result expires, if it is a copy from another storage.
     copied_until: OnceLock<Moment>,
@@ -106,9 +112,9 @@ pub(crate) fn is_claim(text: &[u8]) -> bool {
 pub enum AttemptEnd {
     /// The function has succeeded.
     Succeeded,
-    /// The function has returned an error, or never started.
+    /// The function has returned an error that permits a retry, or never started.
     Failed,
-    /// The function started but didn't finish.
+    /// The function started but didn't finish, or failed after it had started an effect.
     Interrupted,
 }
 
@@ -121,6 +127,7 @@ impl OnceCall {
             found_mark: AtomicBool::new(false),
             open: AtomicBool::new(false),
             interrupted_inside: AtomicBool::new(false),
+            effects: Effects::default(),
             begun: OnceLock::new(),
             copied_until: OnceLock::new(),
             result: OnceLock::new(),
@@ -186,9 +193,8 @@ impl OnceCall {
         self.result.get_or_init(|| Some(self.text(json)));
     }
 
-    /// The function has succeeded, now or earlier, and another storage has its result. The release clears the mark, and only stores a
-    /// copy if there is one.
-    #[cfg(feature = "transaction")]
+    /// The outcome is known from elsewhere: from a transaction's rows, or from `resolve`. The
+    /// release clears the marks, and only stores a result if there is a `copy`.
     pub(crate) fn succeed_elsewhere(&self, copy: Option<StoredResult>, now: Moment) {
         if let Some(copy) = &copy {
             self.copied_until.get_or_init(|| now + copy.keep);

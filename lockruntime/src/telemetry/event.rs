@@ -212,15 +212,18 @@ pub enum Event<'a> {
         /// The error, or `None` if requests succeed again.
         failure: Option<&'a BackendError>,
     },
-    /// A function with `once` started but didn't finish, so its attempt leaves a mark. A process
-    /// that dies emits nothing.
+    /// A function with `once` started but didn't finish, or failed after it had
+    /// [started an effect](crate::start_effect), so its attempt leaves a mark. A process that dies
+    /// emits nothing.
     #[non_exhaustive]
     Interrupted {
         /// The lock and its call.
         lock: Subject<'a>,
         /// The caller dropped the call: its client disconnected, or it timed out or was aborted.
-        /// Otherwise the function panicked or was cancelled by the library.
+        /// Otherwise the function failed, panicked or was cancelled by the library.
         dropped: bool,
+        #[doc(hidden)]
+        failed_after_effect: bool,
     },
     /// A call with `once` got its lock, and found the mark of an interrupted attempt.
     #[non_exhaustive]

@@ -25,6 +25,7 @@ mod trace {
     pub(super) fn background(_: &str, _: &super::BackgroundEvent<'_>) {}
     pub(crate) fn not_run(_: &crate::error::LockError) {}
     pub(crate) fn advise(_: &str) {}
+    pub(crate) fn resolved(_: &crate::key::LockKey, _: bool) {}
     pub(crate) fn started(_: &str, _: &str) {}
 }
 
@@ -35,7 +36,7 @@ pub(crate) use background_event::BackgroundEvent;
 pub use event::{Event, Subject};
 pub(crate) use observer::{Hook, Observer};
 pub(crate) use span::{CallSpan, in_current_span};
-pub(crate) use trace::{advise, not_run, started};
+pub(crate) use trace::{advise, not_run, resolved, started};
 
 /// The template of a lock that was acquired without the attribute.
 pub(crate) const NO_TEMPLATE: &str = "(none)";

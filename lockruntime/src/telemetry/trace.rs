@@ -3,6 +3,7 @@
 
 use super::{BackgroundEvent, Event, Subject};
 use crate::error::{BackendErrorKind, LockError};
+use crate::key::LockKey;
 use crate::token::FencingToken;
 
 /// Logs an event with the lock's key and mode.
@@ -21,6 +22,11 @@ pub(crate) fn not_run(error: &LockError) {
 /// Logs a mistake in the set-up or the program, which no error can report.
 pub(crate) fn advise(advice: &str) {
     tracing::warn!("{advice}");
+}
+
+/// Logs the answer of `resolve`, so that an audit can find who decided about a payment.
+pub(crate) fn resolved(key: &LockKey, done: bool) {
+    tracing::info!(key = %key.logged(), done, "interrupted attempt resolved");
 }
 
 /// Logs the storage of a new manager, and the prefix of its keys.
@@ -85,7 +91,18 @@ pub(super) fn event(event: &Event<'_>) {
         Event::Replayed { lock } => log!(debug, lock, "stored result returned"),
         Event::Interrupted {
             lock,
+            failed_after_effect: true,
+            ..
+        } => log!(
+            warn,
+            lock,
+            "function with `once` failed after it had started an effect, so its outcome is unknown \
+             and its key stays marked; see `lockctl ls --interrupted`"
+        ),
+        Event::Interrupted {
+            lock,
             dropped: true,
+            ..
         } => log!(
             warn,
             lock,
@@ -101,7 +118,7 @@ pub(super) fn event(event: &Event<'_>) {
             warn,
             lock,
             "call refused because an earlier attempt was interrupted; check what that attempt \
-             did, and run `lockctl forget` if the function is safe to run again"
+             did, and record the answer with `lockctl resolve`"
         ),
         Event::MarkFound { lock, .. } => log!(
             info,

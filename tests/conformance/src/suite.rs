@@ -239,6 +239,18 @@ macro_rules! cases {
             a_late_result_gives_way_to_a_later_one
             a_late_result_stays_out_of_a_held_key_that_was_forgotten
         ] [] }
+        $crate::module! { $attribute outcomes Virtual [
+            done_becomes_the_result_for_the_remaining_ttl_of_the_mark
+            not_done_lets_the_next_call_run
+        ] [
+            an_error_after_an_effect_refuses_the_duplicates_in_the_queue
+            a_declined_effect_removes_only_its_own_mark
+            a_question_without_an_answer_keeps_the_mark_and_its_ttl
+            retries_and_a_second_resolve_stay_out_during_the_question
+            no_answer_replaces_a_late_result_that_arrives_during_the_question
+            a_late_not_done_is_an_error_and_keeps_the_mark_of_a_newer_attempt
+            an_entry_does_not_resolve_an_attempt_that_is_younger_than_it_says
+        ] }
     };
     ($other:ident $attribute:tt) => {
         compile_error!(concat!(

@@ -3,6 +3,7 @@
 
 mod attribute;
 mod drop_order;
+mod effects;
 mod exclusion;
 mod guard;
 mod holding;

@@ -2,16 +2,20 @@
 
 use std::sync::{Arc, Weak};
 
-use super::{ChainEntry, innermost};
+use super::{ChainEntry, entries, innermost};
 use crate::call::run_to_end;
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::Mode;
+use crate::stored::OnceCall;
 use crate::token::OwnerToken;
 
 tokio::task_local! {
     /// The function that has made this future, see [`as_part`]. Calls of the future aren't nested in it.
     static PART_OF: Weak<ChainEntry>;
+    /// The [`marked_calls`] where this future was made. [`PART_OF`] doesn't lead to them once its
+    /// own function has ended.
+    static MARKED_MAKERS: Vec<Weak<OnceCall>>;
     /// The calls with `within` whose functions are being polled, from the outermost one. They hold no lock of a storage, so they have no
     /// [`ChainEntry`].
     static WITHIN: Arc<[OwnerToken]>;
@@ -46,7 +50,26 @@ pub(super) fn callers() -> impl Iterator<Item = Arc<ChainEntry>> {
 /// Makes a future a part of the running function's work, even if it is spawned. It stays one until that function ends.
 pub(crate) fn as_part<F: Future>(future: F) -> impl Future<Output = F::Output> {
     let function = caller().as_ref().map(Arc::downgrade);
-    PART_OF.scope(function.unwrap_or_default(), future)
+    let marked = marked_calls().map(|call| Arc::downgrade(&call)).collect();
+    PART_OF.scope(
+        function.unwrap_or_default(),
+        MARKED_MAKERS.scope(marked, future),
+    )
+}
+
+/// The calls around the running code that have a mark, from the innermost one. Some of their
+/// functions may have finished.
+pub(crate) fn marked_calls() -> impl Iterator<Item = Arc<OnceCall>> {
+    // A nested function shares the acquisition of an outer one, which comes later in this list.
+    let holders = entries().filter(|entry| !entry.key.is_nested());
+    let awaiting = holders.filter_map(|entry| {
+        let spec = &entry.key.acquisition.spec;
+        spec.once
+            .clone()
+            .filter(|call| spec.marks && !call.options.is_period)
+    });
+    let makers = MARKED_MAKERS.try_with(Vec::clone).unwrap_or_default();
+    awaiting.chain(makers.into_iter().filter_map(|call| call.upgrade()))
 }
 
 /// Whether a call that is made now is part of work that has begun. An error if it would be nested too deep.

@@ -45,7 +45,7 @@ use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, Sharing};
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
-pub(crate) use callers::{as_part, failed, interrupted, is_inner};
+pub(crate) use callers::{as_part, failed, interrupted, is_inner, marked_calls};
 #[cfg(feature = "transaction")]
 pub(crate) use callers::{run_within, within_chain};
 pub(crate) use dropped_work::{BRIEFLY, DroppedWork, explain, leave_behind};

@@ -7,6 +7,7 @@ use crate::call::nesting;
 use crate::call::run_to_end::{self, RunningOnce};
 use crate::clock;
 use crate::error::LockError;
+use crate::options::OnInterrupted;
 use crate::stored::{AttemptEnd, OnceCall};
 use crate::telemetry::Event;
 
@@ -73,10 +74,23 @@ impl Attempt {
         self.call.succeed(json);
     }
 
-    /// The function has returned an error.
+    /// The function has returned an error. After an effect, that leaves the mark.
     pub(crate) fn fail(mut self) {
-        self.acquisition = None;
-        self.call.fail();
+        let acquisition = self.acquisition.take();
+        if !self.call.effects.close() {
+            return self.call.fail();
+        }
+        // Unless this function refuses its retry, a retry of its caller would repeat the effect.
+        if self.call.options.on_interrupted == OnInterrupted::Run {
+            nesting::marked_calls().for_each(|call| call.interrupt_inside());
+        }
+        if let Some(acquisition) = acquisition.filter(|own| !own.is_inherited()) {
+            acquisition.emit(&Event::Interrupted {
+                lock: acquisition.subject(),
+                dropped: false,
+                failed_after_effect: true,
+            });
+        }
     }
 
     /// The function has succeeded, and its call knows that already.
@@ -88,24 +102,30 @@ impl Attempt {
     /// The function wasn't dropped by its caller, but its work may be half done.
     #[cfg(feature = "transaction")]
     pub(crate) fn interrupt(mut self) {
-        self.report(false);
+        let has_effects = self.call.effects.close();
+        self.report(false, has_effects);
     }
 
-    fn report(&mut self, may_be_dropped: bool) {
+    fn report(&mut self, may_be_dropped: bool, failed_after_effect: bool) {
         if let Some(acquisition) = self.acquisition.take_if(|own| !own.is_inherited())
             && self.call.end() != AttemptEnd::Succeeded
         {
             nesting::interrupted();
             let dropped = may_be_dropped && acquisition.is_held(clock::now());
             let lock = acquisition.subject();
-            acquisition.emit(&Event::Interrupted { lock, dropped });
+            acquisition.emit(&Event::Interrupted {
+                lock,
+                dropped,
+                failed_after_effect,
+            });
         }
     }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        self.report(!std::thread::panicking());
+        self.call.effects.close();
+        self.report(!std::thread::panicking(), false);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Functions that run once: their values are stored, and later calls return them.
 
 mod attempt;
+mod effect;
 mod json;
 mod output;
 
@@ -12,6 +13,7 @@ use crate::stored::OnceCall;
 pub(crate) use attempt::Attempt;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub(crate) use attempt::Responded;
+pub use effect::{StartedEffect, start_effect};
 pub use output::*;
 
 /// Runs the function, unless its call refuses to. If it succeeds, its lock is released together with its value.

@@ -105,8 +105,18 @@ pub(crate) fn event(event: &Event<'_>) {
             count!("lockruntime_transactions_failed_total", lock);
         }
         Event::Found { .. } => {}
-        Event::Interrupted { lock, dropped } => {
-            let cause = if dropped { "dropped" } else { "stopped" };
+        Event::Interrupted {
+            lock,
+            dropped,
+            failed_after_effect,
+        } => {
+            let cause = if failed_after_effect {
+                "error"
+            } else if dropped {
+                "dropped"
+            } else {
+                "stopped"
+            };
             count!("lockruntime_interrupted_total", lock, "cause" => cause);
         }
         Event::MarkFound { lock, refused } => {

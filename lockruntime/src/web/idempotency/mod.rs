@@ -119,12 +119,15 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///   `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a request without a key.
 /// * From [`current`](crate::current), unless the handler has a lock of its own.
 ///
-/// **Catch panics outside this layer.** Inside, a panic becomes a response with status 500, which
-/// leaves no mark.
+/// A response that isn't stored, such as a 504 after your bank timed out, only leaves a mark if the
+/// handler has called [`start_effect`](crate::start_effect). **Catch panics outside this layer**,
+/// because inside it a panic becomes such a response.
 ///
 /// If the handler can't check, set [`on_interrupted`](Self::on_interrupted) to
 /// [`OnInterrupted::Refuse`]. The retry then gets status 409 with the type `lock-interrupted` and
-/// without `Retry-After`, until the TTL expires or you run `lockctl forget`.
+/// without `Retry-After`, until the TTL expires or you run `lockctl resolve`. This layer's keys are
+/// hashes, so give a charge [its own key](crate::guide::outcomes#resolving-a-mark), by which you can
+/// look it up.
 ///
 /// # Responses that let the handler run again
 ///

@@ -12,6 +12,7 @@ pub mod messages;
 pub mod nesting;
 pub mod once;
 pub mod once_requests;
+pub mod outcomes;
 pub mod queueing;
 pub mod real_time;
 pub mod requests;

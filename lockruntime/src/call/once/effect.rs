@@ -1,0 +1,106 @@
+//! Effects: work outside the process that a function with `once` may have done, such as a charge.
+//!
+//! The backend sets an attempt's mark together with its lock, before the function runs. So an
+//! effect needs no request: it only keeps the release of a failed attempt from removing that mark.
+
+use std::collections::BTreeSet;
+use std::panic::Location;
+use std::sync::{Arc, Mutex};
+
+use crate::call::nesting;
+use crate::mutex::lock;
+use crate::stored::OnceCall;
+use crate::telemetry;
+
+/// Declares that your function is about to do something that it can't undo, such as a charge.
+///
+/// An `Err` from a function with `once` normally permits a retry. That is wrong if the bank has
+/// charged and only its reply timed out. After `start_effect`, an `Err` or a response that isn't
+/// stored leaves a mark, as a crash does. A retry with `on_interrupted = "refuse"` is then refused
+/// until you [`resolve`](crate::LockManager::resolve) the mark or its TTL ends, and any other retry
+/// sees [`was_interrupted`](crate::HeldLock::was_interrupted).
+///
+/// **Start one effect for each request that you send**, right before you send it. If you retry a
+/// request under the same effect, a refusal of the second request would also take back the first,
+/// which may have charged. This function itself sends nothing.
+///
+/// The effect belongs to the innermost running function that has a mark, so you can call this in a
+/// helper, or in a handler behind `web::IdempotencyKeys`. Wrap a spawned task in
+/// [`scope`](crate::LockManager::scope), or start the effect before you spawn it. Without such a
+/// function, this only logs a warning. See [`guide::outcomes`](crate::guide::outcomes).
+///
+/// # Examples
+///
+#[cfg_attr(feature = "macros", doc = "```")]
+#[cfg_attr(not(feature = "macros"), doc = "```ignore")]
+/// use lockruntime::{LockError, distributed_lock};
+///
+/// type PayError = Box<dyn std::error::Error + Send + Sync>;
+///
+/// #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+/// async fn pay(id: u64) -> Result<u64, PayError> {
+///     let effect = lockruntime::start_effect();
+///     match charge(id).await? {
+///         Some(receipt) => Ok(receipt),
+///         None => {
+///             effect.did_not_happen();
+///             Err("the bank declined the payment".into())
+///         }
+///     }
+/// }
+///
+/// async fn charge(_id: u64) -> Result<Option<u64>, PayError> {
+///     Err("the bank didn't answer".into())
+/// }
+///
+/// # #[tokio::main] async fn main() -> Result<(), PayError> {
+/// # lockruntime::LockManager::memory().install()?;
+/// assert!(pay(42).await.is_err());
+/// let retry = pay(42).await.unwrap_err();
+/// assert!(matches!(retry.downcast_ref(), Some(LockError::Interrupted { .. })));
+/// # Ok(()) }
+/// ```
+#[track_caller]
+pub fn start_effect() -> StartedEffect {
+    let call = nesting::marked_calls().find(|call| call.effects.try_start());
+    if call.is_none() {
+        warn_once(Location::caller());
+    }
+    StartedEffect { call }
+}
+
+/// An effect that may have happened, returned by [`start_effect`].
+///
+/// Dropping this value keeps the effect, so an early return with `?` leaves the mark.
+#[derive(Debug)]
+pub struct StartedEffect {
+    call: Option<Arc<OnceCall>>,
+}
+
+impl StartedEffect {
+    /// Takes this effect back, so that an `Err` permits a retry again.
+    ///
+    /// Only call this after a clear refusal, such as a declined card. A timeout, a broken
+    /// connection or a status of 500 doesn't show that nothing happened.
+    ///
+    /// The function's other effects stay, and so does the mark of an earlier attempt. Once the
+    /// function has returned, this does nothing.
+    pub fn did_not_happen(self) {
+        if let Some(call) = self.call {
+            call.effects.take_back();
+        }
+    }
+}
+
+#[cold]
+fn warn_once(site: &'static Location<'static>) {
+    static WARNED: Mutex<BTreeSet<&Location<'_>>> = Mutex::new(BTreeSet::new());
+    let is_first = lock(&WARNED).insert(site);
+    if is_first {
+        telemetry::advise(&format!(
+            "`start_effect` at {site} protects nothing, because no running function around it has \
+             a mark. Call it in a function with `once` and without `within`, on a backend with \
+             marks, and wrap a spawned task in `LockManager::scope`; see `guide::outcomes`"
+        ));
+    }
+}

@@ -1,0 +1,250 @@
+//! Settles the mark of an interrupted attempt, with an ordinary call that has `once`.
+//!
+//! 1. **The question is asked under the key's lock**, so no retry can pay between the question and
+//!    its answer. The mark is read under that lock too.
+//! 2. **The release carries the answer.** It is a success, which removes the marks, with or without
+//!    a result. No release deletes a result, so one that arrives during the question stays.
+//! 3. **The call's own mark expires at once.** So a crash leaves the key as it was, and the answer
+//!    replaces no late result. A release that arrives after its lease also removes no marks, which
+//!    may by then belong to a newer attempt.
+//!
+//! The future can be dropped at any point, because that releases the lock without an answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{LockManager, NamedKey};
+use crate::acquisition::ReleaseOutcome;
+use crate::backend::InterruptedKey;
+use crate::call::once::Storable;
+use crate::call::{nesting, run};
+use crate::clock;
+use crate::error::LockError;
+use crate::key::LockKey;
+use crate::options::{AcquireOptions, Mode};
+use crate::stored::{OnceCall, OnceOptions, StoredResult};
+use crate::telemetry::{self, NO_TEMPLATE};
+
+/// The TTL of the call's own mark, which is the shortest possible one (invariant 3).
+const OWN_MARK_TTL: Duration = Duration::from_millis(1);
+
+/// What an interrupted attempt turned out to have done. You return this to
+/// [`LockManager::resolve`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Resolution<T> {
+    /// The work was done, so retries get this value.
+    Done(T),
+    /// The work wasn't done and never will be, so a retry runs the function.
+    NotDone,
+}
+
+/// The outcome of [`LockManager::resolve`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Resolved {
+    /// The key has a result now, and its mark is gone.
+    Done,
+    /// The mark is gone, so the next call runs the function.
+    NotDone,
+    /// Nothing changed, because the key is locked, or another attempt has marked it since your
+    /// entry was listed. Try again later, with a new list.
+    Busy,
+    /// Nothing changed, because the key has a result already, or no mark.
+    NotMarked,
+}
+
+/// A key for [`LockManager::resolve`]: an [`InterruptedKey`] from a list, or a string as
+/// [`LockManager::lock`] takes it.
+pub trait ResolveKey {
+    #[doc(hidden)]
+    fn target(&self, locks: &LockManager) -> Result<Target, LockError>;
+}
+
+/// The key to resolve. This type can't be named outside the crate, which seals [`ResolveKey`].
+#[derive(Debug)]
+pub struct Target {
+    key: LockKey,
+    /// The mark's remaining TTL when the caller saw it.
+    listed_ttl: Option<Duration>,
+}
+
+impl ResolveKey for str {
+    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
+        Ok(Target {
+            key: locks.key_by_hand(self)?,
+            listed_ttl: None,
+        })
+    }
+}
+
+impl ResolveKey for String {
+    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
+        self.as_str().target(locks)
+    }
+}
+
+impl ResolveKey for InterruptedKey {
+    fn target(&self, _: &LockManager) -> Result<Target, LockError> {
+        let reason = "no list contains this key; pass an unchanged entry, or the key as a string";
+        let key = LockKey::as_listed(&self.key)
+            .ok_or_else(|| LockError::invalid_key(&self.key, Mode::Reject, reason))?;
+        Ok(Target {
+            key,
+            listed_ttl: Some(self.remaining),
+        })
+    }
+}
+
+impl<K: ResolveKey + ?Sized> ResolveKey for &K {
+    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
+        K::target(self, locks)
+    }
+}
+
+impl LockManager {
+    /// Records what an interrupted attempt has done, so that its retries aren't refused any more.
+    ///
+    /// `key` is an entry of [`list_interrupted`](Self::list_interrupted), or a key as
+    /// [`lock`](Self::lock) takes it. This method locks the key without waiting, and only runs
+    /// `ask` if the key is still marked. `ask` finds out what happened, usually from your bank:
+    ///
+    /// * [`Resolution::Done`] stores its value as the result, for the mark's remaining TTL. The
+    ///   value must have the type that the function stores, and it gets no fingerprint.
+    /// * [`Resolution::NotDone`] lets the next call run the function. **Only return it when the
+    ///   attempt's request can't arrive any more**, or the retry pays a second time.
+    /// * An `Err` means that the outcome is still unknown. It keeps the mark, and so does a crash.
+    ///
+    /// [`guide::outcomes`](crate::guide::outcomes) has a complete job, and the limits for
+    /// `transaction` and `web::IdempotencyKeys`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lockruntime::{LockManager, Resolution, Resolved};
+    ///
+    /// type Error = Box<dyn std::error::Error + Send + Sync>;
+    ///
+    /// /// Records the receipt that an operator has found in the bank's statement.
+    /// async fn confirm(locks: &LockManager, id: u64, receipt: String) -> Result<Resolved, Error> {
+    ///     let answer = async { Ok::<_, Error>(Resolution::Done(receipt)) };
+    ///     locks.resolve(format!("boleto:{id}"), answer).await?
+    /// }
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    /// # let resolved = runtime.block_on(confirm(&LockManager::memory(), 42, "r-1".into()));
+    /// # assert_eq!(resolved.unwrap(), Resolved::NotMarked);
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops `ask` and keeps the mark. If `ask` has already returned, its
+    /// answer is still recorded.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`LockRequest::run`](crate::LockRequest::run), and [`LockError::Unsupported`] if the
+    /// backend has no marks. After an error the answer may or may not have been recorded, and you
+    /// can safely call this method again.
+    ///
+    /// The inner `Err` is the error from `ask`.
+    pub async fn resolve<T: Storable, E>(
+        &self,
+        key: impl ResolveKey,
+        ask: impl Future<Output = Result<Resolution<T>, E>>,
+    ) -> Result<Result<Resolved, E>, LockError> {
+        let ask_for_json = async {
+            Ok(match ask.await? {
+                Resolution::Done(value) => Resolution::Done(value.write().and_then(Result::ok)),
+                Resolution::NotDone => Resolution::NotDone,
+            })
+        };
+        let target = key.target(self)?;
+        self.resolve_target(target, ask_for_json).await
+    }
+
+    /// Resolves a key as lists and logs show it. The value is JSON, or `None` for a success
+    /// without a value.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn resolve_listed(
+        &self,
+        key: &str,
+        resolution: Resolution<Option<Vec<u8>>>,
+    ) -> Result<Resolved, LockError> {
+        let target = Target {
+            key: self.key_as_listed(key)?,
+            listed_ttl: None,
+        };
+        let answer = std::future::ready(Ok(resolution));
+        self.resolve_target(target, answer).await?
+    }
+
+    async fn resolve_target<E>(
+        &self,
+        target: Target,
+        ask: impl Future<Output = Result<Resolution<Option<Vec<u8>>>, E>>,
+    ) -> Result<Result<Resolved, E>, LockError> {
+        let Target { key, listed_ttl } = target;
+        let key = key.redact(self.redaction(), NO_TEMPLATE);
+        let options = AcquireOptions {
+            mode: Mode::Reject,
+            ..AcquireOptions::default()
+        };
+        if !self.capabilities().marks {
+            return Err(LockError::Unsupported {
+                key,
+                mode: options.mode,
+                what: "marks of interrupted attempts, which `resolve` needs",
+            });
+        }
+        let named = NamedKey {
+            key: key.clone(),
+            template: NO_TEMPLATE,
+        };
+        let call = Arc::new(OnceCall::new(OnceOptions::new(OWN_MARK_TTL)));
+        let specs = self.spec_of_one(named, options, "resolve".into())?;
+        let specs = self.with_once(specs, Arc::clone(&call))?;
+
+        // This is set once the release has an answer to carry.
+        let mut answered_under = None;
+        let function = Box::pin(async {
+            // Invariant 1.
+            let Some(ttl) = self.mark(key.clone()).await? else {
+                return Ok(Ok(Resolved::NotMarked));
+            };
+            // The caller has judged the mark's age by its entry. A longer TTL belongs to a younger
+            // attempt, whose request may still be on its way to the bank.
+            if listed_ttl.is_some_and(|listed| ttl > listed) {
+                return Ok(Ok(Resolved::Busy));
+            }
+            let read_at = clock::now();
+            let (result, resolved) = match ask.await {
+                Ok(Resolution::Done(json)) => {
+                    let text = call.text(json);
+                    (Some(StoredResult { text, keep: ttl }), Resolved::Done)
+                }
+                Ok(Resolution::NotDone) => (None, Resolved::NotDone),
+                Err(error) => return Ok(Err(error)),
+            };
+            // Invariant 2.
+            call.succeed_elsewhere(result, read_at);
+            answered_under = nesting::current();
+            Ok(Ok(resolved))
+        });
+        let outcome = run::run_under(self.watchdog().clone(), specs, function, false).await;
+
+        // Other calls ignore a failed release, but here the release is all that the caller wants.
+        if let Some(lock) = answered_under {
+            let hold = lock.first();
+            let released = hold.acquisition.outcome();
+            hold.released(released.unwrap_or(ReleaseOutcome::Unconfirmed), None)?;
+            telemetry::resolved(&key, call.result_size().is_some());
+        }
+        match outcome.flatten() {
+            Err(LockError::Busy { .. }) => Ok(Ok(Resolved::Busy)),
+            Err(LockError::AlreadyDone { .. } | LockError::NoResult { .. }) => {
+                Ok(Ok(Resolved::NotMarked))
+            }
+            outcome => outcome,
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Effects in functions with `transaction`.
+
+use std::future::ready;
+
+use lockruntime::{LockError, OnInterrupted, Resolution, Resolved, start_effect};
+
+use crate::bank::{Bank, DAY, Failure, request};
+
+on_each_driver! {
+    async fn a_rollback_after_an_effect_is_refused_until_it_is_resolved(bank: Bank) {
+        let once = bank.locks.lock(&bank.key).once(DAY);
+        let fails = once.transaction_in(&bank.db, async |tx| {
+            tx.book(&bank.key).await?;
+            start_effect();
+            Err::<i64, _>(Failure::Declined)
+        });
+        fails.await.unwrap().unwrap_err();
+        let error = request(&bank, &bank.locks, &bank.db).await.unwrap_err();
+        assert!(matches!(error, LockError::Interrupted { .. }), "{error}");
+
+        let answer = ready(Ok::<_, ()>(Resolution::<i64>::NotDone));
+        assert_eq!(bank.locks.resolve(&bank.key, answer).await.unwrap(), Ok(Resolved::NotDone));
+        let done = request(&bank, &bank.locks, &bank.db).await.unwrap();
+        assert_eq!(bank.receipts().await, [done.value]);
+    }
+
+    async fn a_transaction_that_commits_or_takes_its_effect_back_leaves_no_mark(bank: Bank) {
+        for is_declined in [true, false] {
+            let once = bank.locks.lock(&bank.key).once(DAY).on_interrupted(OnInterrupted::Refuse);
+            let call = once.transaction_in(&bank.db, async |tx| {
+                let effect = start_effect();
+                if is_declined {
+                    effect.did_not_happen();
+                    return Err(Failure::Declined);
+                }
+                Ok(tx.book(&bank.key).await?)
+            });
+            assert_eq!(call.await.unwrap().is_err(), is_declined);
+            assert_eq!(bank.locks.interrupted(&bank.key).await.unwrap(), None);
+        }
+    }
+}
