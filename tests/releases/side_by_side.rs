@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockruntime::Resolution;
 use serde_json::json;
 
 use crate::process::{BOTH_DIRECTIONS, Peer};
@@ -219,4 +220,45 @@ fn each_version_sees_that_an_attempt_of_the_other_was_interrupted() {
             assert_eq!(replay, json!({ "ran": false, "told": true }), "{api}");
         }
     });
+}
+
+#[tokio::test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+async fn the_release_refuses_a_key_that_an_effect_has_marked_until_today_resolves_it() {
+    for start in Storage::BOTH {
+        let storage = start();
+        let mut released = Peer::released(&storage);
+        let today = storage.manager();
+        for (id, answer, retried) in [
+            (
+                1,
+                Resolution::Done(true),
+                json!({ "ran": false, "told": true }),
+            ),
+            (
+                2,
+                Resolution::NotDone,
+                json!({ "ran": true, "told": false }),
+            ),
+        ] {
+            let key = format!("order:{id}");
+            let times_out = today.lock(&key).once(Duration::from_secs(600)).run(async {
+                lockruntime::start_effect();
+                Err::<bool, _>("no answer")
+            });
+            times_out.await.unwrap().unwrap_err();
+            let retry = format!("retry guard {id} refuse");
+            assert_eq!(released.ask(&retry), "interrupted");
+
+            let entry = today
+                .list_interrupted("order:*")
+                .await
+                .unwrap()
+                .keys
+                .remove(0);
+            let resolves = today.resolve(entry, async { Ok::<_, ()>(answer) });
+            resolves.await.unwrap().unwrap();
+            assert_eq!(released.ask(&retry), retried);
+        }
+    }
 }
