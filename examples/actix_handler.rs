@@ -7,8 +7,8 @@
 //!
 //! With `LOCK_URL=redis://…`, all copies of this program share their locks.
 //!
-//! These locks only keep requests from overlapping, so a retry charges again. The examples
-//! `payments` and `idempotency_layer` also deduplicate requests.
+//! These locks only keep requests from overlapping, so a retry calls the bank again. That is safe
+//! because each call sends an idempotency key. For a bank without those, see the example `boletos`.
 
 #![expect(clippy::print_stdout, reason = "it is what the example shows")]
 
@@ -29,6 +29,9 @@ struct Receipt {
 
 #[derive(Deserialize)]
 struct Refund {
+    /// Tells a second refund of the same amount from a retry.
+    #[serde(default)]
+    number: u64,
     account: String,
     cents: u64,
 }
@@ -37,7 +40,8 @@ struct Refund {
 #[post("/boletos/{id}/pay")]
 #[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
 async fn pay(bank: Data<Bank>, id: Path<u64>) -> Result<Json<Receipt>, ApiError> {
-    let receipt = bank.charge(format!("boleto {id}")).await?;
+    let idempotency_key = format!("boleto {id}");
+    let receipt = bank.charge(idempotency_key).await?;
     Ok(Json(Receipt { receipt }))
 }
 
@@ -49,7 +53,10 @@ async fn pay(bank: Data<Bank>, id: Path<u64>) -> Result<Json<Receipt>, ApiError>
 #[distributed_lock(key = "account:<refund.account>", lease = "30s", wait = "1s")]
 async fn refund(bank: Data<Bank>, Json(refund): Json<Refund>) -> actix_web::Result<Json<Receipt>> {
     let charge = bank
-        .charge(format!("refund of {} to {}", refund.cents, refund.account))
+        .charge(format!(
+            "refund {} of {} to {}",
+            refund.number, refund.cents, refund.account
+        ))
         .await;
     let receipt = charge.map_err(ApiError::Declined)?;
     Ok(Json(Receipt { receipt }))
@@ -120,7 +127,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // When a client disconnects, a waiting handler leaves the queue, and a started one finishes.
     let layer = RunToEnd::new(locks.clone()).for_every_lock();
 
-    let bank = Bank::slow(examples::charge_time());
+    let bank = Bank::idempotent(examples::charge_time());
     let server = HttpServer::new(move || App::new().configure(app(bank.clone())).wrap(layer.clone()))
         // By default, actix-web keeps a handler running after the client closed the connection, because the client may still read. It would
         // wait in the queue for a client that has gone.

@@ -7,8 +7,8 @@
 //!
 //! With `LOCK_URL=redis://…`, all copies of this program share their locks.
 //!
-//! These locks only keep requests from overlapping, so a retry charges again. The examples
-//! `payments` and `idempotency_layer` also deduplicate requests.
+//! These locks only keep requests from overlapping, so a retry calls the bank again. That is safe
+//! because each call sends an idempotency key. For a bank without those, see the example `boletos`.
 
 #![expect(clippy::print_stdout, reason = "it is what the example shows")]
 
@@ -32,6 +32,9 @@ struct Receipt {
 
 #[derive(Deserialize)]
 struct Refund {
+    /// Tells a second refund of the same amount from a retry.
+    #[serde(default)]
+    number: u64,
     account: String,
     cents: u64,
 }
@@ -39,7 +42,8 @@ struct Refund {
 /// Queue: payments of the same boleto run one after the other, in the order of their arrival. The key contains a path parameter.
 #[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
 async fn pay(State(bank): State<Bank>, Path(id): Path<u64>) -> Result<Json<Receipt>, ApiError> {
-    let receipt = bank.charge(format!("boleto {id}")).await?;
+    let idempotency_key = format!("boleto {id}");
+    let receipt = bank.charge(idempotency_key).await?;
     Ok(Json(Receipt { receipt }))
 }
 
@@ -54,7 +58,10 @@ async fn refund(
 ) -> Result<Response, LockError> {
     Ok(
         match bank
-            .charge(format!("refund of {} to {}", refund.cents, refund.account))
+            .charge(format!(
+                "refund {} of {} to {}",
+                refund.number, refund.cents, refund.account
+            ))
             .await
         {
             Ok(receipt) => Json(Receipt { receipt }).into_response(),
@@ -117,7 +124,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let listener = TcpListener::bind(start.address).await?;
     let address = listener.local_addr()?;
     println!("listening on http://{address}");
-    let app = app(Bank::slow(examples::charge_time())).layer(layer);
+    let app = app(Bank::idempotent(examples::charge_time())).layer(layer);
     let mut outcome = Ok(());
     let signal = async { outcome = start.until_stopped(address).await };
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);

@@ -31,16 +31,21 @@ struct Payment {
     cents: u32,
 }
 
-/// The handler needs nothing of this library. If yours takes a lock after its charge, give the
-/// charge `once`, because the layer lets a retry run after a busy lock.
+/// After the effect has started, a response that the layer doesn't store, such as a 504, leaves a
+/// mark. So a retry is refused while the charge's outcome is unknown.
 async fn pay(
     State(bank): State<Bank>,
     Extension(User(name)): Extension<User>,
     Json(Payment { cents }): Json<Payment>,
 ) -> Result<String, (StatusCode, String)> {
+    let effect = lockruntime::start_effect();
     match bank.charge(format!("{cents} of {name}")).await {
         Ok(receipt) => Ok(format!("receipt {receipt}\n")),
-        Err(declined) => Err((StatusCode::PAYMENT_REQUIRED, declined)),
+        // This bank's only error is a clear refusal. After a timeout, keep the effect.
+        Err(declined) => {
+            effect.did_not_happen();
+            Err((StatusCode::PAYMENT_REQUIRED, declined))
+        }
     }
 }
 
@@ -63,10 +68,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let day = Duration::from_secs(24 * 60 * 60);
     let keys = IdempotencyKeys::per_user(locks.clone(), day, user)
         .required()
-        // this bank can't be asked about a charge, so a person decides after a crash
-        .on_interrupted(OnInterrupted::Refuse)
-        // for the same reason, a 5xx may hide a charge, so its retry must not run
-        .store_if(|status, by_default| by_default || status >= 500);
+        // this bank can't be asked about a charge, so a person decides after an unknown outcome
+        .on_interrupted(OnInterrupted::Refuse);
     // from the inside out
     let app = Router::new()
         .route("/payments", post(pay))

@@ -118,7 +118,7 @@ pub(crate) async fn a_busy_key_gives_409(site: impl AsyncFnOnce() -> Site) {
 pub(crate) async fn a_wait_over_its_limit_gives_503(site: impl AsyncFnOnce() -> Site) {
     let mut site = site().await;
     let first = site.refund("11-7").await;
-    let visit = site.visits.next("refund of 500 to 11-7").await;
+    let visit = site.visits.next("refund 0 of 500 to 11-7").await;
     let sent = Instant::now();
     site.refund("11-7")
         .await

@@ -1,0 +1,43 @@
+//! The service of the first guide, in actix-web. `demo.rs` says how to run it.
+
+#![expect(unreachable_pub, reason = "the files are those of the guide")]
+
+mod reconcile;
+
+mod bank;
+mod payments;
+#[path = "actix_routes.rs"]
+mod routes;
+
+use std::time::Duration;
+
+use actix_web::{App, HttpServer, web::Data};
+use lockruntime::LockManager;
+use lockruntime::web::{RunToEnd, shutdown_signal};
+
+#[actix_web::main]
+async fn main() -> Result<(), bank::BankError> {
+    tracing_subscriber::fmt().init();
+    let locks = LockManager::from_env()?;
+    let bank = bank::Bank::new(std::env::var("BANK_URL")?, Duration::from_secs(5))?;
+    let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
+
+    let (job_locks, job_bank) = (locks.clone(), bank.clone());
+    let job = locks.every("job:reconcile", Duration::from_secs(60));
+    let job = job.limit(Duration::MAX); // Each lookup has its own timeout.
+    tokio::spawn(
+        job.run(move |run| reconcile::reconcile(job_locks.clone(), job_bank.clone(), run)),
+    );
+
+    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let app = move || {
+        let app = App::new().app_data(Data::new(bank.clone()));
+        app.configure(routes::routes).wrap(layer.clone())
+    };
+    // Without this setting, a waiting request still pays after its client has disconnected.
+    let http = HttpServer::new(app).h1_allow_half_closed(false);
+    let http = http.bind(address)?;
+    let server = |stop| http.shutdown_signal(stop).run();
+    let budget = Duration::from_secs(20);
+    Ok(locks.serve(shutdown_signal(), budget, server).await?)
+}

@@ -1,0 +1,37 @@
+//! The service of the first guide, in axum. `demo.rs` says how to run it.
+
+#![expect(unreachable_pub, reason = "the files are those of the guide")]
+
+mod reconcile;
+
+mod bank;
+mod payments;
+#[path = "axum_routes.rs"]
+mod routes;
+
+use std::time::Duration;
+
+use lockruntime::LockManager;
+use lockruntime::web::{RunToEnd, shutdown_signal};
+
+#[tokio::main]
+async fn main() -> Result<(), bank::BankError> {
+    tracing_subscriber::fmt().init();
+    let locks = LockManager::from_env()?;
+    let bank = bank::Bank::new(std::env::var("BANK_URL")?, Duration::from_secs(5))?;
+    let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
+
+    let (job_locks, job_bank) = (locks.clone(), bank.clone());
+    let job = locks.every("job:reconcile", Duration::from_secs(60));
+    let job = job.limit(Duration::MAX); // Each lookup has its own timeout.
+    tokio::spawn(
+        job.run(move |run| reconcile::reconcile(job_locks.clone(), job_bank.clone(), run)),
+    );
+
+    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let app = routes::routes(bank).layer(layer);
+    let listener = tokio::net::TcpListener::bind(address).await?;
+    let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
+    let budget = Duration::from_secs(20);
+    Ok(locks.serve(shutdown_signal(), budget, server).await?)
+}
