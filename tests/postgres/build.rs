@@ -5,12 +5,16 @@ use std::{env, fs, io};
 
 const README: &str = "../../README.md";
 const BACKGROUND: &str = "../../lockruntime/src/docs/guide/background.md";
+const CONSUMERS: &str = "../../lockruntime/src/docs/guide/consumers.md";
 const IDEMPOTENCY: &str = "../../lockruntime/src/docs/guide/idempotency.md";
+const JOBS: &str = "../../lockruntime/src/docs/guide/jobs.md";
+const LEADERS: &str = "../../lockruntime/src/docs/guide/leaders.md";
 const ONCE: &str = "../../lockruntime/src/docs/guide/once.md";
 const PAYMENTS: &str = "../../lockruntime/src/docs/guide/payments.md";
 const SHUTDOWN: &str = "../../lockruntime/src/docs/guide/shutdown.md";
 const TESTING: &str = "../../lockruntime/src/docs/testing.md";
 const TRANSACTION: &str = "../../lockruntime/src/docs/guide/transaction.md";
+const TRANSFERS: &str = "../../lockruntime/src/docs/guide/transfers.md";
 const WITHIN: &str = "../../lockruntime/src/docs/guide/within.md";
 
 /// The macros of sqlx take long to build, so our tests drop this line and create the database.
@@ -23,12 +27,14 @@ fn main() -> io::Result<()> {
         ("guide_sqlx", TRANSACTION, "fn pay(db: &PgPool"),
         ("guide_deadpool", TRANSACTION, "deadpool_postgres::Pool"),
         ("guide_diesel", TRANSACTION, "diesel::table!"),
-        ("transfer", PAYMENTS, "\"transfer:"),
-        ("within_transfer", WITHIN, "\"transfer:"),
+        ("transfer", TRANSFERS, "ledger::move_money("),
+        ("deposit", TRANSFERS, "fn deposit("),
+        ("within_transfer", TRANSFERS, "within = tx"),
         ("within_alone", WITHIN, "fn main("),
-        ("batch", BACKGROUND, "fn pay_all("),
-        ("row_handler", BACKGROUND, "fn insert_order("),
-        ("checkout", PAYMENTS, "fn checkout("),
+        ("batch", JOBS, "fn pay_all("),
+        ("term_with_tasks", LEADERS, "JoinSet"),
+        ("row_handler", CONSUMERS, "fn insert_order("),
+        ("checkout", WITHIN, "fn checkout("),
     ] {
         write(name, &snippet(page, words)?)?;
     }
@@ -102,7 +108,7 @@ fn main() -> io::Result<()> {
 
 fn write_recipes() -> io::Result<()> {
     // This is the page's advice for a job that has its own scheduler.
-    let batch = snippet(BACKGROUND, "fn pay_all(")?;
+    let batch = snippet(JOBS, "fn pay_all(")?;
     let batch = replace(&batch, "run: &JobRun", "locks: &LockManager")?;
     let batch = replace(&batch, "run.should_stop()", "locks.is_shutting_down()")?;
     write(
@@ -112,36 +118,32 @@ fn write_recipes() -> io::Result<()> {
 
     // The library's defaults aren't scaled, so the tests set those options.
     let main = snippet(BACKGROUND, "fn main(")?;
-    let job = main.lines().find(|line| line.contains(".every("));
-    let job = replace(
-        job.unwrap_or(&main),
-        "Duration::from_secs(15 * 60)",
-        "period()",
-    )?;
+    let job = snippet(JOBS, ".every(")?;
+    let job = replace(&job, "Duration::from_secs(15 * 60)", "period()")?;
     let job = replace(&job, "Duration::from_secs(5 * 60)", "seconds(15)")?;
     let options = ".offset(read_offset()).lease(seconds(10)).run(";
     let job = replace(&job, ".run(", options)?;
-    let leader = snippet(BACKGROUND, ".run_term(")?;
+    let leader = snippet(LEADERS, ".run_term(")?;
     let leader = replace(&leader, ".run_term(", ".lease(seconds(10)).run_term(")?;
-    let page = fs::read_to_string(BACKGROUND)?;
+    let page = fs::read_to_string(LEADERS)?;
     let step = page.split('`').find(|code| code.starts_with(".run(|lock|"));
     let step = step.ok_or_else(|| io::Error::other("`.run(|lock|` is missing"))?;
     let steps =
         format!("locks.leader(\"leader:feed\").lease(seconds(10)).timeout(seconds(14)){step}");
-    let flag_loop = snippet(BACKGROUND, ".campaign()")?;
+    let flag_loop = snippet(LEADERS, ".campaign()")?;
     write("flag_loop", &format!("{{ {flag_loop} }}"))?;
-    let handler = snippet(BACKGROUND, "apply(message)")?;
+    let handler = snippet(CONSUMERS, "apply(message)")?;
     let recipes = [
         format!("async fn schedule(locks: LockManager) {{ {job} worker.await.unwrap() }}"),
         format!("async fn lead_in_steps(locks: LockManager) {{ {steps}.await.unwrap() }}"),
         format!(
             "async fn lead_in_terms(locks: LockManager, db: Db) {{ {leader} worker.await.unwrap() }}"
         ),
-        snippet(BACKGROUND, "fn read_feed(")?,
+        snippet(LEADERS, "fn read_feed(")?,
         replace(&handler, "wait =", "lease = seconds(10), wait =")?,
-        snippet(BACKGROUND, "fn consume(")?,
+        snippet(CONSUMERS, "fn consume(")?,
     ];
-    let consumer = snippet(BACKGROUND, "fn consume(")?;
+    let consumer = snippet(CONSUMERS, "fn consume(")?;
     let start = consumer
         .find("fn is_outage(")
         .ok_or_else(|| io::Error::other("the consumer has no is_outage"))?;

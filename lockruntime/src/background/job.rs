@@ -33,7 +33,7 @@ impl LockManager {
     /// the current period at its start, and then ten times per period or once a minute, whichever
     /// is more often. The first run that returns `Ok` finishes the period, so a deploy, a crash or
     /// an outage only delays it, if the outage or the killed instance's lease ends within the
-    /// period. See [the guide](crate::guide::background#a-scheduled-job).
+    /// period. See [the guide](crate::guide::jobs).
     ///
     /// **A run that outlasts its [`limit`](JobRequest::limit) is cancelled**, so choose one.
     ///

@@ -22,7 +22,7 @@ use crate::manager::LockManager;
 
 impl LockManager {
     /// Creates a leader: one instance holds `key` and works, while the others wait to take over.
-    /// See [the guide](crate::guide::background#a-leader).
+    /// See [the guide](crate::guide::leaders).
     ///
     /// | Your code | Method |
     /// |---|---|

@@ -1,17 +1,13 @@
-//! The manual. Read these three pages first, and look the others up when you need them.
+//! The manual. Start with [`payments`], which builds a complete service, and look the other pages
+//! up when you need them.
 //!
-//! 1. [`payments`]: how not to pay twice.
-//! 2. [`within`]: exactly-once writes in your own PostgreSQL transaction.
-//! 3. [`idempotency`]: retried HTTP requests, and the order of layers.
-//!
-//! | Topic | Pages |
+//! | For | Pages |
 //! |---|---|
-//! | Jobs, consumers and leaders | [`background`] |
-//! | Reference | [`choosing`], [`settings`], [`once`], [`transaction`], [`guards`], [`patterns`] |
-//! | Safety | [`guarantees`], [`failures`], [`fencing`], [`cancellation`], [`edge_cases`] |
+//! | Tasks | [`payments`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
+//! | Reference | [`choosing`], [`settings`], [`time_limits`], [`once`], [`outcomes`], [`cancellation`], [`guarantees`], [`comparison`] |
 //! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
-//! | Operations | [`shutdown`], [`operating`], [`errors`], [`database`], [`wire`] |
-//! | Evaluating this crate | [`comparison`], [`review`] |
+//! | Operations | [`operating`], [`failures`], [`errors`], [`database`] |
+//! | Internals | [`edge_cases`], [`shutdown_cases`], [`connections`], [`server_replies`], [`wire`], [`review`] |
 //!
 //! To test your own code, see the `testing` module, behind the feature of that name.
 
@@ -40,32 +36,45 @@ macro_rules! pages {
 
 pages! {
     payments: "guide/payments" if "axum",
-    idempotency: "guide/idempotency" if "axum" && "sqlx-0_9",
-    background: "guide/background",
-    choosing: "guide/choosing",
-    settings: "settings",
-    guarantees: "guarantees",
-    failures: "failures",
-    once: "guide/once",
     within: "guide/within" if "axum" && "sqlx-0_9",
     transaction: "guide/transaction" if "sqlx-0_9",
-    edge_cases: "edge_cases",
-    database: "database",
+    idempotency: "guide/idempotency" if "axum" && "sqlx-0_9",
+    transfers: "guide/transfers",
+    background: "guide/background",
+    jobs: "guide/jobs",
+    leaders: "guide/leaders",
+    consumers: "guide/consumers",
+    shutdown: "guide/shutdown" if "axum",
     fencing: "guide/fencing" if "sqlx-0_9",
+    guards: "guide/guards",
+    patterns: "patterns",
+
+    choosing: "guide/choosing",
+    settings: "settings",
+    time_limits: "time_limits",
+    once: "guide/once",
+    outcomes: "guide/outcomes",
     cancellation: "guide/cancellation",
+    guarantees: "guarantees",
+    comparison: "comparison",
+
     redis: "backends/redis" if "redis",
     failover: "backends/failover",
     quorum: "backends/quorum",
     managed: "guide/managed",
     postgres: "backends/postgres",
-    guards: "guide/guards",
-    patterns: "patterns",
-    shutdown: "guide/shutdown" if "axum",
+
     operating: "operating",
+    failures: "failures",
     errors: "errors",
+    database: "database",
+
+    edge_cases: "edge_cases",
+    shutdown_cases: "shutdown_cases",
+    connections: "connections",
+    server_replies: "server_replies",
     wire: "wire",
     review: "review",
-    comparison: "comparison",
 }
 
 // Released programs and their docs may link to these names.
@@ -80,7 +89,7 @@ macro_rules! moved {
 moved! {
     cluster: "see `guide::failover`",
     faq: "see `guide::comparison`",
-    leader: "see `guide::background`",
+    leader: "see `guide::leaders`",
     memory: "see `guide::choosing`",
     migrating: "see `guide::comparison`",
     oncall: "see `guide::operating`",

@@ -194,7 +194,7 @@ impl<'a> LockRequest<'a> {
     }
 
     /// Declares that this call may hold or wait for the lock indefinitely, as a
-    /// [leader](crate::guide::background#a-leader) and its followers do, so it is never reported as
+    /// [leader](crate::guide::leaders) and its followers do, so it is never reported as
     /// stuck.
     pub fn endless(mut self) -> Self {
         self.options.endless = true;

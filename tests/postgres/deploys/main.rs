@@ -14,4 +14,5 @@ mod recipes;
 mod requests;
 mod rolling;
 mod serve;
+mod term_tasks;
 mod terms;

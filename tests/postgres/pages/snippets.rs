@@ -83,19 +83,23 @@ mod readme {
 
 #[expect(dead_code, reason = "the test has a bank of its own")]
 mod once {
-    use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+    use std::cell::Cell;
 
     include!(concat!(env!("OUT_DIR"), "/after_interruption.rs"));
 
-    static CHARGED: AtomicU64 = AtomicU64::new(0);
+    thread_local!(static CHARGED: Cell<Option<u64>> = const { Cell::new(None) });
 
     async fn find_charge(_: u64) -> Result<Option<u64>, PayError> {
-        Ok(Some(CHARGED.load(SeqCst)))
+        Ok(CHARGED.get())
     }
 
-    async fn charge(_: u64, cents: u64) {
-        CHARGED.fetch_add(cents, SeqCst);
-        std::panic::resume_unwind(Box::new("a crash after the charge"));
+    /// Boleto 1 crashes after its charge, and the reply for any other times out.
+    async fn charge(id: u64, cents: u64) -> Result<(), PayError> {
+        CHARGED.set(Some(CHARGED.get().unwrap_or(0) + cents));
+        if id == 1 {
+            std::panic::resume_unwind(Box::new("a crash after the charge"));
+        }
+        Err("the reply timed out".into())
     }
 
     #[tokio::test]
@@ -104,7 +108,90 @@ mod once {
         tokio::spawn(locks.scope(pay(1, 10))).await.unwrap_err();
         locks.scope(pay(1, 500)).await.unwrap_err();
         assert_eq!(locks.scope(pay(1, 10)).await.unwrap(), 10);
-        assert_eq!(CHARGED.load(SeqCst), 10);
+        assert_eq!(CHARGED.get(), Some(10));
+    }
+
+    #[tokio::test]
+    async fn after_a_timeout_the_retry_asks_the_bank_instead_of_charging() {
+        let locks = lockruntime::LockManager::memory();
+        locks.scope(pay(2, 10)).await.unwrap_err();
+        assert_eq!(locks.scope(pay(2, 10)).await.unwrap(), 10);
+        assert_eq!(CHARGED.get(), Some(10));
+    }
+}
+
+mod transfers {
+    use lockruntime::{LockError, LockManager, distributed_lock};
+
+    include!(concat!(env!("OUT_DIR"), "/transfer.rs"));
+    include!(concat!(env!("OUT_DIR"), "/deposit.rs"));
+
+    /// Has one account that matters. It reads, sleeps and writes, so an overlap loses an update.
+    mod ledger {
+        use std::cell::Cell;
+        use std::time::Duration;
+
+        use super::PayError;
+
+        /// The reply for this amount times out after the money has moved.
+        pub(super) const TIMES_OUT: u32 = 13;
+
+        thread_local!(pub(super) static BALANCE: Cell<i64> = const { Cell::new(0) });
+
+        pub(super) async fn balance(_: i64) -> Result<i64, PayError> {
+            Ok(BALANCE.get())
+        }
+
+        pub(super) async fn add_money(_: i64, cents: u32) -> Result<i64, PayError> {
+            change(cents.into()).await
+        }
+
+        pub(super) async fn move_money(_: i64, _: i64, cents: u32) -> Result<i64, PayError> {
+            change(-i64::from(cents)).await
+        }
+
+        async fn change(cents: i64) -> Result<i64, PayError> {
+            let balance = BALANCE.get() + cents;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            BALANCE.set(balance);
+            if cents.abs() == i64::from(TIMES_OUT) {
+                return Err("the reply timed out".into());
+            }
+            Ok(balance)
+        }
+    }
+
+    #[tokio::test]
+    async fn deposits_and_transfers_exclude_each_other_and_each_request_counts_once() {
+        ledger::BALANCE.set(100);
+        let requests = async {
+            tokio::try_join!(
+                deposit(1, "first", 20),
+                transfer(1, "first", 2, 5),
+                deposit(1, "first", 20),
+                deposit(1, "second", 20),
+            )
+        };
+        LockManager::memory().scope(requests).await.unwrap();
+        assert_eq!(ledger::BALANCE.get(), 135);
+    }
+
+    #[tokio::test]
+    async fn a_retry_is_refused_after_a_timeout_but_not_after_a_lack_of_funds() {
+        let locks = LockManager::memory();
+        let is_refused =
+            |error: PayError| matches!(error.downcast_ref(), Some(LockError::Interrupted { .. }));
+        let send = || locks.scope(transfer(1, "a", 2, ledger::TIMES_OUT));
+        let add = || locks.scope(deposit(1, "a", ledger::TIMES_OUT));
+        assert!(!is_refused(send().await.unwrap_err()));
+
+        assert!(!is_refused(add().await.unwrap_err()));
+        assert!(is_refused(add().await.unwrap_err()));
+        assert_eq!(ledger::BALANCE.get(), 13);
+
+        assert!(!is_refused(send().await.unwrap_err()));
+        assert!(is_refused(send().await.unwrap_err()));
+        assert_eq!(ledger::BALANCE.get(), 0);
     }
 }
 
@@ -140,7 +227,7 @@ mod consumer {
 
     #[test]
     fn the_example_has_the_guides_loop() {
-        let page = include_str!("../../../lockruntime/src/docs/guide/background.md");
+        let page = include_str!("../../../lockruntime/src/docs/guide/consumers.md");
         let example = include_str!("../../../examples/consumer/recipe.rs");
         let (_, functions) = example.split_once("async fn consume").unwrap();
         assert!(page.contains(functions));

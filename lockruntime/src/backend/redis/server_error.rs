@@ -1,6 +1,6 @@
 //! Classifies the errors of servers: those that pass by themselves, and those that somebody must fix.
 //!
-//! Only [`kind_of`] decides. Its tables come from the sources of Redis, Valkey, Envoy and twemproxy. `docs/errors.md` shows the
+//! Only [`kind_of`] decides. Its tables come from the sources of Redis, Valkey, Envoy and twemproxy. `docs/server_replies.md` shows the
 //! same tables, and what each kind of call does then.
 //!
 //! The first match counts:
@@ -625,7 +625,7 @@ mod tests {
     /// The page has the same tables, and no line is there twice.
     #[test]
     fn the_docs_show_the_table() {
-        let page = include_str!("../../docs/errors.md");
+        let page = include_str!("../../docs/server_replies.md");
         let row = |(error_text, kind, what): &Row, quote: &str| {
             let passes = if kind.is_transient() { "yes" } else { "**no**" };
             format!("| {quote}{error_text}{quote} | {what} | `{kind:?}` | {passes} |")
