@@ -33,7 +33,7 @@ impl LockManager {
     /// the current period at its start, and then ten times per period or once a minute, whichever
     /// is more often. The first run that returns `Ok` finishes the period, so a deploy, a crash or
     /// an outage only delays it, if the outage or the killed instance's lease ends within the
-    /// period. See [the guide](crate::guide::background#a-scheduled-job).
+    /// period. See [the guide](crate::guide::jobs).
     ///
     /// **A run that outlasts its [`limit`](JobRequest::limit) is cancelled**, so choose one.
     ///
@@ -272,7 +272,7 @@ impl JobRequest {
         let key = format!("{}:{period}", self.key);
         let request = self.locks.lock(&key).template(intern_template(self.key));
         let once = request.endless().lease(lease).once(self.period * 2);
-        match once.try_run(exclusive).await {
+        match once.for_period().try_run(exclusive).await {
             // The attribute may have stored another value than `()` for this period.
             Ok(Ok(_)) | Err(LockError::NoResult { .. }) => Outcome::Finished,
             Err(LockError::Busy { .. } | LockError::ShuttingDown { .. }) => Outcome::Skipped,
