@@ -13,6 +13,7 @@ Examples:
   lockctl ls --database postgres://host/shop       include locks held by transactions
   lockctl --app payments --env prod ls             the locks of this app and environment
   lockctl release boleto:42 --owner 5f0c…          take it from a dead or stuck holder
+  lockctl resolve boleto:42 --not-done             let an interrupted attempt run again
   lockctl doctor                                   check the backend's configuration
   lockctl sweep --database postgres://host/shop    delete the expired rows of `within`
   lockctl ls --json | jq '.locks[] | select(.waiting > 0)'
@@ -24,6 +25,7 @@ Exit codes:
   2  invalid command line
   3  show: the lock has no holder and no waiters
      forget: there is no stored result and no mark
+     resolve: the key is locked, has a result or has no mark, so nothing was changed
      release: this owner no longer holds the lock, so nothing was done
   4  doctor: there is a problem, or something couldn't be checked
 
@@ -115,10 +117,37 @@ Example:
         #[arg(long)]
         owner: String,
     },
-    /// Delete a stored `once` result or the mark of an interrupted attempt, so that the next call runs again
+    /// Record whether an interrupted attempt has done its work, and clear its mark
     #[command(
-        after_help = "Exit code 3: there is no stored result, and no mark of an interrupted attempt."
+        override_usage = "lockctl resolve [OPTIONS] <KEY> <--done [JSON]|--not-done>",
+        after_help = "\
+Find out first what the attempt did, for example from your bank. Only use --not-done when its
+request can't arrive any more, or the next call pays a second time.
+
+The JSON must have the type that the function stores, which is the T of its Result<T, E>. lockctl
+can't check that, and retries get an error if it doesn't fit. Keys of the Idempotency-Key layer take
+no value. For a key of `transaction`, repair the rows yourself and use --not-done.
+
+Exit code 3: the key is locked, has a result or has no mark, so nothing was changed. After exit
+code 1 the answer may have been recorded, so check with `show`.
+
+Examples:
+  lockctl ls --interrupted
+  lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1500}'
+  lockctl resolve boleto:43 --not-done"
     )]
+    Resolve {
+        /// The key as `ls --interrupted` prints it, including escapes: boleto:42
+        key: String,
+        #[command(flatten)]
+        answer: Answer,
+    },
+    /// Delete a stored `once` result, and any mark, so that the next call runs again
+    #[command(after_help = "\
+To clear the mark of an interrupted attempt, use `resolve` instead, because `forget` would also
+delete the result of a retry that has succeeded since you looked.
+
+Exit code 3: there is no stored result, and no mark of an interrupted attempt.")]
     Forget {
         /// The key as it appears in logs, including escapes: boleto:42, or boleto:a%3Ab for the value a:b
         key: String,
@@ -189,7 +218,7 @@ impl Command {
             Self::Ls {
                 interrupted: true,
                 ..
-            }
+            } | Self::Resolve { .. }
         )
     }
 
@@ -210,6 +239,7 @@ impl Command {
                 transactions.database.clone().or_else(variable)
             }
             Self::Release { .. }
+            | Self::Resolve { .. }
             | Self::Schema { .. }
             | Self::Bench { .. }
             | Self::Serve(_)
@@ -217,6 +247,22 @@ impl Command {
         };
         url.filter(|url| !url.is_empty())
     }
+}
+
+/// What an interrupted attempt has done.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+pub(super) struct Answer {
+    /// The work was done, so retries get this value. Without one, they get the error NoResult
+    #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
+    #[expect(
+        clippy::option_option,
+        reason = "clap's type for an option with an optional value"
+    )]
+    pub(super) done: Option<Option<String>>,
+    /// The work wasn't done and never will be, so the next call runs the function
+    #[arg(long)]
+    not_done: bool,
 }
 
 /// Where `ls` and `watch` look for transactions.

@@ -11,6 +11,7 @@ mod interrupted;
 mod locks;
 mod release;
 mod render;
+mod resolve;
 mod schema;
 mod serve;
 mod show;
@@ -214,6 +215,9 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             Command::Show { key, .. } => show::show(&locks, &key, database, screen).await,
             Command::Release { key, owner } => release::release(&locks, &key, &owner, screen).await,
             Command::Forget { key, .. } => release::forget(&locks, &key, database, screen).await,
+            Command::Resolve { key, answer } => {
+                resolve::resolve(&locks, &key, &answer, screen).await
+            }
             Command::Doctor { .. } => doctor::doctor(&locks, database, screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await

@@ -49,6 +49,19 @@ impl LockManager {
         Ok(listed.unwrap_or(key))
     }
 
+    /// Like [`key_as_listed`](Self::key_as_listed), but a marked key may be longer than this
+    /// manager's limit, because the service that has marked it may have a higher one.
+    #[cfg(feature = "cli")]
+    pub(super) async fn marked_key_as_listed(&self, text: &str) -> Result<LockKey, LockError> {
+        let long = LockKey::as_listed(text).filter(|_| text.len() > self.key_limit());
+        if let Some(key) = long
+            && self.mark(key.clone()).await?.is_some()
+        {
+            return Ok(key);
+        }
+        self.key_as_listed(text)
+    }
+
     async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
         let record = self.inner.naming.record(&key);
         self.watchdog()

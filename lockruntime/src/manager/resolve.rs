@@ -171,7 +171,7 @@ impl LockManager {
         resolution: Resolution<Option<Vec<u8>>>,
     ) -> Result<Resolved, LockError> {
         let target = Target {
-            key: self.key_as_listed(key)?,
+            key: self.marked_key_as_listed(key).await?,
             listed_ttl: None,
         };
         let answer = std::future::ready(Ok(resolution));

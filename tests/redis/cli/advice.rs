@@ -180,3 +180,19 @@ async fn an_empty_list_advises_the_command_that_finds_a_mark() {
     let (_, json) = shell("lockctl --app payments ls --json", Some(&url));
     serde_json::from_str::<serde_json::Value>(&json).expect("scripts get no hint");
 }
+
+#[tokio::test]
+async fn a_mark_is_shown_with_the_commands_that_resolve_it() {
+    let server = RedisServer::start();
+    let url = format!("redis://{}", server.address());
+    let locks = manager(&url, "payments");
+    crate::interrupt(&locks, "-it's").await;
+    let (_, shown) = shell("lockctl --app payments show -- \"-it's\"", Some(&url));
+    assert!(
+        shown.contains(" --done") && !shown.contains("forget"),
+        "{shown}"
+    );
+    let (code, printed) = shell(advised(&shown), Some(&url));
+    assert!(code == 0 && printed.contains("as not done"), "{printed}");
+    assert_eq!(locks.interrupted("-it's").await.unwrap(), None);
+}

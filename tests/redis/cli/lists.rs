@@ -37,6 +37,23 @@ async fn lists_leave_the_names_of_results_on_the_server() {
 }
 
 #[tokio::test]
+async fn the_check_for_keys_without_a_ttl_works_page_by_page() {
+    let server = RedisServer::start();
+    let fill = "for n = 1, 2000 do redis.call('SET', ARGV[1] .. n, 1) end";
+    let prefix = wire::record("boleto:");
+    server.raw().run::<()>(&["EVAL", fill, "0", &prefix]);
+    let monitor = server.monitor();
+    let start = monitor.mark();
+    let info = server.manager().server_info().await.unwrap();
+    let expiry = info[0].checks.iter().find(|check| check.topic == "expiry");
+    assert!(expiry.unwrap().result.starts_with("2000 keys"), "{info:?}");
+    let seen = monitor.since(start);
+    let pages = seen.split(|command| command.name().eq_ignore_ascii_case("scan"));
+    let largest = pages.map(<[_]>::len).max().unwrap();
+    assert!(largest < 1_000, "{largest} names were kept at once");
+}
+
+#[tokio::test]
 async fn a_list_finds_locks_with_the_shortest_keys_and_any_characters() {
     let server = RedisServer::start();
     let locks = server.manager();

@@ -11,6 +11,7 @@ mod interrupted;
 mod lists;
 mod program;
 mod releasing;
+mod resolving;
 mod servers;
 mod topologies;
 

@@ -171,7 +171,7 @@ async fn the_mark_of_an_interrupted_attempt_is_shown_and_forgotten() {
     locks.shutdown(timing::timeout()).await;
     let shown = lockctl(&url, &["show", "boleto:42"]);
     assert!(
-        shown.out.contains("was interrupted") && shown.out.contains("forget boleto:42"),
+        shown.out.contains("was interrupted") && shown.out.contains("resolve boleto:42"),
         "{shown:?}"
     );
     let shown = lockctl(&url, &["--json", "show", "boleto:42"]);

@@ -125,8 +125,11 @@ pub(super) fn write_summary(
             screen.out,
             "\nAn earlier attempt was interrupted, and may have done its work. For another {}, \
              calls with `once` are notified of this or refused, depending on \
-             `on_interrupted`.\nCheck what that attempt did. Then, to clear its mark: {forget}",
+             `on_interrupted`.\nCheck what that attempt did.\nIf it did its work, give retries \
+             the function's value: {}\nIf it didn't, and its request can't arrive any more: {}",
             time(left),
+            screen.advice.command("resolve", key, " --done JSON"),
+            screen.advice.command("resolve", key, " --not-done"),
         )?;
     } else if state.database.is_unreadable() {
         writeln!(

@@ -1,0 +1,119 @@
+//! `resolve`.
+
+use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
+use lockruntime::{LockError, LockManager, OnInterrupted};
+use serde_json::json;
+use tests::RedisServer;
+use tests::lockctl::lockctl;
+
+use crate::{DAY, interrupt};
+
+/// The value that a retry gets, which is `[0]` if its function runs.
+async fn retry(locks: &LockManager, key: &str) -> Result<Vec<u128>, LockError> {
+    let request = locks.lock(key).once(DAY);
+    let request = request.on_interrupted(OnInterrupted::Refuse);
+    let done = request.run(async { Ok::<_, ()>(vec![0]) }).await?;
+    Ok(done.unwrap().value)
+}
+
+#[tokio::test]
+async fn each_answer_reaches_the_retries() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    for key in ["paid", "no value", "unpaid"] {
+        interrupt(&locks, key).await;
+    }
+    let value = format!("[\r\n  {},\n  7\n]\n", u128::MAX);
+    let output = lockctl(&server.url(), &["resolve", "paid", "--done", &value]);
+    assert_eq!((output.code, &*output.complaints), (SUCCESS, ""));
+    assert_eq!(retry(&locks, "paid").await.unwrap(), [u128::MAX, 7]);
+
+    let output = lockctl(&server.url(), &["resolve", "no value", "--done"]);
+    assert!(
+        output.code == SUCCESS && output.out.contains("NoResult"),
+        "{output:?}"
+    );
+    let refused = retry(&locks, "no value").await;
+    assert!(
+        matches!(refused, Err(LockError::NoResult { .. })),
+        "{refused:?}"
+    );
+
+    let output = lockctl(
+        &server.url(),
+        &["resolve", "unpaid", "--not-done", "--json"],
+    );
+    let expected = json!({ "key": "unpaid", "resolved": true, "outcome": "notDone" });
+    assert_eq!((output.code, output.json()), (SUCCESS, expected));
+    assert_eq!(retry(&locks, "unpaid").await.unwrap(), [0]);
+}
+
+#[tokio::test]
+async fn a_key_is_taken_as_the_list_prints_it() {
+    let server = RedisServer::start();
+    let usual = server.manager();
+    let generous = server.manager_builder().key_limit(4_096).build().unwrap();
+    let long = "{é".repeat(300);
+    for (locks, key) in [
+        (&usual, "50%3A {a}*\n"),
+        (&usual, &long),
+        (&generous, &long),
+    ] {
+        interrupt(locks, key).await;
+        let listed = lockctl(&server.url(), &["ls", "--interrupted"]).out;
+        let (printed, _) = listed.lines().nth(1).unwrap().split_once("  ").unwrap();
+        let output = lockctl(&server.url(), &["resolve", printed, "--done", "[1]"]);
+        assert_eq!(output.code, SUCCESS, "{output:?}");
+        assert_eq!(retry(locks, key).await.unwrap(), [1]);
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_answer_is_refused_before_anything_changes() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    interrupt(&locks, "boleto:1").await;
+    let large = format!("\"{}\"", "x".repeat(256 * 1_024 - 1));
+    for (answer, reason) in [
+        (&[][..], "required"),
+        (&["--done", "--not-done"], "cannot be used with"),
+        (&["--done", "r-7"], "isn't JSON"),
+        (&["--done", ""], "isn't JSON"),
+        (&["--done", "1 2"], "isn't JSON"),
+        (&["--done", &large], "the limit is"),
+    ] {
+        let output = lockctl(&server.url(), &[&["resolve", "boleto:1"], answer].concat());
+        assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+        assert!(output.complaints.contains(reason), "{output:?}");
+    }
+    assert_eq!(locks.list_interrupted("*").await.unwrap().keys.len(), 1);
+    let negative = lockctl(&server.url(), &["resolve", "boleto:1", "--done", "-5"]);
+    assert_eq!(negative.code, SUCCESS, "{negative:?}");
+}
+
+#[tokio::test]
+async fn a_key_that_is_busy_or_not_marked_stays_as_it_is() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    interrupt(&locks, "held").await;
+    let _guard = locks.lock("held").acquire().await.unwrap();
+    retry(&locks, "paid").await.unwrap();
+    for (key, outcome) in [
+        ("held", "busy"),
+        ("paid", "notMarked"),
+        ("new", "notMarked"),
+    ] {
+        let output = lockctl(&server.url(), &["resolve", key, "--not-done"]);
+        assert_eq!((output.code, &*output.out), (NOT_HELD, ""));
+        assert!(
+            output.complaints.ends_with(&format!(" show {key}\n")),
+            "{output:?}"
+        );
+        let output = lockctl(&server.url(), &["--json", "resolve", key, "--done", "[9]"]);
+        let expected = json!({ "key": key, "resolved": false, "outcome": outcome });
+        assert_eq!((output.code, output.json()), (NOT_HELD, expected));
+    }
+    assert!(locks.interrupted("held").await.unwrap().is_some());
+    assert!(locks.stored_result("paid").await.unwrap().is_some());
+    assert_eq!(locks.stored_result("new").await.unwrap(), None);
+}
