@@ -17,10 +17,17 @@ impl Scene {
 
     async fn interrupted(&self, process: &Process, pattern: &str) -> Vec<InterruptedKey> {
         let listing = Listing::new(&self.prefix(), pattern);
-        let list = async || process.backend.list_interrupted(listing.clone()).await;
-        let list = process.once_connected(list).await;
-        assert_eq!(list.gaps, Vec::<String>::new());
-        list.keys
+        // As in `Scene::ask`, a server may miss the short timeout of an operator's request.
+        let complete = async {
+            loop {
+                match process.backend.list_interrupted(listing.clone()).await {
+                    Ok(list) if list.gaps.is_empty() => return list.keys,
+                    Err(error) if !error.kind().is_transient() => panic!("{error}"),
+                    Ok(_) | Err(_) => timing::pass(timing::TICK).await,
+                }
+            }
+        };
+        timing::soon("the list has no gaps", complete).await
     }
 
     async fn interrupted_keys(&self, process: &Process, pattern: &str) -> Vec<String> {
