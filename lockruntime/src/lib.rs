@@ -1,52 +1,58 @@
 //! Distributed locks and idempotency for async Rust, backed by Redis or PostgreSQL.
 //!
-//! Add one attribute, and calls with the same key run one at a time across all instances of your
-//! service. Here the key is a boleto, a Brazilian payment slip:
+//! Add the attribute [`distributed_lock`], and calls with the same key run one at a time across all
+//! instances of your service. With `once`, a duplicate also gets the first call's result instead of
+//! running again. This service pays each boleto, a Brazilian payment slip, once:
 //!
-#![cfg_attr(feature = "macros", doc = "```")]
-#![cfg_attr(not(feature = "macros"), doc = "```ignore")]
+#![cfg_attr(all(feature = "macros", feature = "axum"), doc = "```no_run")]
+#![cfg_attr(not(all(feature = "macros", feature = "axum")), doc = "```ignore")]
+//! use axum::extract::Path;
+//! use lockruntime::web::{RunToEnd, shutdown_signal};
 //! use lockruntime::{LockError, LockManager, distributed_lock};
 //!
-//! #[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
-//! async fn pay(id: u64) -> Result<String, LockError> {
+//! #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+//! async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
+//!     lockruntime::start_effect();
+//!     // Call your bank here.
 //!     Ok(format!("boleto {id} is paid"))
 //! }
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
-//! // in production: LockManager::from_env()?, which reads LOCK_URL=redis://host:6379
-//! let locks = LockManager::from_url("memory://")?;
-//! locks.install()?;
-//! assert_eq!(pay(42).await?, "boleto 42 is paid");
-//! // a service runs its server in `locks.serve(…)` instead, which drains requests first
-//! locks.shutdown(std::time::Duration::from_secs(5)).await;
-//! # Ok(()) })
-//! # }
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let locks = LockManager::from_env()?; // reads LOCK_URL, such as redis://127.0.0.1:6379
+//!     let app = axum::Router::new()
+//!         .route("/boletos/{id}/pay", axum::routing::post(pay))
+//!         .layer(RunToEnd::new(locks.clone()).for_every_lock());
+//!     let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
+//!     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
+//!     let budget = std::time::Duration::from_secs(20);
+//!     Ok(locks.serve(shutdown_signal(), budget, server).await?)
+//! }
 //! ```
 //!
-//! Callers wait in a FIFO queue that all processes share, unless you choose `mode = "reject"` or
-//! `"skip"`. The lock's lease is renewed while your function runs, and the lock is released however
-//! the function exits. If the lock is lost, the function is **cancelled at its next `.await`**, and
-//! its [`FencingToken`] lets your database reject late writes.
-//!
-//! A lock alone doesn't stop a retry from paying again. Add `once` to store and replay the result,
-//! and `within` to commit that result atomically with your writes in PostgreSQL.
-//!
-//! You can also lock without the attribute: [`LockManager::lock`] gets you a [`LockGuard`], and
-//! [`LockRequest::blocking_run`] works in synchronous code. See [`guide::guards`].
+//! * The lock is renewed while `pay` runs, and released however it exits. If the lock is lost, the
+//!   function is cancelled at its next `.await`.
+//! * After [`start_effect`], an error means that the bank may have charged. `"refuse"` then keeps
+//!   retries out until you [`resolve`](LockManager::resolve) the payment, as it does after a crash.
+//! * The layer `web::RunToEnd`, from the feature `axum` or `actix`, gives your handlers their
+//!   manager, and lets a payment finish if its client disconnects. Outside a web server, use
+//!   [`LockManager::scope`] or [`LockManager::install`].
+//! * On SIGTERM, [`serve`](LockManager::serve) waits for running payments, within its budget.
 //!
 //! # Where to go next
 //!
+//! **Read [`guide::payments`] first.** It adds a bank that times out, and has all you need to ship.
+//!
 //! | To | Read |
 //! | --- | --- |
-//! | Prevent a double payment | [`guide::payments`] |
-//! | Write exactly once in your own transaction | [`guide::within`] |
+//! | Look up the attribute's arguments | [`distributed_lock`] |
+//! | Write exactly once in your own PostgreSQL transaction | [`guide::within`] |
 //! | Handle the `Idempotency-Key` header | [`guide::idempotency`] |
-//! | Learn what you can rely on | [`guide::guarantees`], [`guide::failures`] |
-//! | Choose a lease, a timeout and a backend | [`guide::choosing`] |
+//! | Run background work | [`guide::jobs`], [`guide::leaders`], [`guide::consumers`] |
+//! | Lock without the attribute, also in blocking code | [`guide::guards`] |
+//! | Learn what you can rely on | [`guide::guarantees`], [`guide::fencing`] |
 //! | Look up a setting, URL or Cargo feature | [`guide::settings`] |
-//! | Run scheduled jobs, consumers and leaders | [`guide::background`] |
-//! | Run a service in production | [`guide::shutdown`], [`guide::operating`] |
+//! | Operate a service | [`guide::operating`] |
 //! | Write your own backend | [`backend`] |
 //!
 //! The [`guide`] lists all pages.

@@ -23,7 +23,6 @@ const ROUTER: &str = "axum::Router::new()";
 
 fn main() -> io::Result<()> {
     for (name, page, words) in [
-        ("readme_within", README, "within = tx"),
         ("guide_sqlx", TRANSACTION, "fn pay(db: &PgPool"),
         ("guide_deadpool", TRANSACTION, "deadpool_postgres::Pool"),
         ("guide_diesel", TRANSACTION, "diesel::table!"),
@@ -63,22 +62,17 @@ fn main() -> io::Result<()> {
     ];
     write("layer", &layer.concat())?;
 
-    let handler = snippet(README, "fn pay(Path(")?;
-    let main = snippet(README, "fn main(")?;
-    write("readme", &format!("{handler}{main}"))?;
-    let routed = replace(&main, ROUTER, "routes(&locks)")?;
+    let handler = snippet(README, "mode = \"queue\"")?;
+    let service = snippet(README, "fn main(")?;
+    write("readme", &service)?;
+    let (handler_with_once, main) = split_before(&service, "#[tokio::main]")?;
+    let routed = replace(main, ROUTER, "routes(&locks)")?;
     write("readme_main", &routed)?;
     write("scaled_axum_main", &scale_service(&routed)?)?;
     let observed = observe_payment(&handler)?;
     write("readme_handler", &observed)?;
-    write(
-        "readme_once",
-        &replace(&observed, "key =", "once = \"24h\", key =")?,
-    )?;
-    write(
-        "bank_handler",
-        &observe_payment(&snippet(PAYMENTS, "fn is_charged(")?)?,
-    )?;
+    write("readme_once", &observe_payment(handler_with_once)?)?;
+    write_first_guide()?;
 
     let payments = [
         snippet(WITHIN, "static LOCKS")?,
@@ -92,7 +86,7 @@ fn main() -> io::Result<()> {
     write("shared_payments", &shared)?;
     write("payments_with_test", &tested)?;
     write("guide_within", &tested.replace(SQLX_TEST, ""))?;
-    let main = replace_line(&main, "from_env()", "")?;
+    let main = replace_line(main, "from_env()", "")?;
     let main = replace_line(&main, ROUTER, &snippet(WITHIN, "from_env()")?)?;
     let page = fs::read_to_string(WITHIN)?;
     let shutdown = page
@@ -102,8 +96,61 @@ fn main() -> io::Result<()> {
     let main = replace(&main, "Ok(())", &format!("{shutdown} Ok(())"))?;
     write(
         "within_after_readme",
-        &format!("mod payments;\n{handler}{main}"),
+        &format!("mod payments;\n{handler_with_once}{main}"),
     )
+}
+
+/// Follows the steps of the first guide. The results are modules, whose siblings replace `crate`.
+fn write_first_guide() -> io::Result<()> {
+    let code = |words| Ok::<_, io::Error>(snippet(PAYMENTS, words)?.replace("crate::", "super::"));
+    let bank = code("pub struct Bank")? + &code("fn find_charge(")?;
+    write("boletos_bank", &bank)?;
+    let payments = code("enum PayError")? + &code("fn charge_once(")? + &code("fn pay(")?;
+    write(
+        "boletos_tested",
+        &(payments.clone() + &code("#[tokio::test]")?),
+    )?;
+
+    let header = code("Idempotency-Key")? + "let body";
+    write(
+        "boletos_bank_with_key",
+        &replace(&bank, "let body", &header)?,
+    )?;
+    let refuse = "on_interrupted = \"refuse\",";
+    write("boletos_with_key", &replace(&payments, refuse, "")?)?;
+    let lookup = code("was_interrupted()")? + "let effect";
+    let with_lookup = replace(&payments, refuse, "guard = lock,")?;
+    write(
+        "boletos_with_lookup",
+        &replace(&with_lookup, "let effect", &lookup)?,
+    )?;
+
+    // The processes have shorter times, so that a test can outlast their leases.
+    let payments = replace(&payments, "from_secs(30)", "from_secs(4)")?;
+    let payments = replace(
+        &payments,
+        "lockruntime::start_effect",
+        "crate::start_effect",
+    )?;
+    write("boletos_payments", &payments)?;
+    let job = replace(
+        &code("fn reconcile(")?,
+        "from_secs(10 * 60)",
+        "from_secs(2)",
+    )?;
+    write("boletos_reconcile", &job)?;
+    let start = replace(&code(".every(")?, "from_secs(60)", "from_secs(1)")? + "let layer";
+    for (name, routes, main) in [
+        ("axum", "impl IntoResponse", "#[tokio::main]"),
+        ("actix", "impl ResponseError", "#[actix_web::main]"),
+    ] {
+        write(&format!("boletos_{name}_routes"), &code(routes)?)?;
+        let main = code(main)?;
+        let main = replace(split_before(&main, "use std")?.1, "let layer", &start)?;
+        let main = replace(&main, "from_secs(5)", "from_secs(1)")?;
+        write(&format!("boletos_{name}_main"), &main)?;
+    }
+    Ok(())
 }
 
 fn write_recipes() -> io::Result<()> {
@@ -176,6 +223,11 @@ fn scale(code: &str) -> String {
 /// On a page, a sleep stands for the payment. The tests need one that they can count and pause.
 fn observe_payment(code: &str) -> io::Result<String> {
     replace_line(code, "time::sleep(", "crate::ledger::pay(id).await;")
+}
+
+fn split_before<'a>(code: &'a str, words: &str) -> io::Result<(&'a str, &'a str)> {
+    let missing = || io::Error::other(format!("`{words}` is missing in: {code}"));
+    Ok(code.split_at(code.find(words).ok_or_else(missing)?))
 }
 
 fn replace_line(code: &str, words: &str, new: &str) -> io::Result<String> {

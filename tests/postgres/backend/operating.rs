@@ -143,11 +143,12 @@ async fn the_service_of_the_readme_runs_with_only_another_url() {
     let addresses = ports
         .each_ref()
         .map(|port| SocketAddr::from(([127, 0, 0, 1], port.number())));
-    let _services = addresses.map(|address| {
+    let services = addresses.map(|address| {
         let mut service = Command::new(env!("CARGO_BIN_EXE_readme_service"));
         service
             .env("LOCK_URL", &url)
-            .env("ADDRESS", address.to_string());
+            .env("ADDRESS", address.to_string())
+            .stdout(std::process::Stdio::piped());
         Child::start(service).unwrap()
     });
     // the test holds the lock until both services wait for it
@@ -161,7 +162,6 @@ async fn the_service_of_the_readme_runs_with_only_another_url() {
         calls.push(Call::post(address, "/boletos/42/pay", "").await.unwrap());
     }
     sql.until("(SELECT count(DISTINCT channel) FROM lockruntime.waiters) = 2");
-    let start = std::time::Instant::now();
     guard.release().await.unwrap();
     for call in calls {
         let response = timing::soon("it pays", call.response()).await.unwrap();
@@ -170,8 +170,10 @@ async fn the_service_of_the_readme_runs_with_only_another_url() {
             (200, "boleto 42 is paid\n")
         );
     }
-    assert!(
-        start.elapsed().as_secs() >= 2,
-        "each payment takes a second, so they have overlapped"
-    );
+    let printed = services.map(|mut service| {
+        let output = service.pipes().stdout.take().unwrap();
+        service.kill();
+        std::io::read_to_string(output).unwrap()
+    });
+    assert_eq!(printed.concat(), "charging boleto 42\n");
 }

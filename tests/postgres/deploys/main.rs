@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 
+mod boletos;
 mod consumer_example;
 mod elections;
 mod flags;

@@ -3,6 +3,7 @@
 mod deployment;
 mod events;
 mod fencing;
+mod first_guide;
 mod instance;
 mod snippets;
 mod table;

@@ -105,7 +105,7 @@ services! {
     readme: README,
     readme_on_actix: Service { program: "actix", ..README },
     readme_without_serve: Service { program: "without_serve", ..README },
-    readme_with_once: Service { path: "/once/{user}{id}", after_kill: (200, 2), ..BANK },
+    readme_with_once: Service { path: "/once/{user}{id}", after_kill: (409, 1), ..BANK },
     bank: BANK,
     bank_on_actix: Service { program: "actix", ..BANK },
     own_transaction: Service { program: "within", ..WITHIN },

@@ -139,7 +139,7 @@ async fn an_effect_under_within_belongs_to_the_function_around_it() {
         Err(Failure::Declined)
     }
     let bank = Bank::new();
-    let outer = bank.locks.lock(&bank.key).once(DAY).run(async {
+    let outer = bank.locks.lock(&bank.key).once(bank::DAY).run(async {
         begin!(tx, &bank.db);
         inner(&bank.locks, &mut tx, &bank.key).await
     });

@@ -72,8 +72,40 @@ mod readme_once {
     }
 }
 
+/// A handler that asks its bank before each charge. The file `charges.txt` plays that bank.
 mod bank {
-    snippet!("bank_handler");
+    use std::io::Write;
+
+    use axum::extract::Path;
+    use lockruntime::{LockError, distributed_lock};
+
+    #[distributed_lock(key = "boleto:<id>", once = "24h")]
+    async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
+        // Always ask first: an earlier attempt may have crashed, or timed out after the bank had charged.
+        if !is_charged(id) {
+            charge(id).await;
+        }
+        Ok(format!("boleto {id} is paid\n"))
+    }
+
+    async fn charge(id: u64) {
+        let bank = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open("charges.txt");
+        bank.unwrap()
+            .write_all(format!("{id}\n").as_bytes())
+            .unwrap();
+        crate::ledger::pay(id).await;
+    }
+
+    fn is_charged(id: u64) -> bool {
+        match std::fs::read_to_string("charges.txt") {
+            Ok(charges) => charges.lines().any(|line| line == id.to_string()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => false,
+            Err(error) => panic!("{error}"), // no answer from the bank must never mean "not charged"
+        }
+    }
 
     pub(super) async fn handle(id: u64) -> Result<String, super::Failure> {
         Ok(pay(Path(id)).await?)
