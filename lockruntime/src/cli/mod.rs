@@ -7,9 +7,11 @@ mod database;
 mod doctor;
 #[cfg(feature = "dashboard")]
 mod hosts;
+mod interrupted;
 mod locks;
 mod release;
 mod render;
+mod resolve;
 mod schema;
 mod serve;
 mod show;
@@ -43,6 +45,10 @@ pub const PROBLEM: u8 = 4;
 /// What a command that needs a storage says on `none://`.
 const NO_STORAGE: &str = "none:// has no backend, because `within` keeps its locks in PostgreSQL: \
     only ls, watch, show, forget, doctor and sweep are available, with --database URL";
+
+/// What a command for marks says on `none://`.
+const NO_MARKS: &str = "none:// has no backend, so it has no marks of interrupted attempts; to see \
+    a claim of `within`, use lockctl show KEY --database URL";
 
 /// The program's output.
 pub struct Screen<'a> {
@@ -172,6 +178,9 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             return sweep::sweep(database.url(), screen).await;
         }
         let locks = manager(&line.storage)?;
+        if !locks.has_storage() && line.command.is_about_marks() {
+            return Err(Stop::Failed(NO_MARKS.to_owned(), USAGE_ERROR));
+        }
         let database = line.command.database(locks.has_storage());
         if !locks.has_storage() && database.is_none() {
             return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
@@ -179,6 +188,11 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         let database = database.as_deref();
         screen.advice = Advice::new(&line.storage, locks.system());
         match line.command {
+            Command::Ls {
+                pattern,
+                interrupted: true,
+                ..
+            } => interrupted::list(&locks, all_if_empty(&pattern), screen).await,
             Command::Ls { pattern, .. } => {
                 locks::list(&locks, all_if_empty(&pattern), database, screen).await
             }
@@ -201,6 +215,9 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             Command::Show { key, .. } => show::show(&locks, &key, database, screen).await,
             Command::Release { key, owner } => release::release(&locks, &key, &owner, screen).await,
             Command::Forget { key, .. } => release::forget(&locks, &key, database, screen).await,
+            Command::Resolve { key, answer } => {
+                resolve::resolve(&locks, &key, &answer, screen).await
+            }
             Command::Doctor { .. } => doctor::doctor(&locks, database, screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await
