@@ -20,9 +20,9 @@ use tests::{Child, RedisServer, timing};
 use tokio::time::{sleep, timeout};
 
 const BOLETOS: u64 = 200;
-/// This is above the service's timeout for the bank, and below what its job waits.
+/// This is longer than a client pauses, and shorter than the job waits before it asks the bank.
 const LATE_CHARGE: Duration = Duration::from_secs(2);
-/// A run takes about half a minute. This only keeps it from hanging.
+/// This only keeps a run from hanging.
 const LONGEST_RUN: Duration = Duration::from_secs(400);
 const FRAMEWORKS: [&str; 2] = ["axum", "actix"];
 
