@@ -121,6 +121,41 @@ async fn spares_that_log_in_come_one_by_one_and_no_silent_connection_is_dropped(
     assert_eq!(sql.value::<u32>(&left), 5);
 }
 
+/// A failover can end the hang at any moment, and only a spare would find the new primary.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_pause_does_not_grow_after_spares_that_are_answered() {
+    let server = PostgresServer::start(&[]);
+    let proxy = Proxy::before(&server.address());
+    let url = format!("{}&listen=no", url(&proxy.address(), DATABASE));
+    let locks = builder(&url).lease(LONG * 60).build().unwrap();
+    assert_works(&locks).await;
+    let mut sql = server.sql("postgres");
+    processes(&mut sql, DATABASE, 5);
+    server.set("synchronous_standby_names", "absent");
+    // The setting counts when the checkpointer has read it.
+    sql.run("CHECKPOINT");
+
+    let logins = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&logins);
+    proxy.swallow_requests(move |request| {
+        if follows_a_login(request) {
+            seen.lock().unwrap().push(Instant::now());
+        }
+        false
+    });
+    // Doubled pauses would last at least 4 s from the third on. One shorter pause is enough, so a
+    // busy machine only makes this take longer.
+    let has_short_pause = || {
+        let logins = logins.lock().unwrap();
+        let mut pauses = logins.windows(2).map(|pair| pair[1] - pair[0]).skip(2);
+        pauses.any(|pause| pause < Duration::from_secs(4))
+    };
+    tokio::select! {
+        granted = locks.lock("boleto:42").acquire() => panic!("{granted:?}"),
+        _ = timing::until("a later pause is short", timing::timeout(), has_short_pause) => {}
+    }
+}
+
 /// The old primary has lost its synchronous replica, but still answers the probes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_spare_finds_the_new_primary_while_commits_hang_on_the_old_one() {

@@ -39,7 +39,7 @@ pub(super) enum Purpose<'a> {
     Spare {
         of: Silent<'a>,
         round_trip: Duration,
-        /// Set when a primary or its pooler has accepted the login.
+        /// Set when a primary or its pooler has accepted the login, until the server has answered.
         has_logged_in: &'a AtomicBool,
     },
     Other,
@@ -247,6 +247,10 @@ impl Connector {
             self.sets_isolation.store(true, Ordering::Relaxed);
         }
         if self.old_one_works(&mut connection, purpose).await? {
+            // This spare has been answered, so no pooler keeps counting it.
+            if let Purpose::Spare { has_logged_in, .. } = purpose {
+                has_logged_in.store(false, Ordering::Relaxed);
+            }
             return Err(server.error(Kind::NotReady, STILL_HANGS).into());
         }
         Ok(connection)

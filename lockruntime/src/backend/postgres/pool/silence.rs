@@ -5,6 +5,43 @@
 //! answer, or the statement hangs for a second, a spare connection asks too. The spare may reach a
 //! new primary, while the pool's connections still lead to the old one.
 //!
+//! ```text
+//!            no reply            a probe or the spare
+//!            in time (a)         finds the statement gone            still no reply (f)
+//!  Sent ---------------> Silent --------------------------> Suspect -------------------> Dead
+//!    |                     |  |                                |                          ^
+//!    |                     |  +-- no verdict in 60 s (g) ------|--------------------------+
+//!    | reply               | reply                             | reply
+//!    +---------------------+-----------------------------------+---> Answered
+//!
+//!  While it is silent, two loops run side by side:
+//!
+//!  probes:  ask ---> still working, or no answer ---> wait (b) ---> ask again
+//!  spares:  head start (c) ---> log in and ask (d) ---> no verdict ---> pause (e) ---> log in again
+//! ```
+//!
+//! A dead connection is replaced by the spare that found it dead, or else it reconnects. A silent
+//! one also counts as *stuck* after (h), which `stuck.rs` reports. Long round trips raise the limits
+//! of (a), (c), (f), a probe's answer and a lost login.
+//!
+//! | | Limit | Time | The case that needs it |
+//! |---|---|---|---|
+//! | a | `SILENCE_LIMIT` | 500 ms | A connection dies before a renewal, or a call with little time |
+//! | a | `SHORT_SILENCE_LIMIT` | 200 ms | A gateway has dropped a connection that was `IDLE` for 1 s, or the pool has just lost another |
+//! | a | The request's timeout, and `transfer_time` | By size | The server doesn't show a large statement that it is still receiving |
+//! | b | [`INTERVAL`] | 1 s | A commit is slow, or the probe's own connection is dead. A loss in the pool ends this wait |
+//! | b | `REPORT_AFTER` | 5 s | A silent probe waits this long for a loss before it is probed itself (rule 2 below) |
+//! | c | [`HEAD_START`] | 50 ms | Only one connection is dead, so a probe finds it without a login |
+//! | c | [`INTERVAL`] | 1 s | A probe has seen the statement, so it is probably just slow |
+//! | d | `ATTEMPT_INTERVAL` | 1 s | The network has lost the login, so a second one starts beside it |
+//! | d | `connect_timeout` | From the URL | A paused pooler accepts the login, and answers no statement |
+//! | d | `BLIND_WAIT` | 2 s | The server hides its statements, so probes and spares assume that it works for this long |
+//! | e | [`INTERVAL`] | 1 s | The spare was refused or answered, and a failover can end the hang at any moment |
+//! | e | Doubling to [`LONGEST_PAUSE`] | 1 to 5 s | The spare has logged in and got no answer (rule 1 below) |
+//! | f | [`LAST_WAIT`] | 20 ms, or as long as the probe took | The statement has just finished, and its reply is on its way |
+//! | g | [`GIVE_UP_AFTER`] | 60 s | Nobody can ask, or the statement never ends |
+//! | h | `REPORT_AFTER` | 5 s, and as long as the failed spare took | A short stall is no outage. `stuck.rs` checks this every 100 ms |
+//!
 //! 1. The pool opens one spare at a time, and pauses before the next. A pooler counts a client that
 //!    is waiting for a server even after it has disconnected.
 //! 2. A probe only causes more probes once the pool has lost a connection. Otherwise they would never
@@ -72,6 +109,7 @@ impl Default for SparePause {
 
 impl SparePause {
     /// A spare that was opened at `opened` has ended without replacing a connection.
+    /// `has_logged_in` is only set if it got no answer, so that a pooler may still count it.
     fn start(&mut self, opened: Moment, now: Moment, has_logged_in: bool) {
         if opened > self.until + LONGEST_PAUSE {
             self.lengths.reset();
@@ -242,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_doubles_while_spares_log_in_and_replace_nothing() {
+    fn the_pause_doubles_while_spares_log_in_and_get_no_answer() {
         assert_eq!(pauses(true, 0), [1, 2, 4, 5, 5]);
         assert_eq!(pauses(true, 6), [1; 5], "each is another incident");
         assert_eq!(pauses(false, 0), [1; 5], "the server may be back soon");
