@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::slowdown::nanos;
 use crate::backend::patience::{IDLE, SILENCE_LIMIT};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
@@ -26,8 +25,8 @@ pub(super) struct Silence {
     last_reply: AtomicU64,
     /// It is void once a later reply has arrived.
     unanswered: Mutex<Option<Unanswered>>,
-    /// The sum of all [`Allowance`]s, in nanoseconds.
-    allowed: AtomicU64,
+    /// All [`Allowance`]s. Only the longest counts, because each reply ends the silence.
+    allowed: Mutex<Vec<Duration>>,
     /// Notified when the connection will be silent sooner.
     hastened: Notify,
 }
@@ -39,11 +38,14 @@ struct Unanswered {
 }
 
 /// Lengthens the limit until it is dropped, because one slow request delays all replies behind it.
-pub(super) struct Allowance<'a>(&'a Silence, u64);
+pub(super) struct Allowance<'a>(&'a Silence, Duration);
 
 impl Drop for Allowance<'_> {
     fn drop(&mut self) {
-        self.0.allowed.fetch_sub(self.1, Ordering::Relaxed);
+        let mut allowed = lock(&self.0.allowed);
+        if let Some(place) = allowed.iter().position(|time| *time == self.1) {
+            allowed.swap_remove(place);
+        }
         self.0.hastened.notify_one();
     }
 }
@@ -63,8 +65,8 @@ impl Silence {
     }
 
     pub(super) fn allow(&self, time: Duration) -> Allowance<'_> {
-        self.allowed.fetch_add(nanos(time), Ordering::Relaxed);
-        Allowance(self, nanos(time))
+        lock(&self.allowed).push(time);
+        Allowance(self, time)
     }
 
     fn unanswered(&self) -> Option<Unanswered> {
@@ -101,12 +103,9 @@ impl Silence {
     /// When the connection is silent, unless a reply arrives.
     fn silent_at(&self) -> Option<Moment> {
         let known = self.unanswered()?;
-        Some(match self.allowed.load(Ordering::Relaxed) {
-            0 => known.silent_at,
-            allowed => {
-                let limit = SILENCE_LIMIT + Duration::from_nanos(allowed);
-                known.silent_at.max(known.since + limit)
-            }
+        Some(match lock(&self.allowed).iter().max() {
+            None => known.silent_at,
+            Some(longest) => known.silent_at.max(known.since + SILENCE_LIMIT + *longest),
         })
     }
 
@@ -136,5 +135,27 @@ impl Silence {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_longest_allowance_delays_the_verdict() {
+        let silence = Silence::default();
+        let sent = Moment::ZERO + IDLE;
+        silence.report(sent, SILENCE_LIMIT);
+        let delay = || silence.silent_at().unwrap().since(sent + SILENCE_LIMIT);
+        let [short, long, equally_long] =
+            [1, 3, 3].map(|seconds| silence.allow(Duration::from_secs(seconds)));
+        assert_eq!(delay(), Duration::from_secs(3));
+        drop(long);
+        assert_eq!(delay(), Duration::from_secs(3));
+        drop(equally_long);
+        assert_eq!(delay(), Duration::from_secs(1));
+        drop(short);
+        assert_eq!(delay(), Duration::ZERO);
     }
 }
