@@ -8,7 +8,7 @@ use lockruntime::testing::TestLocks;
 use lockruntime::{ConfigError, LeaderRequest, LeaderTerm, LockManager};
 use tests::{logs, timing};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
 use crate::jobs::{Failure, Journal, warnings};
@@ -146,6 +146,49 @@ async fn however_a_term_ends_the_next_leads_and_only_a_failure_is_logged() {
         assert_eq!(ours.seconds_of("start"), [0, takeover + 4]);
         leader.abort();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_hear_of_the_end_of_their_term_before_its_release_has_a_reply() {
+    for way in ["ok", "no feed", "in the term"] {
+        let process = TestLocks::new();
+        let journal = Journal::new();
+        let own = journal.clone();
+        let leader = process.manager().leader("term:unconfirmed");
+        tokio::spawn(leader.run_term(move |term| {
+            let watcher = own.clone();
+            tokio::spawn(term.stop_requested().map(move |()| watcher.add("told")));
+            end_term(way, own.clone())
+        }));
+        sleep(SECOND / 100).await;
+        process.lose_replies();
+        sleep(SECOND).await;
+        assert_eq!(journal.seconds_of("close"), [1], "{way}");
+        assert_eq!(journal.seconds_of("told"), [1], "{way}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_lock_skips_the_cleanup_of_a_term_but_aborts_its_join_set() {
+    let process = TestLocks::new();
+    let journal = Journal::new();
+    let own = journal.clone();
+    let leader = process.manager().leader("term:tasks");
+    tokio::spawn(leader.run_term(move |term| {
+        let journal = own.clone();
+        async move {
+            let mut tasks = JoinSet::new();
+            tasks.spawn(end_term("hang", journal.clone()));
+            term.stop_requested().await;
+            journal.add("cleanup");
+            Ok::<_, Failure>(())
+        }
+    }));
+    sleep(SECOND / 100).await;
+    process.cut();
+    sleep(SECOND * 299 / 10).await;
+    assert_eq!(journal.seconds_of("close"), [30]);
+    assert_eq!(journal.seconds_of("cleanup"), [0; 0]);
 }
 
 #[tokio::test(start_paused = true)]

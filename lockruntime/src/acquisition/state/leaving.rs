@@ -17,6 +17,9 @@ impl Step<'_> {
         let (spec, reply) = (&self.acquisition.spec, self.timing.reply_timeout());
         let awaited_until = awaited.then(|| now + reply);
         self.acquisition.set_deadline(Moment::ZERO);
+        // Tasks that await `lost` must hear it now, because the next holder can start before the
+        // release has a reply.
+        self.effects.changed = true;
         self.state.caller = None;
         let (cleanup, may_keep) = match &mut self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } => (Cleanup::Withdraw, false),
