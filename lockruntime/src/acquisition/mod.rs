@@ -319,6 +319,11 @@ impl Acquisition {
         lock(&self.state).is_queued()
     }
 
+    /// Whether the caller has left, and its ticket or lock is still being released.
+    pub(crate) fn is_leaving(&self) -> bool {
+        lock(&self.state).is_leaving()
+    }
+
     /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.
     pub(crate) fn may_have_lock(&self) -> bool {
         lock(&self.state).may_have_lock()

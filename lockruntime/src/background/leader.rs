@@ -111,6 +111,10 @@ impl LeaderRequest {
     /// shutdown's budget ends, or you have set a [`timeout`](Self::timeout). **A function that
     /// hangs leads forever**, so put a timeout around each of its operations.
     ///
+    /// **A cancelled function is dropped at its current `await`, so cleanup after that doesn't
+    /// run.** Put cleanup in destructors, and spawn tasks in a local `JoinSet`, as
+    /// [`LeaderTerm::stop_requested`] shows.
+    ///
     /// Returning only ends the term: the next instance leads, and this one queues again a second
     /// later. An error, a panic or a cancellation is also logged, and counted as a failure.
     ///
@@ -189,8 +193,8 @@ impl LeaderRequest {
 
     /// Starts the election in a task, and returns a handle that tells whether this instance leads.
     ///
-    /// The instance leads until its lock is lost, and then queues again. It resigns when the
-    /// manager shuts down or the last handle is dropped.
+    /// The instance leads until its lock is lost, and then queues again. It resigns when you call
+    /// [`Leadership::resign`], the manager shuts down, or the last handle is dropped.
     ///
     /// **A flag doesn't stop work that has started, not even in a deploy**, so that work can
     /// overlap with the next leader's. If it must not, use [`run_term`](Self::run_term).
@@ -241,11 +245,18 @@ impl LeaderRequest {
             timeout: None,
         };
         let owner = Owner::default();
-        let start_loop = |stop| self.election.run(stop, duty);
+        let (running, finished) = watch::channel(());
+        let start_loop = async move |stop| {
+            let _running = running;
+            let outcome = self.election.clone().run(stop, duty).await;
+            // A follower withdraws in the background, and its ticket may just have got the lock.
+            self.election.request().await_releases().await;
+            outcome
+        };
         spawn_loop(locks, Role::Leader, key, &owner, start_loop)?;
         // Without timers, the caller panics here. Nobody would see the panic of the task.
         clock::sleep(Duration::ZERO).now_or_never();
-        Ok(Leadership::new(latest, owner))
+        Ok(Leadership::new(latest, owner, finished))
     }
 
     async fn run_duty(self, duty: impl Duty) -> Result<(), ConfigError> {

@@ -12,28 +12,46 @@ use crate::token::FencingToken;
 /// Tells whether this instance is the leader. Created by
 /// [`campaign`](super::LeaderRequest::campaign).
 ///
-/// It is cheap to clone, and all clones show the same election. The instance resigns when its
-/// manager shuts down or the last clone is dropped, and the flag is `false` before the lock is
-/// released.
+/// It is cheap to clone, and all clones show the same election. The instance resigns when you call
+/// [`resign`](Self::resign), its manager shuts down, or the last clone is dropped. The flag is
+/// `false` before the lock is released.
 ///
 /// **A flag doesn't stop work that has started, not even in a deploy.** The next leader can start
 /// right after you have checked it. If two instances must not work at once, use
 /// [`run_term`](super::LeaderRequest::run_term), which keeps the lock until your function returns.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 #[must_use = "dropping the last clone resigns"]
 pub struct Leadership {
     latest: watch::Receiver<Option<LeaderTerm>>,
     /// The latest term's token, and whether it was still going, when `changed` last returned.
     seen: Option<(FencingToken, bool)>,
-    _owner: Owner,
+    owner: Owner,
+    /// This channel closes when the election's task has waited for its last release.
+    finished: watch::Receiver<()>,
+}
+
+impl Clone for Leadership {
+    /// The clone has seen no term yet, so its first [`changed`](Self::changed) reports the latest.
+    fn clone(&self) -> Self {
+        Self::new(
+            self.latest.clone(),
+            self.owner.clone(),
+            self.finished.clone(),
+        )
+    }
 }
 
 impl Leadership {
-    pub(super) fn new(latest: watch::Receiver<Option<LeaderTerm>>, owner: Owner) -> Self {
+    pub(super) fn new(
+        latest: watch::Receiver<Option<LeaderTerm>>,
+        owner: Owner,
+        finished: watch::Receiver<()>,
+    ) -> Self {
         Self {
             latest,
             seen: None,
-            _owner: owner,
+            owner,
+            finished,
         }
     }
 
@@ -57,10 +75,12 @@ impl Leadership {
     }
 
     /// Waits until a term starts or ends, and returns whether this instance is the leader now.
-    /// Returns `None` once the election has ended, as it does at a shutdown.
+    /// Returns `None` once the election has ended, as it does at a shutdown or after
+    /// [`resign`](Self::resign).
     ///
     /// If there were changes since the previous call on this handle, it returns at once, and only
     /// reports the latest state. So `Some(true)` can follow `Some(true)`, with a new fencing token.
+    /// The first call on a clone also reports a term that its original has already seen.
     ///
     /// # Examples
     ///
@@ -94,5 +114,36 @@ impl Leadership {
                 None => self.latest.changed().await.ok()?,
             }
         }
+    }
+
+    /// Ends this instance's part in the election, for all clones, and waits for the release of its
+    /// lock. A follower leaves the queue instead.
+    ///
+    /// The flag falls first. If the backend doesn't reply within the manager's
+    /// [`release_timeout`](crate::LockManagerBuilder::release_timeout), this returns anyway, and
+    /// the manager keeps trying in the background. You can call it again, from any clone, and after
+    /// a shutdown. To rejoin the election, call [`campaign`](super::LeaderRequest::campaign) again.
+    ///
+    /// Call this before `main` returns, unless you shut the manager down. Dropping the last clone
+    /// doesn't wait for the release, so the next leader might have to wait for the lease to expire.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), lockruntime::ConfigError> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let leadership = locks.leader("leader:cache").campaign()?;
+    /// let clone = leadership.clone();
+    /// leadership.resign().await;
+    /// assert!(!clone.is_leader());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// The instance resigns when the future is first polled. Dropping it later only ends the wait.
+    pub async fn resign(&self) {
+        self.owner.send_replace(());
+        self.finished.clone().changed().await.ok();
     }
 }

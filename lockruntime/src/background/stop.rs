@@ -9,13 +9,14 @@ use tokio::sync::watch;
 use crate::clock;
 use crate::manager::LockManager;
 
-/// Keeps a loop running, until its last clone is dropped. Nothing is sent on this channel.
+/// Keeps a loop running, until its last clone is dropped or one of them sends.
 pub(super) type Owner = watch::Sender<()>;
 
-/// Tells a loop that its manager is shutting down, or that its [`Owner`] was dropped.
+/// Tells a loop that its manager is shutting down, or that its [`Owner`] wants it to end.
 #[derive(Clone, Debug)]
 pub(super) struct Stop {
     locks: LockManager,
+    /// This receiver never marks a message as seen, so a request to stop lasts.
     owner: watch::Receiver<()>,
 }
 
@@ -28,7 +29,7 @@ impl Stop {
     }
 
     pub(super) fn is_requested(&self) -> bool {
-        self.locks.is_shutting_down() || self.owner.has_changed().is_err()
+        self.locks.is_shutting_down() || self.owner.has_changed().unwrap_or(true)
     }
 
     pub(super) async fn requested(&self) {

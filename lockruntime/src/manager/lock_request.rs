@@ -481,6 +481,13 @@ impl<'a> LockRequest<'a> {
         self.specs(Mode::Queue).map(drop)
     }
 
+    /// Waits for this manager's background releases and withdrawals of the request's only key.
+    pub(crate) async fn await_releases(&self) {
+        if let Ok(CallSpecs::One(spec)) = self.specs(Mode::Queue) {
+            self.manager.watchdog().await_releases(&spec.record).await;
+        }
+    }
+
     async fn run_boxed<F: Future>(
         self,
         mode: Mode,

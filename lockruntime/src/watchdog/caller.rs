@@ -204,6 +204,13 @@ impl Watchdog {
         }
         outcome().await
     }
+
+    /// Waits like [`release`](Self::release) for each call that has already left this lock.
+    pub(crate) async fn await_releases(&self, record: &str) {
+        let mut calls = self.0.shared.table.all();
+        calls.retain(|call| *call.spec.record == *record && call.is_leaving());
+        future::join_all(calls.iter().map(|call| self.release(call))).await;
+    }
 }
 
 /// Emits the event for a call that doesn't get its lock.

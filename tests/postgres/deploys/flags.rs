@@ -7,7 +7,7 @@ use lockruntime::testing::TestLocks;
 use lockruntime::{Leadership, LockManager};
 use tests::{logs, timing};
 use tokio::runtime::Builder;
-use tokio::time::{advance, sleep};
+use tokio::time::{Instant, advance, sleep};
 
 use crate::jobs::{Failure, Journal, warnings};
 use crate::terms::invalid_requests;
@@ -112,6 +112,120 @@ async fn a_change_is_reported_once_even_if_the_flag_is_back_where_it_was() {
     assert_eq!(leadership.changed().now_or_never(), None);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_clone_reports_a_term_that_its_original_has_seen() {
+    let mut original = campaign(&TestLocks::new(), "flag:cloned").await;
+    assert_eq!(next_change(&mut original).await, Some(true));
+    assert_eq!(original.clone().changed().now_or_never(), Some(Some(true)));
+    assert_eq!(original.changed().now_or_never(), None);
+}
+
+async fn resign(leadership: &Leadership) {
+    let resigned = tokio::time::timeout(SECOND * 100, leadership.resign());
+    resigned.await.unwrap();
+}
+
+/// How many tickets hold the key, and how many wait for it.
+async fn count_tickets(observer: &TestLocks, key: &str) -> (usize, usize) {
+    let snapshot = observer.manager().snapshot(key).await.unwrap();
+    (snapshot.held.iter().count(), snapshot.waiting.len())
+}
+
+#[tokio::test(start_paused = true)]
+async fn resign_ends_the_election_for_all_clones_and_waits_for_the_release() {
+    let observer = TestLocks::new();
+    let process = observer.another_process();
+    let leadership = campaign(&process, "flag:resigned").await;
+    let mut clone = leadership.clone();
+    assert_eq!(next_change(&mut clone).await, Some(true));
+    process.slow_down(SECOND / 10);
+    let resign_and_look = async |handle| {
+        resign(handle).await;
+        count_tickets(&observer, "flag:resigned").await
+    };
+    let tickets = tokio::join!(resign_and_look(&leadership), resign_and_look(&clone));
+    assert_eq!(tickets, ((0, 0), (0, 0)));
+    assert_eq!(next_change(&mut clone).await, Some(false));
+    assert_eq!(next_change(&mut clone).await, None);
+    assert_eq!(leadership.resign().now_or_never(), Some(()));
+    assert_eq!(warnings("flag:resigned", ""), [""; 0]);
+
+    let mut again = campaign(&process, "flag:resigned").await;
+    assert_eq!(next_change(&mut again).await, Some(true));
+    assert!(!leadership.is_leader());
+}
+
+#[tokio::test(start_paused = true)]
+async fn resign_lowers_the_flag_first_and_goes_on_if_its_future_is_dropped() {
+    let process = TestLocks::new();
+    let leadership = campaign(&process, "flag:hasty").await;
+    let mut next = campaign(&process.another_process(), "flag:hasty").await;
+    // No other task runs before the next await, so nothing has been released yet.
+    assert_eq!(leadership.resign().now_or_never(), None);
+    assert!(!leadership.is_leader());
+    assert_eq!(next_change(&mut next).await, Some(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_resigns_has_left_the_queue_and_disturbs_no_other_candidate() {
+    let observer = TestLocks::new();
+    let process = observer.another_process();
+    let leader = campaign(&process, "flag:follower").await;
+    let follower = campaign(&process, "flag:follower").await;
+    let _patient = campaign(&process, "flag:follower").await;
+    process.slow_down(SECOND / 10);
+    resign(&follower).await;
+    assert_eq!(count_tickets(&observer, "flag:follower").await, (1, 1));
+    assert!(leader.is_leader());
+}
+
+#[tokio::test(start_paused = true)]
+async fn resign_leaves_no_lock_at_any_moment_of_the_first_request() {
+    for millis in [0, 50, 100, 150] {
+        let observer = TestLocks::new();
+        let process = observer.another_process();
+        process.slow_down(SECOND / 10);
+        let leadership = process.manager().leader("flag:early").campaign().unwrap();
+        sleep(Duration::from_millis(millis)).await;
+        resign(&leadership).await;
+        // This is like an exit: only the requests that are on their way still arrive.
+        process.cut();
+        sleep(SECOND).await;
+        let tickets = count_tickets(&observer, "flag:early").await;
+        assert_eq!(tickets, (0, 0), "{millis}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_an_outage_resign_returns_after_the_release_timeout_and_the_release_goes_on() {
+    let observer = TestLocks::new();
+    let process = observer.another_process();
+    let leader = campaign(&process, "flag:outage").await;
+    let follower = campaign(&process, "flag:outage").await;
+    process.cut();
+    for candidate in [&leader, &follower] {
+        let start = Instant::now();
+        resign(candidate).await;
+        assert_eq!(start.elapsed().as_secs(), 1);
+    }
+    process.heal();
+    sleep(SECOND).await;
+    assert_eq!(count_tickets(&observer, "flag:outage").await, (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn resign_returns_after_a_shutdown_even_if_that_could_not_release() {
+    let process = TestLocks::new();
+    let leader = campaign(&process, "flag:late").await;
+    let follower = campaign(&process, "flag:late").await;
+    process.cut();
+    process.manager().shutdown(SECOND / 10).await;
+    let start = Instant::now();
+    resign(&leader).await;
+    resign(&follower).await;
+    assert!(start.elapsed() <= SECOND, "one release timeout at most");
+}
+
 /// The guide's loop.
 async fn evict_as_leader(locks: LockManager, journal: Journal) -> Result<(), Failure> {
     let evict_expired = || async { journal.add("evict") };
@@ -190,5 +304,6 @@ fn the_end_of_its_runtime_ends_the_election_and_frees_the_key() {
     assert!(!former.is_leader());
     assert_eq!(former.changed().now_or_never(), Some(Some(false)));
     assert_eq!(former.changed().now_or_never(), Some(None));
+    assert_eq!(former.resign().now_or_never(), Some(()));
     drop(build().block_on(lead()));
 }

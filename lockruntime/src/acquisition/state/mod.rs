@@ -202,6 +202,10 @@ impl State {
         matches!(self.phase, Phase::Queued { .. })
     }
 
+    pub(super) fn is_leaving(&self) -> bool {
+        matches!(self.phase, Phase::Leaving(_))
+    }
+
     pub(super) fn may_have_lock(&self) -> bool {
         self.stored
     }
