@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use lockruntime::testing::TestLocks;
 use lockruntime::{ConfigError, FencingToken, LeaderTerm, LockManager};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -25,7 +26,24 @@ struct Write {
     time: Instant,
 }
 
-/// One term of the leader. Its locals are its state, and are dropped before the next leader starts.
+/// One term of the leader. If its lock is lost, this function is dropped at its current `await`,
+/// and only the destructors of its locals run. So its tasks belong in a `JoinSet`, which aborts
+/// them then, while a task from `tokio::spawn` would go on beside the next leader.
+async fn lead(instance: u32, db: Sender<Write>, term: LeaderTerm) -> Result<(), Failure> {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(read_feed(instance, db, term));
+    // At a shutdown, this keeps the lock until each task has finished its write. A task that fails
+    // ends the term.
+    while let Some(outcome) = tasks.join_next().await {
+        if let Err(error) = outcome.unwrap_or_else(|panic| Err(panic.into())) {
+            tasks.shutdown().await;
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// A task of the leader. Its locals are its state, so their destructors are the place for cleanup.
 async fn read_feed(instance: u32, db: Sender<Write>, term: LeaderTerm) -> Result<(), Failure> {
     // This stands for a subscription. Put a timeout around each operation of a real one, because a
     // term that hangs leads forever.
@@ -55,7 +73,7 @@ async fn run_instance(
     // The instances start one after the other, which orders their queue.
     sleep(SECOND * instance / 10).await;
     let leader = locks.leader("leader:feed");
-    let worker = leader.run_term(move |term| read_feed(instance, db.clone(), term));
+    let worker = leader.run_term(move |term| lead(instance, db.clone(), term));
     let signal = sleep(SECOND * seconds);
     locks.serve(signal, SECOND * 20, |_stop| worker).await
 }

@@ -26,8 +26,11 @@ impl LeaderTerm {
         self.lock.fencing_token()
     }
 
-    /// Whether your function should return instead of starting more work, because the manager is
-    /// shutting down, the leader's future was dropped, the lock is lost, or the term has ended.
+    /// Whether to stop instead of starting more work, because the manager is shutting down, the
+    /// leader's future was dropped, the lock is lost, or the term has ended.
+    ///
+    /// After a lost lock, only your other tasks and threads see this, because the term's function
+    /// is dropped at its current `await`.
     ///
     /// This sends no request, and works on any thread.
     ///
@@ -60,6 +63,31 @@ impl LeaderTerm {
     ///
     /// Use it in a `select!` to end a wait, such as for a timer or the next event. Don't race it
     /// against a write, because that cancels the write midway.
+    ///
+    /// **If the lock is lost, the term's function is dropped here, and the code after this `await`
+    /// doesn't run.** A task from `tokio::spawn` that you abort there would go on beside the next
+    /// leader. So put cleanup in destructors, and keep tasks in a `JoinSet`, which aborts them when
+    /// it is dropped.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lockruntime::LeaderTerm;
+    /// use tokio::task::JoinSet;
+    ///
+    /// # async fn watch_prices(_: lockruntime::FencingToken) -> std::io::Result<()> { Ok(()) }
+    /// async fn lead(term: LeaderTerm) -> std::io::Result<()> {
+    ///     let mut tasks = JoinSet::new();
+    ///     tasks.spawn(watch_prices(term.fencing_token()));
+    ///     let first_to_end = tokio::select! {
+    ///         () = term.stop_requested() => None,
+    ///         ended = tasks.join_next() => ended,
+    ///     };
+    ///     // This aborts the tasks, and keeps the lock until they are gone.
+    ///     tasks.shutdown().await;
+    ///     first_to_end.unwrap_or(Ok(Ok(())))?
+    /// }
+    /// ```
     ///
     /// # Cancel safety
     ///
