@@ -95,6 +95,26 @@ fn doctor_finds_a_role_that_cannot_evict_and_its_advice_helps() {
     follow_the_advice("pg_stat_get_activity");
 }
 
+#[test]
+fn doctor_finds_a_role_that_cannot_see_its_statements_and_its_advice_helps() {
+    let (url, mut sql) = database("hidden");
+    sql.run(
+        r#"CREATE ROLE "Friday's" LOGIN NOINHERIT IN ROLE app; ALTER ROLE "Friday's" SET role = app;
+           REVOKE SELECT ON pg_stat_activity FROM PUBLIC"#,
+    );
+    let url = format!("{url}&user=Friday%27s");
+    assert_check(&url, "activity", "good ");
+    for cause in [
+        "ALTER DATABASE hidden SET track_activities = off",
+        "REVOKE EXECUTE ON FUNCTION pg_stat_get_activity FROM PUBLIC",
+    ] {
+        sql.run(cause);
+        let advice = assert_check(&url, "activity", "warning ");
+        sql.run(advice.split_once("run: ").unwrap().1);
+        assert_check(&url, "activity", "good ");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn without_the_later_migrations_a_manager_works_and_warns_once() {
     SERVER.sql("postgres").run("CREATE DATABASE earlier");

@@ -1,5 +1,6 @@
 //! Checks the server, for `health` and for `lockctl doctor`.
 
+mod activity;
 mod eviction;
 mod replicas;
 pub(super) mod schema;
@@ -66,6 +67,7 @@ pub(super) async fn checks(pool: &Pool, listener: &Listener) -> ServerInfo {
         all.extend([
             outcome("schema", schema::check(pool).await)?,
             outcome("eviction", eviction::check(pool).await)?,
+            outcome("activity", activity::check(pool).await)?,
             outcome("replicas", replicas::check(pool).await)?,
             outcome("connections", server::connections(pool).await)?,
             outcome("pooler", server::pooler(pool).await)?,
