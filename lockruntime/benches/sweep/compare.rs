@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::call::Error;
-use crate::outcome::{Outcome, join};
+use crate::outcome::{Harms, Outcome, find_repeated_harms, join};
 use crate::row;
 
 pub(crate) fn print_worse_cells(new: &str, old: &str) -> Result<(), Error> {
@@ -15,12 +15,12 @@ pub(crate) fn print_worse_cells(new: &str, old: &str) -> Result<(), Error> {
     for (name, new) in &new {
         let Some(old) = old.get(name) else { continue };
         common += 1;
-        let harms = new.harms_beyond(old);
+        let harms = find_new_harms(new, old);
         if !harms.is_empty() {
             println!("worse: {name} {}", join(&harms));
             worse += 1;
         }
-        if !old.harms_beyond(new).is_empty() {
+        if !find_new_harms(old, new).is_empty() {
             better += 1;
         }
     }
@@ -31,7 +31,13 @@ pub(crate) fn print_worse_cells(new: &str, old: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn read(path: &str) -> Result<BTreeMap<String, Outcome>, Error> {
+/// One better run of `old` is enough, so that its bad luck in the other hides no regression.
+fn find_new_harms(new: &[Outcome; 2], old: &[Outcome; 2]) -> Harms {
+    let harms = old.iter().flat_map(|run| find_repeated_harms(new, run));
+    harms.collect()
+}
+
+fn read(path: &str) -> Result<BTreeMap<String, [Outcome; 2]>, Error> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     Ok(text.lines().filter_map(row::parse).collect())
 }

@@ -95,7 +95,7 @@ async fn run_cells(server: &Server, cells: &[Cell], at_once: usize) -> Vec<Row> 
             )
         };
         let first = run_both().await;
-        // A busy machine can spoil one run, so a harm only counts if it repeats.
+        // A busy machine can spoil one run, so a cell only counts as harmed if two runs are.
         let second = if first.0.is_unharmed() && first.1.is_unharmed() {
             first.clone()
         } else {

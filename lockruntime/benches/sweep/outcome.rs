@@ -69,15 +69,6 @@ impl Outcome {
         self.harms.is_empty() && self.delay <= SLACK
     }
 
-    /// What both runs have suffered.
-    pub(crate) fn best_of([first, second]: &[Self; 2]) -> Self {
-        Self {
-            harms: &first.harms & &second.harms,
-            delay: first.delay.min(second.delay),
-            connections: first.connections,
-        }
-    }
-
     /// What either run has suffered.
     pub(crate) fn worst_of([first, second]: &[Self; 2]) -> Self {
         Self {
@@ -88,7 +79,7 @@ impl Outcome {
     }
 
     /// What this call has suffered and the other hasn't.
-    pub(crate) fn harms_beyond(&self, other: &Self) -> Harms {
+    fn harms_beyond(&self, other: &Self) -> Harms {
         let mut harms = &self.harms - &other.harms;
         // A call that fails is often quick, so its delay is no standard.
         if other.harms.is_empty() && self.delay > other.delay + SLACK {
@@ -96,4 +87,14 @@ impl Outcome {
         }
         harms
     }
+}
+
+/// What the runs have suffered beyond `other`, if both have suffered something. Their harms may
+/// differ, because a call that fails in one run can be slow in the next.
+pub(crate) fn find_repeated_harms(runs: &[Outcome; 2], other: &Outcome) -> Harms {
+    let [first, second] = runs.each_ref().map(|run| run.harms_beyond(other));
+    if first.is_empty() || second.is_empty() {
+        return Harms::new();
+    }
+    &first | &second
 }

@@ -3,28 +3,27 @@
 use std::fmt;
 
 use crate::cell::Cell;
-use crate::outcome::{Harm, Harms, Outcome, join};
+use crate::outcome::{Harm, Harms, Outcome, find_repeated_harms, join};
 
 pub(crate) struct Row {
     name: String,
-    /// What the library has suffered in both runs, and the control in neither.
+    /// The library's harms, if each of its runs has one that neither run of the control has.
     behind: Harms,
-    library: Outcome,
+    library: [Outcome; 2],
     control: Outcome,
-    /// What the control has suffered in both runs, and the library in neither.
+    /// The control's harms, by the same rule.
     ahead: Harms,
 }
 
 impl Row {
     pub(crate) fn judge(cell: &Cell, library: [Outcome; 2], control: [Outcome; 2]) -> Self {
-        let find_extra_harms =
-            |one, other| Outcome::best_of(one).harms_beyond(&Outcome::worst_of(other));
+        let find_extra_harms = |one, other| find_repeated_harms(one, &Outcome::worst_of(other));
         Self {
             name: cell.to_string(),
             behind: find_extra_harms(&library, &control),
-            library: Outcome::best_of(&library),
             control: Outcome::worst_of(&control),
             ahead: find_extra_harms(&control, &library),
+            library,
         }
     }
 }
@@ -36,7 +35,7 @@ impl fmt::Display for Row {
             harms,
             delay,
             connections,
-        } in [&self.library, &self.control]
+        } in self.library.iter().chain([&self.control])
         {
             write!(f, "\t{}\t{delay:.1}\t{connections}", join(harms))?;
         }
@@ -44,21 +43,29 @@ impl fmt::Display for Row {
     }
 }
 
-/// Reads the cell's name and the library's outcome back from a line.
-pub(crate) fn parse(line: &str) -> Option<(String, Outcome)> {
+/// Reads the cell's name and the library's two runs back from a line.
+pub(crate) fn parse(line: &str) -> Option<(String, [Outcome; 2])> {
     let columns: Vec<_> = line.split('\t').collect();
-    let [name, _behind, harms, delay, connections, ..] = columns[..] else {
+    let [name, _behind, outcomes @ .., _ahead] = &columns[..] else {
         return None;
     };
-    let outcome = Outcome {
+    let outcomes: Option<Vec<_>> = outcomes.chunks(3).map(parse_outcome).collect();
+    let [first, second, _control] = outcomes?.try_into().ok()?;
+    Some(((*name).to_owned(), [first, second]))
+}
+
+fn parse_outcome(columns: &[&str]) -> Option<Outcome> {
+    let [harms, delay, connections] = columns else {
+        return None;
+    };
+    Some(Outcome {
         harms: harms
             .split_terminator(',')
             .map(Harm::parse)
             .collect::<Option<_>>()?,
         delay: delay.parse().ok()?,
         connections: connections.parse().ok()?,
-    };
-    Some((name.to_owned(), outcome))
+    })
 }
 
 /// Prints to standard error, so that you see it while the rows go to a file.

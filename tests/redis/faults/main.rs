@@ -36,6 +36,7 @@ mod several_keys;
 mod shutdown;
 mod silent_connections;
 mod slow_server;
+mod sweep_verdict;
 mod unpolled_waiter;
 mod whole_lease;
 
