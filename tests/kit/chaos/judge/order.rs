@@ -31,9 +31,9 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
     for (place, (at, _, ticket)) in evidence.arrivals.iter().enumerate() {
         places.entry(ticket).or_insert((place, *at));
     }
-    let mut granted: HashMap<&str, usize> = HashMap::new();
-    for (ticket, arrivals) in &evidence.arrivals_before_grant {
-        granted.entry(ticket).or_insert(*arrivals);
+    let mut first_grants: HashMap<&str, (usize, usize)> = HashMap::new();
+    for (order, (ticket, arrivals)) in evidence.arrivals_before_grant.iter().enumerate() {
+        first_grants.entry(ticket).or_insert((order, *arrivals));
     }
     for (key, mut bodies) in bodies(evidence) {
         // functions that share a lock may start in another order than they got it
@@ -63,12 +63,16 @@ pub(super) fn first_come_first_served(evidence: &Evidence) -> Verdict {
             let Some((other, entered, (later, _))) = overtook else {
                 continue;
             };
-            // A reader that had its grant before the other call arrived wasn't overtaken then. A
-            // later fault can still end its reservation before it has confirmed the lease.
-            let granted_first = call.options.share == Share::Readers
-                && granted
-                    .get(body.owner.as_str())
-                    .is_some_and(|arrivals| arrivals <= later);
+            // A reader whose first grant came before the other call's wasn't overtaken. A later
+            // fault can still end its reservation, and then its token is from a second grant.
+            let own_grant = first_grants.get(body.owner.as_str());
+            let is_earlier = match (own_grant, first_grants.get(entered.owner.as_str())) {
+                (Some((own, _)), Some((others, _))) => own < others,
+                // The other call never waited, so its arrival was its grant.
+                (Some((_, arrivals)), None) => arrivals <= later,
+                (None, _) => false,
+            };
+            let granted_first = call.options.share == Share::Readers && is_earlier;
             let until = if granted_first {
                 body.begin.max(entered.begin)
             } else {

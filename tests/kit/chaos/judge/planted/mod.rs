@@ -553,10 +553,44 @@ fn those_who_share_have_tokens_in_the_order_of_their_turns() {
     assert!(found(&evidence).contains(&"R3"));
 }
 
+/// Both readers wait. The first to arrive starts last, with a greater token, and its worker is
+/// paused only after the other one has started.
+#[test]
+fn readers_that_both_waited_are_judged_by_their_first_grants() {
+    let first = 1;
+    let second = 0;
+    for (grants, paused, expected) in [
+        (&[first, second, first][..], true, &[][..]),
+        (&[first, second, first], false, &["R4"]),
+        (&[second, first], true, &["R4"]),
+        (&[second, first, second], true, &["R4"]),
+        (&[second], true, &["R4"]),
+    ] {
+        let mut evidence = concurrent(&[(Share::Readers, 1, 2), (Share::Readers, 9, 10)]);
+        evidence.arrivals.swap(0, 1);
+        evidence.arrivals[0].0 = 10 * SECOND;
+        for call in grants {
+            let ticket = body(&mut evidence, *call).owner.clone();
+            evidence.arrivals_before_grant.push((ticket, 2));
+        }
+        if paused {
+            let worker = Some(evidence.calls[first].worker);
+            let pause = fault(
+                Kind::WorkerPausedLong,
+                worker,
+                10_150 * MILLI,
+                10_850 * MILLI,
+            );
+            evidence.faults.push(pause);
+        }
+        assert_eq!(found(&evidence), expected, "{grants:?}, {paused}");
+    }
+}
+
 /// The first reader starts after the second one, with a greater token. Its worker is paused only
 /// after the second one has started.
 #[test]
-fn a_later_fault_excuses_only_a_reader_that_had_its_grant_before_the_other_call_arrived() {
+fn a_later_fault_excuses_only_a_reader_that_had_its_grant_before_a_call_that_never_waited() {
     for (share, arrivals_before_grant, paused, expected) in [
         (Share::Readers, Some(1), true, &[][..]),
         (Share::Readers, Some(1), false, &["R4"]),
