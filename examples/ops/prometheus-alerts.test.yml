@@ -300,3 +300,121 @@ tests:
       - expr: count(max_over_time(ALERTS{alertstate="firing"}[150m])) or vector(0)
         eval_time: 150m
         exp_samples: [{value: 0}]
+  - name: failed scrapes bring no old event back
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_lost_total{job="api", instance="a", template="boleto:<id>", reason="taken"}'
+        values: '1x60 stale 1x20 stale _x24 1x60'
+      - series: 'lockruntime_stuck_total{job="api", instance="a", template="boleto:<id>", what="hold"}'
+        values: '1x60 stale 1x20 stale _x24 1x60'
+      - series: 'lockruntime_cap_reached_total{job="api", instance="a", template="boleto:<id>"}'
+        values: '1x60 stale 1x20 stale _x24 1x60'
+      - series: 'lockruntime_interrupted_total{job="api", instance="a", template="boleto:<id>", cause="error"}'
+        values: '1x60 stale 1x20 stale _x24 1x60'
+      - series: 'lockruntime_marks_found_total{job="api", instance="a", template="boleto:<id>", action="refused"}'
+        values: '1x60 stale 1x20 stale _x24 1x60'
+      - series: 'lockruntime_background_failures_total{job="api", instance="a", template="feed", kind="term"}'
+        values: '1x60 stale 1x20 stale _x24 1x60'
+      - series: 'up{job="api", instance="a"}'
+        values: '1x60 0 1x20 0x24 1x60'
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS[135m])) or vector(0)
+        eval_time: 167m
+        exp_samples: [{value: 0}]
+  - name: an event while the scrapes fail
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_lost_total{job="api", instance="a", template="boleto:<id>", reason="taken"}'
+        values: '1x60 stale _x39 2x60'
+      - series: 'lockruntime_stuck_total{job="api", instance="a", template="boleto:<id>", what="hold"}'
+        values: '1x60 stale _x39 2x60'
+      - series: 'lockruntime_cap_reached_total{job="api", instance="a", template="boleto:<id>"}'
+        values: '1x60 stale _x39 2x60'
+      - series: 'lockruntime_interrupted_total{job="api", instance="a", template="boleto:<id>", cause="error"}'
+        values: '1x60 stale _x39 2x60'
+      - series: 'lockruntime_marks_found_total{job="api", instance="a", template="boleto:<id>", action="refused"}'
+        values: '1x60 stale _x39 2x60'
+      - series: 'up{job="api", instance="a"}'
+        values: '1x60 0x39 1x60'
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 100m
+        exp_samples: [{value: 0}]
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 102m
+        exp_samples: [{value: 5}]
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 140m
+        exp_samples: [{value: 0}]
+  - name: a restarted process counts to the same value again
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_lost_total{job="api", instance="a", template="boleto:<id>", reason="taken"}'
+        values: '1x60 stale _x39 1x60'
+      - series: 'lockruntime_stuck_total{job="api", instance="a", template="boleto:<id>", what="hold"}'
+        values: '1x60 stale _x39 1x60'
+      - series: 'lockruntime_cap_reached_total{job="api", instance="a", template="boleto:<id>"}'
+        values: '1x60 stale _x39 1x60'
+      - series: 'lockruntime_interrupted_total{job="api", instance="a", template="boleto:<id>", cause="error"}'
+        values: '1x60 stale _x39 1x60'
+      - series: 'lockruntime_marks_found_total{job="api", instance="a", template="boleto:<id>", action="refused"}'
+        values: '1x60 stale _x39 1x60'
+      - series: 'up{job="api", instance="a"}'
+        values: '1x60 0 1x99'
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 100m
+        exp_samples: [{value: 0}]
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 102m
+        exp_samples: [{value: 5}]
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 140m
+        exp_samples: [{value: 0}]
+  - name: unknown outcomes and refused retries
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_interrupted_total{job="api", instance="a", template="boleto:<id>", cause="error"}'
+        values: '_x5 1x44 2x40'
+      - series: 'lockruntime_marks_found_total{job="api", instance="a", template="boleto:<id>", action="refused"}'
+        values: '_x5 1x44 2x40'
+      - series: 'lockruntime_interrupted_total{job="api", instance="a", template="refund:<id>", cause="stopped"}'
+        values: '_x5 1x85'
+      - series: 'lockruntime_interrupted_total{job="api", instance="a", template="job:report:<period>", cause="stopped"}'
+        values: '_x5 1x85'
+      - series: 'lockruntime_marks_found_total{job="api", instance="a", template="refund:<id>", action="ran"}'
+        values: '_x5 1x85'
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS[4m])) or vector(0)
+        eval_time: 4m
+        exp_samples: [{value: 0}]
+      - expr: count by (alertname, template, cause) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="LockOutcomeUnknown", template="boleto:<id>", cause="error"}', value: 1}
+          - {labels: '{alertname="LockOutcomeUnknown", template="refund:<id>", cause="stopped"}', value: 1}
+          - {labels: '{alertname="LockRetryRefused", template="boleto:<id>"}', value: 1}
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 45m
+        exp_samples: [{value: 0}]
+      - expr: count(ALERTS{alertstate="firing"}) or vector(0)
+        eval_time: 50m
+        exp_samples: [{value: 2}]
+  - name: terms keep ending without an error, beside a deploy and a busy lock
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_hold_seconds_count{job="api", instance="a", template="feed", release="awaited"}'
+        values: '0+47x40'
+      - series: 'lockruntime_hold_seconds_count{job="api", instance="a", template="boleto:<id>", release="awaited"}'
+        values: '0+47x40'
+      - series: 'lockruntime_leading{job="api", instance="a", template="feed"}'
+        values: '0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1'
+      - series: 'lockruntime_hold_seconds_count{job="api", instance="a", template="deployed", release="awaited"}'
+        values: '0+20x3 60x36'
+      - series: 'lockruntime_leading{job="api", instance="a", template="deployed"}'
+        values: '1x40'
+    promql_expr_test:
+      - expr: count by (alertname, template) (max_over_time(ALERTS{alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="LeaderKeepsChanging", template="feed"}', value: 1}

@@ -1,16 +1,25 @@
 # Alert rules for the metrics of lockruntime (feature `metrics-0_25`). For Prometheus: rule_files: [prometheus-alerts.yml]
-# A counter only exists after its first event, and `increase` ignores that event. So the rules also count new counters.
+# A counter only exists after its first event, and `increase` ignores that event. So a rule for single events has three lines:
+#   1. The counter is new, or has changed. This looks back an hour further, because a failed scrape also makes a counter vanish.
+#   2. A successful scrape didn't have the counter, so a restarted process has counted to the same value again.
+#   3. The counter has increased.
 # Test: promtool test rules prometheus-alerts.test.yml
 groups:
   - name: locks
     rules:
       - alert: LockLost
-        expr: sum by (template, reason) ((lockruntime_lost_total unless lockruntime_lost_total offset 10m) or increase(lockruntime_lost_total[10m])) > 0
+        expr: |
+          sum by (template, reason) (
+            (lockruntime_lost_total unless lockruntime_lost_total == last_over_time(lockruntime_lost_total[1h] offset 10m))
+            or (lockruntime_lost_total unless lockruntime_lost_total offset 10m) and on (job, instance) up offset 10m == 1
+            or increase(lockruntime_lost_total[10m])
+          ) > 0
         labels:
           severity: critical
         annotations:
           summary: A lock on {{ $labels.template }} was lost
           description: "The reason is {{ $labels.reason }}. lease_over: the backend was unreachable or the process was paused. taken: the lock was deleted, evicted or released by an operator, or the backend lost its data. shut_down: a shutdown ran out of time. Check what the function had already done."
+      # Leave gauges out of your exporter's idle_timeout, or this alert resolves during the outage.
       - alert: LockStorageDown
         expr: min by (address) (lockruntime_backend_up) < 1
         for: 1m
@@ -28,7 +37,12 @@ groups:
           summary: Lease renewals for {{ $labels.template }} are failing
           description: "Renewals are failing or timing out. A lock is lost if none succeeds before its lease expires. Run lockctl doctor."
       - alert: LockStuck
-        expr: sum by (template, what) ((lockruntime_stuck_total unless lockruntime_stuck_total offset 10m) or increase(lockruntime_stuck_total[10m])) > 0
+        expr: |
+          sum by (template, what) (
+            (lockruntime_stuck_total unless lockruntime_stuck_total == last_over_time(lockruntime_stuck_total[1h] offset 10m))
+            or (lockruntime_stuck_total unless lockruntime_stuck_total offset 10m) and on (job, instance) up offset 10m == 1
+            or increase(lockruntime_stuck_total[10m])
+          ) > 0
         labels:
           severity: warning
         annotations:
@@ -43,14 +57,45 @@ groups:
           summary: Calls are timing out waiting for {{ $labels.template }}
           description: "The lock may be held for too long, or its key may be too coarse. Run lockctl show KEY."
       - alert: LockHoldsReachTheirCap
-        expr: sum by (template) ((lockruntime_cap_reached_total unless lockruntime_cap_reached_total offset 30m) or increase(lockruntime_cap_reached_total[30m])) > 0
+        expr: |
+          sum by (template) (
+            (lockruntime_cap_reached_total unless lockruntime_cap_reached_total == last_over_time(lockruntime_cap_reached_total[1h] offset 30m))
+            or (lockruntime_cap_reached_total unless lockruntime_cap_reached_total offset 30m) and on (job, instance) up offset 30m == 1
+            or increase(lockruntime_cap_reached_total[30m])
+          ) > 0
         labels:
           severity: warning
         annotations:
           summary: A function holding {{ $labels.template }} reached its maximum hold time
           description: "It exceeded max_hold, its job's limit, or its lease with watchdog = false. Check what it had already done."
+      # This leaves out the periods of jobs, which run again by themselves. A killed process counts nothing, so only the next rule finds it.
+      - alert: LockOutcomeUnknown
+        expr: |
+          sum by (template, cause) (
+            (lockruntime_interrupted_total{template!~".*:<period>"} unless lockruntime_interrupted_total == last_over_time(lockruntime_interrupted_total[1h] offset 30m))
+            or (lockruntime_interrupted_total{template!~".*:<period>"} unless lockruntime_interrupted_total offset 30m) and on (job, instance) up offset 30m == 1
+            or increase(lockruntime_interrupted_total{template!~".*:<period>"}[30m])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A call for {{ $labels.template }} ended with an unknown outcome
+          description: "The cause is {{ $labels.cause }}. error: it failed after start_effect. dropped: its caller dropped it, or it panicked. stopped: it lost its lock or ran out of time. Run lockctl ls --interrupted, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert. See operating.md#a-payment-with-an-unknown-outcome."
+      - alert: LockRetryRefused
+        expr: |
+          sum by (template) (
+            (lockruntime_marks_found_total{action="refused"} unless lockruntime_marks_found_total == last_over_time(lockruntime_marks_found_total[1h] offset 30m))
+            or (lockruntime_marks_found_total{action="refused"} unless lockruntime_marks_found_total offset 30m) and on (job, instance) up offset 30m == 1
+            or increase(lockruntime_marks_found_total{action="refused"}[30m])
+          ) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Retries for {{ $labels.template }} are refused, because an earlier outcome is unknown
+          description: "They stay refused until somebody decides, or until the mark expires and a retry runs again. Run lockctl ls --interrupted, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert. See operating.md#a-payment-with-an-unknown-outcome."
   # These rules group by namespace and job, so that a healthy staging can't hide production. If other labels tell your services or
-  # environments apart, add those to each `by` and `on`.
+  # environments apart, add those to each `by` and to each `on` that names the namespace. The Helm chart's job kubernetes-pods needs that,
+  # for example with app_kubernetes_io_name: otherwise any other pod of the namespace hides that all your workers are down.
   # A job or a leader whose gauges vanish counts as removed while any target of its service is up, and otherwise as down, for a week.
   - name: background
     rules:
@@ -72,6 +117,8 @@ groups:
         annotations:
           summary: The job {{ $labels.template }} is missing a period
           description: "No instance has finished a run in the first three quarters of a period, or a new job hasn't finished its first run. Check that the workers are up, and search their logs for the job's key."
+      # This also fires if all instances have resigned, and for the followers' job if two Prometheus jobs share an election. In that case,
+      # remove `job` from this rule.
       - alert: NoLeader
         expr: |
           (
@@ -84,6 +131,17 @@ groups:
         annotations:
           summary: No instance leads {{ $labels.template }}
           description: "The instances are down, can't get the lock, were refused at their start, or end each term at once. Search their logs for the key, and run lockctl doctor."
+      # A term that returns Ok is no failure, and NoLeader misses short terms. The 15 minutes let a rolling deploy pass.
+      - alert: LeaderKeepsChanging
+        expr: |
+          sum by (namespace, job, template) (increase(lockruntime_hold_seconds_count[10m])) > 30
+          and on (namespace, job, template) last_over_time(lockruntime_leading[10m])
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The terms of the leader {{ $labels.template }} keep ending
+          description: "It has had over 30 terms in 10 minutes. Its function probably returns early, for example because its feed has closed. Search the logs for its key."
       # Only a leader with `run` has steps. Keep the 300 s above its `timeout`.
       - alert: LeaderStepHangs
         expr: time() - lockruntime_step_finished_timestamp_seconds > 300 and lockruntime_leading == 1
@@ -95,7 +153,12 @@ groups:
           description: "Its step is probably blocking its thread, so it can't be cancelled, and no other instance takes over. Restart {{ $labels.instance }}."
       # It fires after 20 minutes of failures that are at most 10 minutes apart. JobMissedAPeriod finds a job that backs off for longer.
       - alert: BackgroundWorkKeepsFailing
-        expr: sum by (namespace, job, template) ((lockruntime_background_failures_total unless lockruntime_background_failures_total offset 10m) or increase(lockruntime_background_failures_total[10m])) > 0
+        expr: |
+          sum by (namespace, job, template) (
+            (lockruntime_background_failures_total unless lockruntime_background_failures_total == last_over_time(lockruntime_background_failures_total[1h] offset 10m))
+            or (lockruntime_background_failures_total unless lockruntime_background_failures_total offset 10m) and on (job, instance) up offset 10m == 1
+            or increase(lockruntime_background_failures_total[10m])
+          ) > 0
         for: 20m
         labels:
           severity: warning
