@@ -80,7 +80,7 @@ groups:
           severity: warning
         annotations:
           summary: A call for {{ $labels.template }} ended with an unknown outcome
-          description: "The cause is {{ $labels.cause }}. error: it failed after start_effect. dropped: its caller dropped it, or it panicked. stopped: it lost its lock or ran out of time. Run lockctl ls --interrupted, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert. See operating.md#a-payment-with-an-unknown-outcome."
+          description: "The cause is {{ $labels.cause }}. error: it failed after start_effect. dropped: its caller dropped it. stopped: it panicked, lost its lock or ran out of time. Run lockctl ls --interrupted, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert. See operating.md#a-payment-with-an-unknown-outcome."
       - alert: LockRetryRefused
         expr: |
           sum by (template) (

@@ -61,6 +61,10 @@ use crate::telemetry;
 /// # Ok(()) }
 /// ```
 #[track_caller]
+#[expect(
+    clippy::must_use_candidate,
+    reason = "dropping the value keeps the effect"
+)]
 pub fn start_effect() -> StartedEffect {
     let call = nesting::marked_calls().find(|call| call.effects.try_start());
     if call.is_none() {
