@@ -179,10 +179,7 @@ impl Process {
 
     /// Sends a request, and does so again while there is no connection, as a manager does. Connecting takes long on a busy machine. A
     /// quorum with only some of its first connections says `NoQuorum`.
-    async fn once_connected<T>(
-        &self,
-        send: impl AsyncFn() -> Result<T, BackendError>,
-    ) -> T {
+    async fn once_connected<T>(&self, send: impl AsyncFn() -> Result<T, BackendError>) -> T {
         let connects = |error: &BackendError| {
             error.kind() == BackendErrorKind::Unreachable
                 || (error.kind() == BackendErrorKind::NoQuorum && !self.has_reply.get())
