@@ -3,6 +3,7 @@
 
 #![expect(
     clippy::duplicate_mod,
+    clippy::print_stdout,
     clippy::unwrap_used,
     unreachable_pub,
     reason = "the pages are short, and two services have the same module"
