@@ -23,7 +23,7 @@ async fn main() -> Result<(), bank::BankError> {
 
     let (job_locks, job_bank) = (locks.clone(), bank.clone());
     let job = locks.every("job:reconcile", Duration::from_secs(60));
-    let job = job.limit(Duration::MAX); // Each lookup has its own timeout.
+    let job = job.limit(Duration::MAX); // By default, a run has half of its period.
     tokio::spawn(
         job.run(move |run| reconcile::reconcile(job_locks.clone(), job_bank.clone(), run)),
     );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use reqwest::{Client, StatusCode};
+use reqwest::{Client, StatusCode, redirect};
 use serde::{Deserialize, Serialize};
 
 pub type BankError = Box<dyn std::error::Error + Send + Sync>;
@@ -26,7 +26,9 @@ pub struct Bank {
 
 impl Bank {
     pub fn new(url: String, timeout: Duration) -> Result<Self, BankError> {
-        let client = Client::builder().timeout(timeout).build()?;
+        // Following a redirect would send the charge a second time.
+        let builder = Client::builder().redirect(redirect::Policy::none());
+        let client = builder.timeout(timeout).build()?;
         Ok(Self { client, url })
     }
 
@@ -44,7 +46,9 @@ impl Bank {
 }
 
 impl Bank {
-    /// `None` means that the bank has answered, and has no charge for this boleto.
+    /// `None` means that the bank has answered, and has no charge for this boleto. This bank only
+    /// lists completed charges. If yours lists others, skip those that it has declined, and return
+    /// an `Err` for one that is pending.
     pub async fn find_charge(&self, boleto: u64) -> Result<Option<Receipt>, BankError> {
         let request = self.client.get(format!("{}/charges/{boleto}", self.url));
         let response = request.send().await?.error_for_status()?;

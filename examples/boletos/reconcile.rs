@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lockruntime::backend::InterruptedKey;
 use lockruntime::{JobRun, LockManager, Resolution, Resolved};
+use percent_encoding::percent_decode_str;
 
 use crate::bank::{Bank, BankError};
 use crate::payments::{LEASE, TTL};
@@ -20,6 +21,8 @@ pub async fn reconcile(locks: LockManager, bank: Bank, run: JobRun) -> Result<()
         if run.should_stop() {
             break;
         }
+        // The age counts from when the attempt got its lock, and the lease covers the time from
+        // there until it sent its request.
         let age = TTL.saturating_sub(entry.remaining);
         if age < LEASE + LONGEST_DELAY {
             continue; // The charge may still be on its way.
@@ -37,7 +40,7 @@ pub async fn resolve(
     bank: &Bank,
     entry: &InterruptedKey,
 ) -> Result<Resolved, BankError> {
-    let id: u64 = entry.key.trim_start_matches("boleto:").parse()?;
+    let id = decode_id(&entry.key)?.parse()?;
     let ask_the_bank = async {
         match bank.find_charge(id).await? {
             Some(receipt) => Ok(Resolution::Done(receipt)),
@@ -45,4 +48,12 @@ pub async fn resolve(
         }
     };
     locks.resolve(entry, ask_the_bank).await?
+}
+
+/// A key has its id percent-encoded, and `%~` with a hash replaces the end of a very long one.
+fn decode_id(key: &str) -> Result<String, BankError> {
+    let id = key.strip_prefix("boleto:");
+    let id = id.filter(|id| !id.contains(':') && !id.contains("%~"));
+    let id = id.ok_or("the key doesn't contain one whole id")?;
+    Ok(percent_decode_str(id).decode_utf8()?.into_owned())
 }

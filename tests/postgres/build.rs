@@ -139,6 +139,7 @@ fn write_first_guide() -> io::Result<()> {
         "from_secs(2)",
     )?;
     write("boletos_reconcile", &job)?;
+    write("boletos_decode_id", split_before(&job, "fn decode_id(")?.1)?;
     let start = replace(&code(".every(")?, "from_secs(60)", "from_secs(1)")? + "let layer";
     for (name, routes, main) in [
         ("axum", "impl IntoResponse", "#[tokio::main]"),

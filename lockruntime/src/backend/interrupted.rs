@@ -27,6 +27,10 @@ impl From<Vec<InterruptedKey>> for InterruptedList {
 pub struct InterruptedKey {
     /// The key without its prefix, [escaped and shortened](crate::LockKey) as the backend stores
     /// it. Pass the whole entry to `resolve`, because this text alone would be escaped again.
+    ///
+    /// **Percent-decode an id before you ask your bank about it**, as
+    /// [the guide's job](crate::guide::payments#with-a-lookup) does. The bank has no charge for
+    /// `INV%3A42`, although it may have one for `INV:42`.
     pub key: String,
     /// The remaining TTL of the key's newest mark. When it ends, a retry runs the function again.
     pub remaining: Duration,

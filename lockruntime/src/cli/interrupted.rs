@@ -36,6 +36,13 @@ pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen
 fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()> {
     let rows: Vec<_> = keys.iter().map(row).collect();
     table(screen.out, screen.colored, &["KEY", "MARK ENDS IN"], &rows)?;
+    // A bank has no charge for an id that is still escaped, which would suggest `--not-done`.
+    if keys.iter().any(|entry| entry.key.contains('%')) {
+        writeln!(
+            screen.out,
+            "keys are percent-encoded, so decode an id before you search for it: %3A is a colon"
+        )?;
+    }
     writeln!(
         screen.out,
         "{} interrupted; find out what each attempt did, and then record it: {} with --done \

@@ -58,14 +58,15 @@ pub(super) async fn resolve(
         Resolved::Busy => writeln!(
             screen.complaints,
             "lockctl: {key} is locked, so nothing was changed. A retry may be doing the work now, \
-             so check the outcome again once the key is free: {show}"
+             or a dead holder's lease hasn't expired yet, so check the outcome again once the key is free: {show}"
         ),
         Resolved::NotMarked => {
             let (app, environment) = locks.system();
             writeln!(
                 screen.complaints,
                 "lockctl: nothing was changed, because {key} has a result already, or no mark \
-                 under app {app} and env {environment}. To see which: {show}"
+                 under app {app} and env {environment}. Give the key as `ls --interrupted` prints \
+                 it, with escapes such as %3A. To see what it has: {show}"
             )
         }
     }?;

@@ -104,3 +104,60 @@ async fn with_a_lookup_a_retry_finds_a_charge_and_never_sends_another() {
     assert_eq!(locks.scope(pay(&bank, 42, 990)).await.unwrap().number, 1);
     assert_eq!(fake.charges_of(42).len(), 1);
 }
+
+/// With a wrong id, the bank would report no charge, and the job would permit a second one.
+#[tokio::test]
+async fn the_job_decodes_any_text_id_from_its_key_or_fails() {
+    mod job {
+        use super::tested::bank::BankError;
+        use percent_encoding::percent_decode_str;
+
+        include!(concat!(env!("OUT_DIR"), "/boletos_decode_id.rs"));
+
+        pub(super) fn decode(key: &str) -> Option<String> {
+            decode_id(key).ok()
+        }
+    }
+
+    let long = "7".repeat(600);
+    for id in [
+        "42",
+        "INV-2026:0042",
+        "50%",
+        "%3A",
+        "%~",
+        "boleto:1",
+        "{é}\n",
+        &long,
+    ] {
+        let locks = LockManager::memory();
+        let key = lockruntime::key!("boleto:<id>");
+        let times_out = locks.lock(&key).once(timing::timeout()).run(async {
+            lockruntime::start_effect();
+            Err::<(), _>("no answer")
+        });
+        times_out.await.unwrap().unwrap_err();
+        let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
+        assert_eq!(
+            job::decode(&entry.key).as_deref(),
+            (id != long).then_some(id)
+        );
+    }
+    assert_eq!(job::decode("boleto:42:cancelled"), None);
+}
+
+#[tokio::test]
+async fn a_redirect_is_an_unknown_outcome_and_no_second_charge() {
+    let fake = FakeBank::start("127.0.0.1:0", Duration::ZERO)
+        .await
+        .unwrap();
+    let redirect = axum::response::Redirect::temporary(&format!("{}/charges", fake.url()));
+    let app = axum::Router::new().fallback(async move || redirect);
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, app).into_future());
+
+    let bank = tested::bank::Bank::new(url, timing::timeout()).unwrap();
+    assert!(bank.charge(42, 990).await.is_err());
+    assert!(fake.charges_of(42).is_empty());
+}
