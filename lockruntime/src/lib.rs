@@ -33,11 +33,13 @@
 //! * The lock is renewed while `pay` runs, and released however it exits. If the lock is lost, the
 //!   function is cancelled at its next `.await`.
 //! * After [`start_effect`], an error means that the bank may have charged. `"refuse"` then keeps
-//!   retries out until you [`resolve`](LockManager::resolve) the payment, as it does after a crash.
+//!   retries out until you [`resolve`](LockManager::resolve) the payment or the 24 hours end, as it
+//!   does after a crash.
 //! * The layer `web::RunToEnd`, from the feature `axum` or `actix`, gives your handlers their
 //!   manager, and lets a payment finish if its client disconnects. Outside a web server, use
 //!   [`LockManager::scope`] or [`LockManager::install`].
-//! * On SIGTERM, [`serve`](LockManager::serve) waits for running payments, within its budget.
+//! * On SIGTERM, [`serve`](LockManager::serve) waits for running payments, within its budget. Your
+//!   supervisor must wait longer than that, so give Docker `--stop-timeout 30`.
 //!
 //! # Where to go next
 //!

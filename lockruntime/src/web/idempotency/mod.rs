@@ -364,7 +364,8 @@ impl<U> IdempotencyKeys<U> {
 
     /// Chooses which responses are stored. `rule` gets the status, and whether the layer would
     /// store the response [by default](Self#responses-that-let-the-handler-run-again). After a
-    /// response that isn't stored, a retry runs the handler again.
+    /// response that isn't stored, a retry runs the handler again, unless it is refused because the
+    /// handler had [started an effect](crate::start_effect).
     ///
     /// ```
     /// # fn rules(keys: lockruntime::web::IdempotencyKeys<()>) {
@@ -386,8 +387,9 @@ impl<U> IdempotencyKeys<U> {
     ///   spawned task has reduced to its status. Once a handler has converted such an error, its
     ///   own response with the same status isn't stored either.
     ///
-    /// So if your handler charges and then takes a lock, **give the charge its own `once`**.
-    /// Otherwise each retry after a busy lock charges again.
+    /// So if your handler charges and then takes a lock, **give the charge its own `once`**, or
+    /// start an effect and refuse interrupted requests. Otherwise each retry after a busy lock
+    /// charges again.
     ///
     /// # Panics
     ///
@@ -431,10 +433,9 @@ impl<U> IdempotencyKeys<U> {
     /// Sets what a request does if an earlier handler for its key
     /// [was interrupted](Self#when-a-handler-is-interrupted). By default the handler runs again.
     ///
-    /// A handler that responds wasn't interrupted. So even with [`OnInterrupted::Refuse`], **a
-    /// response that isn't stored, such as a 502, lets the retry run again**. If your handler can
-    /// fail after it has charged, store those statuses with [`store_if`](Self::store_if), and give
-    /// the charge its own `once`, because the 409 or 503 of a later lock may not be stored.
+    /// **Call [`start_effect`](crate::start_effect) before your handler charges.** Otherwise a
+    /// response that isn't stored, such as a 502 or the 503 of a later lock, lets the retry run
+    /// again, even with [`OnInterrupted::Refuse`].
     #[must_use]
     pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> Self {
         self.settings.on_interrupted = on_interrupted;
