@@ -125,7 +125,7 @@ impl<'a> OnceRequest<'a> {
 
     /// The key is a period of `every`.
     pub(crate) fn for_period(mut self) -> Self {
-        self.options.is_period = true;
+        self.options.takes_effects = false;
         self
     }
 

@@ -3,10 +3,9 @@
 //! 1. **The question is asked under the key's lock**, so no retry can pay between the question and
 //!    its answer. The mark is read under that lock too.
 //! 2. **The release carries the answer.** It is a success, which removes the marks, with or without
-//!    a result. No release deletes a result, so one that arrives during the question stays.
-//! 3. **The call's own mark expires at once.** So a crash leaves the key as it was, and the answer
-//!    replaces no late result. A release that arrives after its lease also removes no marks, which
-//!    may by then belong to a newer attempt.
+//!    a result. If the attempt's own result has arrived during the question, that one stays.
+//! 3. **The call's own mark expires at once.** So a crash leaves the key as it was, and a release
+//!    that arrives after its lease removes no marks, which may by then belong to a newer attempt.
 //!
 //! The future can be dropped at any point, because that releases the lock without an answer.
 
@@ -45,7 +44,8 @@ pub enum Resolution<T> {
 pub enum Resolved {
     /// The key has a result now, and its mark is gone.
     Done,
-    /// The mark is gone, so the next call runs the function.
+    /// The mark is gone, so the next call runs the function, unless the attempt's own result has
+    /// arrived after all.
     NotDone,
     /// Nothing changed, because the key is locked, or another attempt has marked it since your
     /// entry was listed. Try again later, with a new list.
@@ -107,7 +107,8 @@ impl LockManager {
     ///
     /// `key` is an entry of [`list_interrupted`](Self::list_interrupted), or a key as
     /// [`lock`](Self::lock) takes it. This method locks the key without waiting, and only runs
-    /// `ask` if the key is still marked. `ask` finds out what happened, usually from your bank:
+    /// `ask` if the key is still marked. `ask` finds out what happened, usually from your bank. It
+    /// must only read, because nothing protects a charge that it sends:
     ///
     /// * [`Resolution::Done`] stores its value as the result, for the mark's remaining TTL. The
     ///   value must have the type that the function stores, and it gets no fingerprint.
@@ -143,8 +144,9 @@ impl LockManager {
     /// # Errors
     ///
     /// Same as [`LockRequest::run`](crate::LockRequest::run), and [`LockError::Unsupported`] if the
-    /// backend has no marks. After an error the answer may or may not have been recorded, and you
-    /// can safely call this method again.
+    /// backend has no marks, or [`LockError::InvalidKey`] if an enclosing function holds the key.
+    /// After an error the answer may or may not have been recorded, and you can safely call this
+    /// method again.
     ///
     /// The inner `Err` is the error from `ask`.
     pub async fn resolve<T: Storable, E>(
@@ -200,7 +202,10 @@ impl LockManager {
             key: key.clone(),
             template: NO_TEMPLATE,
         };
-        let call = Arc::new(OnceCall::new(OnceOptions::new(OWN_MARK_TTL)));
+        let call = Arc::new(OnceCall::new(OnceOptions {
+            takes_effects: false,
+            ..OnceOptions::new(OWN_MARK_TTL)
+        }));
         let specs = self.spec_of_one(named, options, "resolve".into())?;
         let specs = self.with_once(specs, Arc::clone(&call))?;
 
@@ -219,6 +224,10 @@ impl LockManager {
             let read_at = clock::now();
             let (result, resolved) = match ask.await {
                 Ok(Resolution::Done(json)) => {
+                    // A holder's result would replace a late one, which also has its fingerprint.
+                    if self.result(key.clone(), false).await?.is_some() {
+                        return Ok(Ok(Resolved::NotMarked));
+                    }
                     let text = call.text(json);
                     (Some(StoredResult { text, keep: ttl }), Resolved::Done)
                 }

@@ -92,7 +92,11 @@ impl LockManager {
             .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
-    async fn result(&self, key: LockKey, forget: bool) -> Result<Option<Duration>, LockError> {
+    pub(super) async fn result(
+        &self,
+        key: LockKey,
+        forget: bool,
+    ) -> Result<Option<Duration>, LockError> {
         let record = self.inner.naming.record(&key);
         self.watchdog()
             .call(move |backend| backend.result(&record, forget))

@@ -1,16 +1,24 @@
-//! Counts the effects of one attempt.
+//! Counts the effects of one attempt, and remembers those of the attempts inside it.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+
+use super::{AttemptEnd, OnceCall};
+use crate::mutex::lock;
 
 /// The bit that says that the function has finished. The other bits count its effects.
 const CLOSED: u64 = 1 << 63;
 
 /// The effects that a function has started and not taken back.
-///
-/// A spawned task can start one while the function returns. One atomic value decides that race, so
-/// the effect either counts for this function, or its task learns that it came too late.
 #[derive(Debug, Default)]
-pub(crate) struct Effects(AtomicU64);
+pub(crate) struct Effects {
+    /// A spawned task can start an effect while the function returns. One atomic value decides that
+    /// race, so the effect either counts here, or its task learns that it came too late.
+    state: AtomicU64,
+    /// The inner calls that have started an effect, and that a retry would run again. They are
+    /// noted at the effect's start, because one in another task may outlive this function.
+    inner_calls: Mutex<Vec<Arc<OnceCall>>>,
+}
 
 impl Effects {
     /// Counts an effect. Returns `false` if the function has finished.
@@ -25,11 +33,30 @@ impl Effects {
 
     /// Notes that the function has finished. Returns whether it has left any effects.
     pub(crate) fn close(&self) -> bool {
-        self.0.fetch_or(CLOSED, SeqCst) & !CLOSED > 0
+        self.state.fetch_or(CLOSED, SeqCst) & !CLOSED > 0
+    }
+
+    /// Notes that an inner call has started an effect.
+    pub(crate) fn note_inner(&self, call: &Arc<OnceCall>) {
+        let mut calls = lock(&self.inner_calls);
+        // Without this, a batch would keep the results of all its payments in memory.
+        if calls.len() == calls.capacity() {
+            calls.retain(|call| is_unknown(call));
+        }
+        calls.push(Arc::clone(call));
+    }
+
+    /// Whether an inner call has an effect whose outcome is unknown.
+    pub(super) fn has_unknown_inner(&self) -> bool {
+        lock(&self.inner_calls).iter().any(|call| is_unknown(call))
     }
 
     fn update_while_open(&self, change: fn(u64) -> u64) -> bool {
         let update = |state: u64| (state & CLOSED == 0).then(|| change(state));
-        self.0.fetch_update(SeqCst, SeqCst, update).is_ok()
+        self.state.fetch_update(SeqCst, SeqCst, update).is_ok()
     }
+}
+
+fn is_unknown(call: &OnceCall) -> bool {
+    call.effects.state.load(SeqCst) & !CLOSED > 0 && call.end() != AttemptEnd::Succeeded
 }

@@ -40,8 +40,8 @@ pub(crate) struct OnceOptions {
     pub(crate) largest_value: usize,
     /// The function is a middleware's call of a handler. That the middleware has begun says nothing about the handler's work.
     pub(crate) is_middleware: bool,
-    /// The key is a period of `every`. Its mark protects nothing, so it takes no effects.
-    pub(crate) is_period: bool,
+    /// This is `false` for a period of `every` and for `resolve`, whose marks protect nothing.
+    pub(crate) takes_effects: bool,
     /// The lock's storage gets the result. With `transaction`, usually only the database does.
     pub(crate) stores_with_lock: bool,
 }
@@ -54,7 +54,7 @@ impl OnceOptions {
             on_interrupted: OnInterrupted::Run,
             largest_value: LARGEST_VALUE,
             is_middleware: false,
-            is_period: false,
+            takes_effects: true,
             stores_with_lock: true,
         }
     }
@@ -184,7 +184,8 @@ impl OnceCall {
 
     /// The function has returned an error.
     pub(crate) fn fail(&self) {
-        let interrupted = self.interrupted_inside.load(Ordering::SeqCst);
+        let interrupted =
+            self.interrupted_inside.load(Ordering::SeqCst) || self.effects.has_unknown_inner();
         self.open.store(interrupted, Ordering::SeqCst);
     }
 

@@ -225,3 +225,68 @@ fn a_retry_that_may_run_is_told_of_an_error_after_an_effect() {
         assert!(once.run(asks).await.unwrap().unwrap().value);
     });
 }
+
+#[test]
+fn an_inner_function_in_another_task_marks_its_maker_however_that_fails() {
+    let panics = async |locks: LockManager| {
+        let inner = rerunning("task", true, async {
+            start_effect();
+            std::panic::resume_unwind(Box::new("a bug"))
+        });
+        refusing("maker", async { tokio::spawn(locks.scope(inner)).await? }).await
+    };
+    assert!(marked_by(panics).contains(&"maker".to_owned()));
+
+    let stops_waiting = async |locks: LockManager| {
+        let (tell, has_started) = oneshot::channel();
+        let inner = rerunning("task", true, async {
+            start_effect();
+            tell.send(()).unwrap();
+            std::future::pending().await
+        });
+        let outer = async {
+            tokio::select! {
+                outcome = locks.run_to_end(inner) => outcome,
+                _ = has_started => Err("it takes too long".into()),
+            }
+        };
+        refusing("maker", outer).await
+    };
+    assert_eq!(marked_by(stops_waiting), ["maker"]);
+}
+
+#[test]
+fn an_unknown_inner_outcome_is_remembered_among_many_known_ones() {
+    let batch = async |has_timeout| {
+        for number in 0..50 {
+            let payment = async {
+                let effect = start_effect();
+                match number {
+                    0 if has_timeout => Err("no answer".into()),
+                    0..25 => Ok(()),
+                    _ => {
+                        effect.did_not_happen();
+                        Err("declined".into())
+                    }
+                }
+            };
+            drop(rerunning(&number.to_string(), true, payment).await);
+        }
+        Err("some have failed".into())
+    };
+    assert_eq!(
+        marked_by(async |_| refusing("batch", batch(true)).await),
+        ["0", "batch"]
+    );
+    assert!(marked_by(async |_| refusing("batch", batch(false)).await).is_empty());
+}
+
+#[test]
+fn the_question_of_resolve_takes_no_effect() {
+    let call = async |locks: LockManager| {
+        refusing("a", time_out()).await.unwrap_err();
+        let sends = async { time_out().await.map(Resolution::Done) };
+        refusing("job", async { locks.resolve("a", sends).await?.map(drop) }).await
+    };
+    assert_eq!(marked_by(call), ["a", "job"]);
+}

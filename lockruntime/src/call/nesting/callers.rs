@@ -12,13 +12,17 @@ use crate::token::OwnerToken;
 
 tokio::task_local! {
     /// The function that has made this future, see [`as_part`]. Calls of the future aren't nested in it.
-    static PART_OF: Weak<ChainEntry>;
-    /// The [`marked_calls`] where this future was made. [`PART_OF`] doesn't lead to them once its
-    /// own function has ended.
-    static MARKED_MAKERS: Vec<Weak<OnceCall>>;
+    static PART_OF: Maker;
     /// The calls with `within` whose functions are being polled, from the outermost one. They hold no lock of a storage, so they have no
     /// [`ChainEntry`].
     static WITHIN: Arc<[OwnerToken]>;
+}
+
+/// Where a future was made.
+struct Maker {
+    function: Weak<ChainEntry>,
+    /// The [`marked_calls`] at that place. `function` doesn't lead to them once it has ended.
+    marked: Box<[Weak<OnceCall>]>,
 }
 
 /// The calls with `within` around this one, and last this one.
@@ -39,7 +43,12 @@ const DEEPEST: u16 = 256;
 
 /// The innermost function of this call chain, or else the running function that has made this future.
 fn caller() -> Option<Arc<ChainEntry>> {
-    innermost().or_else(|| PART_OF.try_with(Weak::upgrade).ok().flatten())
+    innermost().or_else(|| {
+        PART_OF
+            .try_with(|maker| maker.function.upgrade())
+            .ok()
+            .flatten()
+    })
 }
 
 /// That function, and those around it.
@@ -49,12 +58,11 @@ pub(super) fn callers() -> impl Iterator<Item = Arc<ChainEntry>> {
 
 /// Makes a future a part of the running function's work, even if it is spawned. It stays one until that function ends.
 pub(crate) fn as_part<F: Future>(future: F) -> impl Future<Output = F::Output> {
-    let function = caller().as_ref().map(Arc::downgrade);
-    let marked = marked_calls().map(|call| Arc::downgrade(&call)).collect();
-    PART_OF.scope(
-        function.unwrap_or_default(),
-        MARKED_MAKERS.scope(marked, future),
-    )
+    let maker = Maker {
+        function: caller().as_ref().map(Arc::downgrade).unwrap_or_default(),
+        marked: marked_calls().map(|call| Arc::downgrade(&call)).collect(),
+    };
+    PART_OF.scope(maker, future)
 }
 
 /// The calls around the running code that have a mark, from the innermost one. Some of their
@@ -66,9 +74,11 @@ pub(crate) fn marked_calls() -> impl Iterator<Item = Arc<OnceCall>> {
         let spec = &entry.key.acquisition.spec;
         spec.once
             .clone()
-            .filter(|call| spec.marks && !call.options.is_period)
+            .filter(|call| spec.marks && call.options.takes_effects)
     });
-    let makers = MARKED_MAKERS.try_with(Vec::clone).unwrap_or_default();
+    let makers = PART_OF
+        .try_with(|maker| maker.marked.to_vec())
+        .unwrap_or_default();
     awaiting.chain(makers.into_iter().filter_map(|call| call.upgrade()))
 }
 
@@ -77,7 +87,7 @@ pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
     match innermost() {
         None => Ok(run_to_end::has_begun()
             || PART_OF
-                .try_with(Weak::strong_count)
+                .try_with(|maker| maker.function.strong_count())
                 .is_ok_and(|count| count > 0)),
         Some(outer) if outer.depth + 1 < DEEPEST => Ok(true),
         Some(_) => Err(LockError::InvalidKey {

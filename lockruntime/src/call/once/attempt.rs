@@ -7,7 +7,6 @@ use crate::call::nesting;
 use crate::call::run_to_end::{self, RunningOnce};
 use crate::clock;
 use crate::error::LockError;
-use crate::options::OnInterrupted;
 use crate::stored::{AttemptEnd, OnceCall};
 use crate::telemetry::Event;
 
@@ -79,10 +78,6 @@ impl Attempt {
         let acquisition = self.acquisition.take();
         if !self.call.effects.close() {
             return self.call.fail();
-        }
-        // Unless this function refuses its retry, a retry of its caller would repeat the effect.
-        if self.call.options.on_interrupted == OnInterrupted::Run {
-            nesting::marked_calls().for_each(|call| call.interrupt_inside());
         }
         if let Some(acquisition) = acquisition.filter(|own| !own.is_inherited()) {
             acquisition.emit(&Event::Interrupted {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::call::nesting;
 use crate::mutex::lock;
+use crate::options::OnInterrupted;
 use crate::stored::OnceCall;
 use crate::telemetry;
 
@@ -66,11 +67,19 @@ use crate::telemetry;
     reason = "dropping the value keeps the effect"
 )]
 pub fn start_effect() -> StartedEffect {
-    let call = nesting::marked_calls().find(|call| call.effects.try_start());
-    if call.is_none() {
+    let mut calls = nesting::marked_calls();
+    let Some(owner) = calls.find(|call| call.effects.try_start()) else {
         warn_once(Location::caller());
+        return StartedEffect { call: None };
+    };
+    // Unless the owner refuses its retry, a retry of a function around it would repeat the effect.
+    if owner.options.on_interrupted == OnInterrupted::Run {
+        // A scope inside the owner lists it a second time.
+        for outer in calls.filter(|call| !Arc::ptr_eq(call, &owner)) {
+            outer.effects.note_inner(&owner);
+        }
     }
-    StartedEffect { call }
+    StartedEffect { call: Some(owner) }
 }
 
 /// An effect that may have happened, returned by [`start_effect`].

@@ -177,13 +177,14 @@ pub async fn retries_and_a_second_resolve_stay_out_during_the_question(scene: Sc
 pub async fn no_answer_replaces_a_late_result_that_arrives_during_the_question(scene: Scene) {
     let manager = scene.manager();
     for answer in [Resolution::NotDone, Resolution::Done(7)] {
+        scene.time_out(&manager, DAY).await;
         let (paused, connection) = scene.fragile();
         let pays = paused.lock(&scene.key).once(DAY).run(async {
             connection.cut();
             Ok::<u32, ()>(5)
         });
         pays.await.unwrap().unwrap();
-        timing::until("the lease ends", async || scene.mark().await.is_some()).await;
+        scene.until_unused(&scene.key).await;
         let ask = async {
             connection.heal();
             timing::until("the result arrives", async || {
@@ -192,7 +193,7 @@ pub async fn no_answer_replaces_a_late_result_that_arrives_during_the_question(s
             .await;
             Ok(answer)
         };
-        scene.resolve(&manager, ask).await;
+        assert_ne!(scene.resolve(&manager, ask).await, Resolved::Done);
         assert_eq!(scene.retry(&manager).await.unwrap(), 5, "{answer:?}");
         paused.shutdown(timing::TIMEOUT).await;
         assert!(manager.forget_result(&scene.key).await.unwrap());
