@@ -97,7 +97,7 @@ fn doctor_finds_a_role_that_cannot_evict_and_its_advice_helps() {
 
 #[test]
 fn doctor_finds_a_role_that_cannot_see_its_statements_and_its_advice_helps() {
-    let (url, mut sql) = database("hidden");
+    let (url, mut sql) = database("doctor_activity");
     sql.run(
         r#"CREATE ROLE "Friday's" LOGIN NOINHERIT IN ROLE app; ALTER ROLE "Friday's" SET role = app;
            REVOKE SELECT ON pg_stat_activity FROM PUBLIC"#,
@@ -105,7 +105,7 @@ fn doctor_finds_a_role_that_cannot_see_its_statements_and_its_advice_helps() {
     let url = format!("{url}&user=Friday%27s");
     assert_check(&url, "activity", "good ");
     for cause in [
-        "ALTER DATABASE hidden SET track_activities = off",
+        "ALTER DATABASE doctor_activity SET track_activities = off",
         "REVOKE EXECUTE ON FUNCTION pg_stat_get_activity FROM PUBLIC",
     ] {
         sql.run(cause);
