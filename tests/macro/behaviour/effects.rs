@@ -282,11 +282,13 @@ fn an_unknown_inner_outcome_is_remembered_among_many_known_ones() {
 }
 
 #[test]
-fn the_question_of_resolve_takes_no_effect() {
-    let call = async |locks: LockManager| {
+fn an_effect_in_the_question_of_resolve_warns_that_it_protects_nothing() {
+    logs::listen();
+    let line = alone(|locks| async move {
         refusing("a", time_out()).await.unwrap_err();
-        let sends = async { time_out().await.map(Resolution::Done) };
-        refusing("job", async { locks.resolve("a", sends).await?.map(drop) }).await
-    };
-    assert_eq!(marked_by(call), ["a", "job"]);
+        let sends = async { Err::<Resolution<()>, _>((start_effect(), line!())) };
+        locks.resolve("a", sends).await.unwrap().unwrap_err().1
+    });
+    let site = format!("{}:{line}:", file!());
+    assert_eq!(logs::warnings_about(&[&site]).len(), 1);
 }
