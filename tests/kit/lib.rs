@@ -18,6 +18,7 @@
 //! | [`lockctl`], [`meters`] | the program for operators, and the metrics of this process |
 //! | [`joined`] | how many calls have joined a queue |
 //! | [`wire`] | the names of the locks' keys, and the lock's commands |
+//! | [`socket`] | blocking reads that survive a signal |
 //! | [`memory`] | the memory of this process |
 //! | [`timing`], [`stall`] | all durations of the tests, and pauses of the whole machine |
 
@@ -40,6 +41,7 @@ pub mod register;
 pub mod rival;
 pub mod server;
 pub mod silence;
+pub mod socket;
 pub mod stall;
 pub mod tidy;
 pub mod timing;

@@ -307,6 +307,7 @@ mod tests {
     use super::*;
     use crate::RedisServer;
     use crate::server::Raw;
+    use crate::socket::Resuming;
 
     struct Plain(TcpStream);
 
@@ -329,7 +330,7 @@ mod tests {
 
         fn expect_silence(&mut self, time: Duration) {
             self.0.set_read_timeout(Some(time)).unwrap();
-            let error = self.0.read(&mut [0]).unwrap_err();
+            let error = Resuming(&self.0).read(&mut [0]).unwrap_err();
             assert!(
                 matches!(
                     error.kind(),
@@ -341,7 +342,7 @@ mod tests {
         }
 
         fn end(&mut self) -> std::io::Result<usize> {
-            self.0.read(&mut [0; 100])
+            Resuming(&self.0).read(&mut [0; 100])
         }
     }
 
@@ -551,7 +552,7 @@ mod tests {
             client.send(hello);
             if !hello.is_empty() {
                 timing::block(timing::short_body());
-                let length = client.0.read(&mut [0; 1000]).unwrap();
+                let length = Resuming(&client.0).read(&mut [0; 1000]).unwrap();
                 assert!(length > 50, "the reply to HELLO has {length} bytes");
             }
             client.send("SUBSCRIBE c\r\n");

@@ -1,10 +1,13 @@
 //! Direct commands to a server, without the lock's code.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use redis::{Client, Connection, FromRedisValue, RedisResult};
+use redis::{Cmd, ConnectionInfo, FromRedisValue, IntoConnectionInfo, Parser, RedisResult, Value};
 
+use crate::socket::Resuming;
 use crate::timing;
 
 /// Each sentinel may disconnect a server's clients during a failover. The limit is for a server
@@ -17,37 +20,75 @@ const MAX_RECONNECTS: usize = 8;
 /// and sends its command again. If only the reply was lost, the command runs twice.
 pub struct Raw(Mutex<Session>);
 
+/// The blocking connection of the redis crate gives its reply up when a signal interrupts the read.
+struct Connection {
+    stream: TcpStream,
+    parser: Parser,
+}
+
+impl Connection {
+    fn request(&mut self, command: &Cmd) -> RedisResult<Value> {
+        self.stream.write_all(&command.get_packed_command())?;
+        self.receive()
+    }
+
+    fn receive(&mut self) -> RedisResult<Value> {
+        self.parser.parse_value(Resuming(&self.stream))
+    }
+}
+
 struct Session {
-    client: Client,
+    server: ConnectionInfo,
     /// `None` waits for a reply forever, as the tests of a paused server need.
     timeout: Option<Duration>,
     /// The last `SELECT`, which a new connection has to repeat.
-    select: Option<redis::Cmd>,
+    select: Option<Cmd>,
     connection: Option<Connection>,
 }
 
 impl Session {
-    fn connection(&mut self) -> RedisResult<&mut Connection> {
-        if let Some(connection) = self.connection.take() {
-            return Ok(self.connection.insert(connection));
-        }
+    fn connect(&self) -> RedisResult<Connection> {
         let timeout = self.timeout.unwrap_or_else(timing::timeout);
-        let mut connection = self.client.get_connection_with_timeout(timeout)?;
-        connection.set_read_timeout(self.timeout)?;
-        if let Some(select) = &self.select {
-            select.exec(&mut connection)?;
+        let address = self.server.addr().to_string();
+        let address = address.parse().expect("an IP address and a port");
+        let stream = TcpStream::connect_timeout(&address, timeout)?;
+        stream.set_read_timeout(Some(timeout))?;
+        let parser = Parser::new();
+        let mut connection = Connection { stream, parser };
+        let login = self.server.redis_settings();
+        if let Some(password) = login.password() {
+            let mut auth = redis::cmd("AUTH");
+            auth.arg(login.username()).arg(password);
+            connection.request(&auth)?.extract_error()?;
         }
-        Ok(self.connection.insert(connection))
+        // A paused server accepts connections, so only a reply shows that it runs. Any will do.
+        connection.request(redis::cmd("CLIENT").arg(&["SETINFO", "LIB-NAME", "tests"]))?;
+        connection.stream.set_read_timeout(self.timeout)?;
+        if let Some(select) = &self.select {
+            connection.request(select)?.extract_error()?;
+        }
+        Ok(connection)
+    }
+
+    /// Closes the connection after an error, so that no later command gets a late reply.
+    fn try_once<T>(
+        &mut self,
+        request: impl Fn(&mut Connection) -> RedisResult<T>,
+    ) -> RedisResult<T> {
+        let mut connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
+        let reply = request(&mut connection)?;
+        self.connection = Some(connection);
+        Ok(reply)
     }
 
     fn run<T>(&mut self, request: impl Fn(&mut Connection) -> RedisResult<T>) -> RedisResult<T> {
         for _ in 0..MAX_RECONNECTS {
-            match self.connection().and_then(&request) {
-                Err(error) if error.is_connection_dropped() => self.connection = None,
+            match self.try_once(&request) {
+                Err(error) if error.is_connection_dropped() => {}
                 outcome => return outcome,
             }
         }
-        self.connection().and_then(request)
+        self.try_once(request)
     }
 }
 
@@ -72,7 +113,7 @@ impl Raw {
 
     fn open(url: &str, timeout: Option<Duration>) -> RedisResult<Self> {
         let mut session = Session {
-            client: Client::open(url)?,
+            server: url.into_connection_info()?,
             timeout,
             select: None,
             connection: None,
@@ -87,7 +128,8 @@ impl Raw {
         let mut command = redis::cmd(name);
         command.arg(arguments);
         let mut session = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let reply = session.run(|connection| command.query(connection))?;
+        let reply = session.run(|connection| connection.request(&command))?;
+        let reply = redis::from_redis_value(reply.extract_error()?)?;
         if *name == "SELECT" {
             session.select = Some(command);
         }
@@ -98,6 +140,19 @@ impl Raw {
     pub fn run<T: FromRedisValue>(&self, command: &[&str]) -> T {
         self.attempt(command)
             .unwrap_or_else(|error| panic!("{command:?}: {error}"))
+    }
+
+    /// Waits for the next message, after a `SUBSCRIBE` or a `PSUBSCRIBE`.
+    #[must_use]
+    pub fn next_message(&self) -> redis::Msg {
+        let mut session = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let message = session.try_once(|connection| {
+            connection
+                .stream
+                .set_read_timeout(Some(timing::timeout()))?;
+            connection.receive()
+        });
+        redis::Msg::from_owned_value(message.expect("a message arrives")).expect("it is a message")
     }
 
     /// All keys that match `pattern`.
@@ -159,7 +214,7 @@ impl Raw {
 #[cfg(test)]
 mod tests {
     use std::io::copy;
-    use std::net::{TcpListener, TcpStream};
+    use std::net::TcpListener;
 
     use super::*;
     use crate::RedisServer;
@@ -198,6 +253,29 @@ mod tests {
             copy(&mut replies, &mut client)
         });
         assert_eq!(Raw::connect(&url).run::<String>(&["PING"]), "PONG");
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    #[expect(unsafe_code, reason = "only libc sends a signal to one thread")]
+    async fn a_signal_neither_fails_a_command_nor_repeats_it() {
+        use std::os::unix::thread::JoinHandleExt;
+        use tokio::signal::unix::{SignalKind, signal};
+
+        let _handler = signal(SignalKind::window_change()).unwrap();
+        let server = RedisServer::start();
+        let url = format!("redis://{}", server.address());
+        let client = std::thread::spawn(move || {
+            let raw = Raw::open(&url, Some(timing::timeout())).unwrap();
+            raw.run::<Value>(&["BLPOP", "empty", "0.2"])
+        });
+        while !client.is_finished() {
+            // SAFETY: The thread isn't joined yet, so its id is valid.
+            unsafe { libc::pthread_kill(client.as_pthread_t(), libc::SIGWINCH) };
+            timing::pass(Duration::from_millis(1)).await;
+        }
+        assert_eq!(client.join().unwrap(), Value::Nil);
+        assert_eq!(server.raw().calls("blpop"), 1);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use lockruntime::web::Dashboard;
 use tests::lockctl::lockctl;
 use tests::postgres::{DATABASE, url};
 use tests::server::Port;
+use tests::socket::Resuming;
 use tests::{Child, RedisServer, logs, meters, timing};
 use tests_postgres::{ROLE, pool};
 
@@ -109,7 +110,10 @@ async fn the_dashboard_shows_a_lock() {
         std::io::Write::write_all(&mut stream, request.as_bytes()).unwrap();
         let (mut seen, mut part) = (String::new(), [0; 4_096]);
         while !seen.contains(&owner) {
-            let length = stream.read(&mut part).ok().filter(|length| *length > 0);
+            let length = Resuming(&stream)
+                .read(&mut part)
+                .ok()
+                .filter(|length| *length > 0);
             seen += &String::from_utf8_lossy(&part[..length.unwrap_or_else(|| panic!("{seen}"))]);
         }
     }

@@ -59,17 +59,15 @@ struct Pair<'a> {
     c: Config,
     model: Server,
     real: Real<'a>,
-    messages: redis::PubSub<'a>,
+    messages: Raw,
     received: usize,
 }
 
 impl<'a> Pair<'a> {
-    fn new(raw: &'a Raw, listener: &'a mut redis::Connection, tickets: &[Process]) -> Self {
+    fn new(raw: &'a Raw, messages: Raw, tickets: &[Process]) -> Self {
         let c = Config::new(tickets, NONE)
             .times(|times| (times.drops, times.queue_expires) = (DROPS, true));
-        let mut messages = listener.as_pubsub();
-        messages.psubscribe(real::ALL_CHANNELS).unwrap();
-        messages.set_read_timeout(Some(timing::timeout())).unwrap();
+        messages.run::<()>(&["PSUBSCRIBE", real::ALL_CHANNELS]);
         Self {
             model: Server::new(&c),
             real: Real::new(raw),
@@ -222,7 +220,7 @@ impl<'a> Pair<'a> {
     /// Every message of the model arrives, in order, and no other.
     fn receive(&mut self) {
         while self.received < self.model.messages.len() {
-            let message = self.messages.get_message().expect("a handoff message");
+            let message = self.messages.next_message();
             let words: String = message.get_payload().unwrap();
             let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
             let handoff = self.real.handoff(&words);
@@ -233,11 +231,6 @@ impl<'a> Pair<'a> {
             self.received += 1;
         }
     }
-}
-
-fn listener(server: &RedisServer) -> redis::Connection {
-    let client = redis::Client::open(format!("redis://{}", server.address())).unwrap();
-    client.get_connection().unwrap()
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -292,8 +285,7 @@ fn scripts_do_what_the_model_does() {
     };
     TestRunner::new(cases)
         .run(&prop::collection::vec(any_step(), 1..60), |steps| {
-            let mut listener = listener(&server);
-            let mut pair = Pair::new(&raw, &mut listener, &[0, 0, 0, 1, 1, 2]);
+            let mut pair = Pair::new(&raw, server.raw(), &[0, 0, 0, 1, 1, 2]);
             steps.iter().for_each(|step| pair.step(step));
             Ok(())
         })
@@ -328,8 +320,7 @@ fn scripts_remove_as_many_dead_tickets_as_the_model_does() {
             .iter()
             .flat_map(|lives| last.iter().map(move |last| (*lives, last)))
         {
-            let mut listener = listener(&server);
-            let mut pair = Pair::new(&raw, &mut listener, &tickets);
+            let mut pair = Pair::new(&raw, server.raw(), &tickets);
             let mut steps: Vec<Step> = (0..=dead).map(|ticket| acquire(ticket, true)).collect();
             steps.extend([Step::Tick, Step::Tick]);
             steps.extend(lives.then(|| acquire(ALIVE, true)));
