@@ -152,8 +152,11 @@ async fn the_cache_is_found_behind_fields_and_deref_but_not_behind_a_call() {
             let mut client = connect(&bank).await;
             let cache = Arc::clone(&client.statement_cache);
             let $tx = begin_warm(&mut client).await;
+            // The server may not have rolled the previous transaction back yet, and waiting for
+            // its key would prepare one more statement.
+            let key = format!("{}-{}", bank.key, stringify!($type, $within));
             // `boxed` needs a future that is `Send`
-            lock(&bank.locks, $value, &bank.key).boxed().await.unwrap();
+            lock(&bank.locks, $value, &key).boxed().await.unwrap();
             assert_eq!(cache.size(), $cached, stringify!($type));
         }};
     }
