@@ -33,6 +33,7 @@ use crate::error::LockError;
 use crate::guard::HeldLock;
 pub use crate::key::KeyText;
 pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
+use crate::telemetry::CallSite;
 #[cfg(feature = "transaction")]
 pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};
 #[cfg(feature = "transaction")]
@@ -115,10 +116,8 @@ pub fn run_once<R, F: Future<Output = Result<R, LockError>>, O: FnOnce(LockError
     format: Format<R>,
     body: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
-    Run::new(
-        AwaitedCall::new(call.enter(), or_replay(format, or_else)),
-        body,
-    )
+    let end = or_replay(call.call_site(), format, or_else);
+    Run::new(AwaitedCall::new(call.enter(), end), body)
 }
 
 /// Like [`run_once`] with `release = "background"`.
@@ -132,17 +131,17 @@ pub fn run_once_in_background<
     format: Format<R>,
     body: Pin<Box<F>>,
 ) -> impl Future<Output = R> {
-    RunInBackground::new(
-        BackgroundCall::new(call.enter(), or_replay(format, or_else)),
-        body,
-    )
+    let end = or_replay(call.call_site(), format, or_else);
+    RunInBackground::new(BackgroundCall::new(call.enter(), end), body)
 }
 
 /// Like [`or_refusal`], but returns the stored value if there is one.
 fn or_replay<R>(
+    site: CallSite,
     format: Format<R>,
     refused: impl FnOnce(LockError) -> R,
 ) -> impl FnOnce(Result<Result<R, LockError>, LockError>) -> R {
+    let refused = move |error| refused(site.report(error));
     move |outcome| outcome.flatten().unwrap_or_else(replayed(format, refused))
 }
 

@@ -10,6 +10,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 static NOTICES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static OUTAGES: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static MISTAKES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Starts to collect, once per process. Everything that starts a lock manager for a test calls this.
@@ -52,6 +53,15 @@ pub fn outages_of(address: &str) -> Vec<String> {
         .collect()
 }
 
+/// The lines about a wrong call that contain `word`. They are separate, because tests that share a
+/// function also share its one line a minute, and each of them gets the error itself.
+#[must_use]
+pub fn mistakes_about(word: &str) -> Vec<String> {
+    let mut mistakes = lock(&MISTAKES).clone();
+    mistakes.retain(|line| line.contains(word));
+    mistakes
+}
+
 /// Lines at info that contain `word`.
 #[must_use]
 pub fn notices_about(word: &str) -> Vec<String> {
@@ -90,6 +100,8 @@ impl Subscriber for Listener {
             &NOTICES
         } else if line.0.contains("lock storage lost") {
             &OUTAGES
+        } else if line.0.contains("locked call fails until") {
+            &MISTAKES
         } else {
             &WARNINGS
         };

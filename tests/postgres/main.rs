@@ -18,6 +18,7 @@ mod every_lock;
 mod fencing;
 mod holders;
 mod lockctl;
+mod mistakes;
 mod names;
 mod once;
 mod outcomes;

@@ -14,6 +14,7 @@ use crate::key::Filling;
 use crate::manager::{self, LockManager, NamedKey};
 use crate::options::{AcquireOptions, Mode, OnInterrupted, OnLost, Sharing};
 use crate::stored::{Function, OnceCall, OnceOptions};
+use crate::telemetry::CallSite;
 
 /// One call of an annotated function: the attribute's arguments, and the keys with their values. Boxed to keep the caller's future small.
 #[derive(Debug)]
@@ -161,11 +162,18 @@ impl Call {
     /// The manager of the argument, or else the current one. `within` says whether the call has that argument.
     pub(super) fn take_manager(&mut self, within: bool) -> Result<LockManager, LockError> {
         let manager = self.0.manager.take().or_else(manager::current);
-        manager.ok_or_else(|| LockError::NotConfigured {
-            template: self.first_key().template.to_owned(),
-            mode: self.0.options.mode,
-            within,
+        manager.ok_or_else(|| {
+            self.call_site().report(LockError::NotConfigured {
+                template: self.first_key().template.to_owned(),
+                mode: self.0.options.mode,
+                within,
+            })
         })
+    }
+
+    /// Logs the mistakes of this call.
+    pub(crate) fn call_site(&self) -> CallSite {
+        CallSite::at(self.0.site.location)
     }
 
     /// The key by which errors name the call. The last one may be the fingerprint.
@@ -341,8 +349,10 @@ impl Call {
             }
             let manager = self.take_manager(false)?;
             self.note_templates(LockKind::Plain, &manager);
-            let specs = self.specs(&manager)?;
-            run::enter(manager.watchdog(), specs).await
+            let site = self.call_site();
+            let specs = self.specs(&manager).map_err(|error| site.report(error))?;
+            let entered = run::enter(manager.watchdog(), specs).await;
+            entered.map_err(|error| site.report(error))
         })
     }
 }

@@ -20,22 +20,24 @@ pub async fn transact<D: Driver, R>(
         Plan::Once(_, format) => Some(*format),
         Plan::Plain(_) => None,
     };
+    let site = call.call_site();
+    let report = move |error| site.report(error);
     if let Some(name) = call.name_without_lock() {
         let outcome = Box::pin(run_plain(&database, name, plan, function)).await;
-        return outcome.map_err(nesting::failed);
+        return outcome.map_err(nesting::failed).map_err(report);
     }
     let manager = call.take_manager(false)?;
     call.note_templates(LockKind::Transaction, &manager);
     let locked = Locked {
-        specs: call.specs(&manager)?,
+        specs: call.specs(&manager).map_err(report)?,
         manager,
         in_background,
         database,
     };
     // boxed, which keeps the caller's future small
     match (Box::pin(locked.run(plan, function)).await, format) {
-        (Err(error), Some(format)) => replay(format, error),
-        (outcome, _) => outcome,
+        (Err(error), Some(format)) => replay(format, error).map_err(report),
+        (outcome, _) => outcome.map_err(report),
     }
 }
 

@@ -7,6 +7,7 @@ use super::Call;
 use super::templates::LockKind;
 use crate::call::once::{Format, replay};
 use crate::error::LockError;
+use crate::telemetry::CallSite;
 use crate::within::{Caller, Ending, ErrorRoute, TransactionClient, WithinCall};
 
 /// Has a method, so that the compiler borrows and dereferences the argument `within` until it finds a client.
@@ -37,7 +38,9 @@ impl Call {
         }
         let manager = self.take_manager(true)?;
         self.note_templates(LockKind::Within, &manager);
-        let mut call = Box::new(manager.within(self.specs(&manager)?, Caller::Attribute));
+        let site = self.call_site();
+        let specs = self.specs(&manager).map_err(|error| site.report(error))?;
+        let mut call = Box::new(manager.within(specs, Caller::Attribute, site));
         call.error_route = error_route;
         Ok(Some(call))
     }
@@ -59,8 +62,10 @@ pub fn run_within<R, F: Future<Output = R>>(
 /// # Errors
 ///
 /// Otherwise `error`, or why the value can't be read.
+#[track_caller]
 pub fn replay_within<R>(format: Format<R>, error: LockError) -> Result<R, LockError> {
-    replay(format, error)
+    let site = CallSite::caller();
+    replay(format, error).map_err(|error| site.report(error))
 }
 
 /// The first argument of [`WithinCall::end`].

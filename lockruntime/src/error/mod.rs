@@ -405,7 +405,14 @@ fn how_to_configure(within: bool) -> &'static str {
          LockManager::without_storage(\"billing\", \"prod\").unwrap());` with the names of your service and its environment. \
          Use this manager in every function with this key"
     } else {
-        "call LockManager::from_env()?.install() at startup, or run the call in LockManager::scope"
+        "add `let locks = lockruntime::LockManager::from_env().expect(\"LOCK_URL\");` to `main`, \
+         and set LOCK_URL, such as redis://127.0.0.1:6379?app=billing. In a web service, enable \
+         lockruntime's feature `axum` or `actix`, and add \
+         `.layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock())` after the \
+         router's routes, or the same with `.wrap` to actix-web's `App`, so that a handler also \
+         finishes if its client disconnects. For a graceful shutdown, see \
+         `lockruntime::guide::service`. In other programs, and for tasks that you spawn, call \
+         `locks.install()` at startup, or run the call in `LockManager::scope`"
     }
 }
 
@@ -524,6 +531,36 @@ impl LockError {
             return source.kind().is_transient();
         }
         self.is_busy() || self.is_lost() || matches!(self, Self::HoldCapReached { .. })
+    }
+
+    /// Whether the call keeps failing until somebody changes the code, the settings or stored data.
+    /// Errors about a function that has run don't count, because each of them has its own event.
+    pub(crate) fn is_mistake(&self) -> bool {
+        match self {
+            Self::InvalidLease { .. }
+            | Self::InvalidPermits { .. }
+            | Self::NoResult { .. }
+            | Self::NotConfigured { .. }
+            | Self::PermitsDiffer { .. }
+            | Self::SelfDeadlock { .. }
+            | Self::SharedThread { .. }
+            | Self::Unsupported { .. } => true,
+            Self::InvalidKey { misused, .. } => *misused,
+            Self::Backend { .. } | Self::Permission { .. } => {
+                !self.is_retryable() && !self.is_rolled_back()
+            }
+            Self::AlreadyDone { .. }
+            | Self::Busy { .. }
+            | Self::CommitUnknown { .. }
+            | Self::HoldCapReached { .. }
+            | Self::Interrupted { .. }
+            | Self::Lost { .. }
+            | Self::NoQuorum { .. }
+            | Self::NotReplicated { .. }
+            | Self::OtherRequest { .. }
+            | Self::ShuttingDown { .. }
+            | Self::WaitTimedOut { .. } => false,
+        }
     }
 
     pub(crate) fn invalid_key(

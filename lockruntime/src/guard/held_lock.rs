@@ -13,6 +13,7 @@ use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::key::LockKey;
 use crate::options::SHORTEST_LEASE;
+use crate::telemetry::CallSite;
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::{Watchdog, WeakWatchdog};
 
@@ -237,13 +238,13 @@ impl HeldLock {
             longest.filter(|longest| !(SHORTEST_LEASE..=*longest).contains(&length))
         {
             let spec = &self.first.acquisition.spec;
-            return Err(LockError::InvalidLease {
+            return Err(CallSite::caller().report(LockError::InvalidLease {
                 key: spec.key.clone(),
                 mode: spec.mode,
                 what: "extend",
                 lease: length,
                 longest,
-            });
+            }));
         }
         for key in self.keys() {
             if let Some(reason) = key.loss(clock::now()) {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::blocking::block_on;
@@ -12,7 +13,8 @@ use crate::guard::LockGuard;
 use crate::key::LockKey;
 use crate::manager::{LockManager, NamedKey};
 use crate::options::{AcquireOptions, Mode, OnLost, Sharing};
-use crate::telemetry::NO_TEMPLATE;
+use crate::stored::OnceCall;
+use crate::telemetry::{CallSite, NO_TEMPLATE};
 
 /// A request for one or more locks, created by [`LockManager::lock`] or [`LockManager::lock_all`].
 ///
@@ -88,6 +90,7 @@ pub struct LockRequest<'a> {
     pub(super) options: AcquireOptions,
     name_of: &'a str,
     template: &'static str,
+    pub(super) site: CallSite,
 }
 
 #[derive(Clone, Debug)]
@@ -97,6 +100,7 @@ pub(super) enum Keys<'a> {
 }
 
 impl<'a> LockRequest<'a> {
+    #[track_caller]
     pub(super) fn new(manager: &'a LockManager, keys: Keys<'a>) -> Self {
         Self {
             manager,
@@ -104,6 +108,7 @@ impl<'a> LockRequest<'a> {
             options: AcquireOptions::default(),
             name_of: "",
             template: NO_TEMPLATE,
+            site: CallSite::caller(),
         }
     }
 
@@ -476,6 +481,12 @@ impl<'a> LockRequest<'a> {
         self
     }
 
+    /// For a job or a leader, which logs the errors of its calls itself.
+    pub(crate) fn without_mistake_log(mut self) -> Self {
+        self.site = CallSite::SILENT;
+        self
+    }
+
     /// Returns the error of an invalid key or option, without a request to the backend.
     pub(crate) fn validate(&self) -> Result<(), LockError> {
         self.specs(Mode::Queue).map(drop)
@@ -495,7 +506,9 @@ impl<'a> LockRequest<'a> {
     ) -> Result<F::Output, LockError> {
         let in_background = self.options.in_background;
         let specs = self.specs(mode)?;
-        run::run_under(self.manager.watchdog().clone(), specs, body, in_background).await
+        run::run_under(self.manager.watchdog().clone(), specs, body, in_background)
+            .await
+            .map_err(|error| self.site.report(error))
     }
 
     async fn take(self, mode: Mode) -> Result<LockGuard, LockError> {
@@ -509,7 +522,7 @@ impl<'a> LockRequest<'a> {
         if mode == Mode::Queue
             && let Some(outer) = nesting::holder(self.manager.watchdog(), &spec.record)
         {
-            return Err(spec.self_deadlock(outer.sharing));
+            return Err(self.site.report(spec.self_deadlock(outer.sharing)));
         }
         let acquired = run::acquire(self.manager.watchdog(), spec).await;
         self.note_outcome(acquired)
@@ -517,12 +530,26 @@ impl<'a> LockRequest<'a> {
 
     /// Tells the functions and the handler around this request whether it has got its guard.
     fn note_outcome(&self, acquired: Result<LockGuard, LockError>) -> Result<LockGuard, LockError> {
-        let guard = acquired.map_err(nesting::failed)?;
+        let guard = acquired.map_err(|error| nesting::failed(self.site.report(error)))?;
         run_to_end::note_lock(self.manager.watchdog());
         Ok(guard)
     }
 
     pub(super) fn specs(&self, mode: Mode) -> Result<CallSpecs, LockError> {
+        self.build_specs(mode)
+            .map_err(|error| self.site.report(error))
+    }
+
+    pub(super) fn add_once(
+        &self,
+        specs: CallSpecs,
+        call: Arc<OnceCall>,
+    ) -> Result<CallSpecs, LockError> {
+        let specs = self.manager.with_once(specs, call);
+        specs.map_err(|error| self.site.report(error))
+    }
+
+    fn build_specs(&self, mode: Mode) -> Result<CallSpecs, LockError> {
         let options = AcquireOptions {
             mode,
             ..self.options

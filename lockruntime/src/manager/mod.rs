@@ -328,6 +328,7 @@ impl LockManager {
     ///     .await??;
     /// # Ok(()) }
     /// ```
+    #[track_caller]
     pub fn lock<'a>(&'a self, key: &'a str) -> LockRequest<'a> {
         LockRequest::new(self, Keys::One(key))
     }
@@ -364,6 +365,7 @@ impl LockManager {
     ///     .await??;
     /// # Ok(()) }
     /// ```
+    #[track_caller]
     pub fn lock_all<'a>(&'a self, keys: impl IntoIterator<Item = &'a str>) -> LockRequest<'a> {
         LockRequest::new(
             self,

@@ -190,14 +190,16 @@ impl<'a> OnceRequest<'a> {
         let (format, _) = <Result<T, E> as OnceOutput>::format();
         let function = Box::pin(stored(Arc::clone(&call), format, function));
         let (manager, in_background) = (self.request.manager, self.request.options.in_background);
-        let specs = manager.with_once(self.request.specs(mode)?, call)?;
+        let specs = self.request.add_once(self.request.specs(mode)?, call)?;
         let done = |replayed| move |value| Done { value, replayed };
         match run::run_under(manager.watchdog().clone(), specs, function, in_background)
             .await
             .flatten()
         {
             Ok(output) => Ok(output.map(done(false))),
-            Err(error) => replay(format, error).map(|output| output.map(done(true))),
+            Err(error) => replay(format, error)
+                .map(|output| output.map(done(true)))
+                .map_err(|error| self.request.site.report(error)),
         }
     }
 }

@@ -47,7 +47,8 @@ impl LockRequest<'_> {
             in_background: self.options.in_background,
             database: pool.database(),
         };
-        locked.run(Plan::Plain(Result::is_ok), function).await
+        let outcome = locked.run(Plan::Plain(Result::is_ok), function).await;
+        outcome.map_err(|error| self.site.report(error))
     }
 }
 
@@ -105,7 +106,9 @@ impl OnceRequest<'_> {
         let manager = self.request.manager;
         let locked = Locked {
             manager: manager.clone(),
-            specs: manager.with_once(self.request.specs(mode)?, Arc::clone(&call))?,
+            specs: self
+                .request
+                .add_once(self.request.specs(mode)?, Arc::clone(&call))?,
             in_background: self.request.options.in_background,
             database,
         };
@@ -113,7 +116,9 @@ impl OnceRequest<'_> {
         let done = |replayed| move |value| Done { value, replayed };
         match locked.run(Plan::Once(call, format), function).await {
             Ok(output) => Ok(output.map(done(false))),
-            Err(error) => replay(format, error).map(|output| output.map(done(true))),
+            Err(error) => replay(format, error)
+                .map(|output| output.map(done(true)))
+                .map_err(|error| self.request.site.report(error)),
         }
     }
 }

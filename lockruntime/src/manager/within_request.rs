@@ -10,6 +10,7 @@ use crate::call::once::{OnceOutput, Storable, replay};
 use crate::error::{ConfigError, LockError};
 use crate::options::{AcquireOptions, Mode, OnInterrupted};
 use crate::stored::OnceCall;
+use crate::telemetry::CallSite;
 use crate::within::{Caller, Ending, ErrorRoute, TransactionClient, WithinCall};
 
 /// The outcome of [`OnceRequest::claim_within`].
@@ -127,15 +128,15 @@ impl LockRequest<'_> {
         let interrupted = once.as_ref().is_some_and(refuses);
         let option = needs_storage(&self.options).or(interrupted.then_some("on_interrupted"));
         if let (Some(option), (Some(spec), _)) = (option, specs.first()) {
-            return Err(spec.misused(&format!(
+            return Err(self.site.report(spec.misused(&format!(
                 "a `within` lock is exclusive to its transaction, and is released when that \
                  transaction ends; remove `{option}`"
-            )));
+            ))));
         }
         if let Some(once) = once {
-            specs = self.manager.with_once(specs, Arc::new(once))?;
+            specs = self.add_once(specs, Arc::new(once))?;
         }
-        Ok(self.manager.within(specs, Caller::Request))
+        Ok(self.manager.within(specs, Caller::Request, self.site))
     }
 }
 
@@ -203,7 +204,8 @@ impl OnceRequest<'_> {
             Ok(()) => Ok(Claimed::New(Claim(call, PhantomData))),
             Err(error) => {
                 let (format, _) = <Result<T, LockError> as OnceOutput>::format();
-                replay(format, error).flatten().map(Claimed::Stored)
+                let stored = replay(format, error).flatten().map(Claimed::Stored);
+                stored.map_err(|error| self.request.site.report(error))
             }
         }
     }
@@ -228,8 +230,8 @@ impl LockManager {
         builder.app(app).environment(environment).build()
     }
 
-    pub(crate) fn within(&self, specs: CallSpecs, caller: Caller) -> WithinCall {
+    pub(crate) fn within(&self, specs: CallSpecs, caller: Caller, site: CallSite) -> WithinCall {
         let may_cache = self.inner.defaults.cache_statements;
-        WithinCall::new(specs, self.watchdog().clone(), may_cache, caller)
+        WithinCall::new(specs, self.watchdog().clone(), may_cache, caller, site)
     }
 }

@@ -10,6 +10,7 @@ mod metrics {
     pub(super) fn event(_: &super::Event<'_>) {}
     pub(super) fn background(_: &'static str, _: &super::BackgroundEvent<'_>) {}
 }
+mod mistakes;
 mod observer;
 #[cfg(feature = "tracing")]
 mod span;
@@ -23,6 +24,10 @@ mod trace {
     //! Does nothing, for builds without this feature.
     pub(super) fn event(_: &super::Event<'_>) {}
     pub(super) fn background(_: &str, _: &super::BackgroundEvent<'_>) {}
+    pub(super) fn mistake(_: &std::panic::Location<'_>, _: &crate::error::LockError) {}
+    pub(super) fn shows_mistakes() -> bool {
+        false
+    }
     pub(crate) fn not_run(_: &crate::error::LockError) {}
     pub(crate) fn advise(_: &str) {}
     pub(crate) fn resolved(_: &crate::key::LockKey, _: bool) {}
@@ -34,6 +39,7 @@ use std::sync::Arc;
 
 pub(crate) use background_event::BackgroundEvent;
 pub use event::{Event, Subject};
+pub(crate) use mistakes::CallSite;
 pub(crate) use observer::{Hook, Observer};
 pub(crate) use span::{CallSpan, in_current_span};
 pub(crate) use trace::{advise, not_run, resolved, started};

@@ -2,6 +2,7 @@
 //! recorded together if possible, because each call costs a subscriber more than a field.
 
 use tracing::field::Empty;
+use tracing::level_filters::LevelFilter;
 use tracing::{Span, record_all};
 
 use crate::clock::{self, Moment};
@@ -23,6 +24,14 @@ pub(crate) struct CallSpan {
 impl CallSpan {
     /// Creates a span inside the current one.
     pub(crate) fn new() -> Self {
+        // Without a subscriber, tracing would pass the span to the `log` crate, as a line at INFO.
+        if LevelFilter::current() < LevelFilter::INFO {
+            return Self {
+                span: Span::none(),
+                since: None,
+                ended: false,
+            };
+        }
         let span = tracing::info_span!(
             "lock",
             key = Empty,

@@ -1,6 +1,8 @@
 //! Passes events on to the `tracing` crate. Lost and stuck locks are warnings. Busy locks, and errors that pass by themselves, are logged
 //! at `debug`.
 
+use std::panic::Location;
+
 use super::{BackgroundEvent, Event, Subject};
 use crate::error::{BackendErrorKind, LockError};
 use crate::key::LockKey;
@@ -14,8 +16,22 @@ macro_rules! log {
     }};
 }
 
+/// The level is `error`, because that is all that `env_logger` and `EnvFilter` show by default.
+pub(super) fn mistake(at: &Location<'_>, error: &LockError) {
+    tracing::error!(%at, %error, "locked call fails until this is fixed");
+}
+
+/// Whether a subscriber would show the line of [`mistake`].
+pub(super) fn shows_mistakes() -> bool {
+    tracing::event_enabled!(tracing::Level::ERROR)
+}
+
 /// Logs an error that the caller can't return, because its return type has no room for it. The lock isn't just busy.
 pub(crate) fn not_run(error: &LockError) {
+    // `CallSite` has logged it already.
+    if error.is_mistake() {
+        return;
+    }
     tracing::warn!(mode = %error.mode(), %error, "call skipped because of an error that its return type can't report");
 }
 
@@ -88,7 +104,7 @@ pub(super) fn event(event: &Event<'_>) {
         } => {
             log!(trace, lock, token = token.get(), ?waited, "lock acquired");
         }
-        Event::Replayed { lock } => log!(debug, lock, "stored result returned"),
+        Event::Replayed { lock } => log!(debug, lock, "stored result found"),
         Event::Interrupted {
             lock,
             failed_after_effect: true,
@@ -190,6 +206,13 @@ pub(super) fn event(event: &Event<'_>) {
             );
         }
         Event::TransactionFailed { lock, error } if error.is_busy() => {
+            log!(debug, lock, %error, "transaction failed");
+        }
+        // A missing `GRANT` fails every call, so `CallSite` logs it instead.
+        Event::TransactionFailed {
+            lock,
+            error: error @ LockError::Permission { .. },
+        } if error.is_mistake() => {
             log!(debug, lock, %error, "transaction failed");
         }
         Event::TransactionFailed { lock, error } => log!(warn, lock, %error, "transaction failed"),

@@ -3,6 +3,7 @@
 use super::{AsDatabase, Driver, Plan, Progress};
 use crate::error::LockError;
 use crate::guard::{HeldLock, LockGuard};
+use crate::telemetry::CallSite;
 
 impl HeldLock {
     /// Runs `function` in a transaction that this lock fences.
@@ -41,7 +42,7 @@ impl HeldLock {
         let (database, progress) = (pool.database(), Progress::default());
         let plan = Plan::Plain(Result::is_ok);
         let outcome = plan.run(self, &database, &progress, false, function).await;
-        outcome.map_err(crate::call::nesting::failed)
+        outcome.map_err(|error| crate::call::nesting::failed(CallSite::caller().report(error)))
     }
 }
 

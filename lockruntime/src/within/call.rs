@@ -13,7 +13,7 @@ use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::schema::row::{RowId, UNNAMED};
 use crate::stored::OnceCall;
-use crate::telemetry::{self, CallSpan, Event, Subject};
+use crate::telemetry::{self, CallSite, CallSpan, Event, Subject};
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::Watchdog;
 
@@ -53,6 +53,7 @@ pub struct WithinCall {
     /// The manager's `cache_statements`, if it is set.
     pub(super) may_cache: Option<bool>,
     pub(super) caller: Caller,
+    site: CallSite,
     pub(crate) error_route: ErrorRoute,
     /// The name of the transaction, once the call has its gates.
     pub(super) transaction: TxName,
@@ -72,6 +73,7 @@ impl WithinCall {
         watchdog: Watchdog,
         may_cache: Option<bool>,
         caller: Caller,
+        site: CallSite,
     ) -> Self {
         let span = CallSpan::new();
         span.run(|| specs.describe());
@@ -83,6 +85,7 @@ impl WithinCall {
             watchdog,
             may_cache,
             caller,
+            site,
             error_route: ErrorRoute::Returned,
             transaction: TxName::default(),
             turn: None,
@@ -180,7 +183,7 @@ impl WithinCall {
                 false => Event::refused(lock, &error),
             });
         }
-        nesting::failed(error)
+        nesting::failed(self.site.report(error))
     }
 
     fn subjects(&self) -> impl Iterator<Item = Subject<'_>> {

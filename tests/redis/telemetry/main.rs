@@ -7,5 +7,6 @@
 
 mod events;
 mod metrics;
+mod mistakes;
 mod redaction;
 mod spans;

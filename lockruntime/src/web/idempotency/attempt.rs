@@ -19,6 +19,7 @@ use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::OnceRequest;
 use crate::options::Mode;
+use crate::telemetry::CallSite;
 use crate::web::response::{Accepted, Recordable, Recording, Replay, StoredResponse, record};
 
 /// In responses that are repeated.
@@ -223,7 +224,8 @@ impl Attempt {
                      requests, raise the layer's `largest_response`)"
                 .to_owned(),
             claimed: false,
-        })?;
+        });
+        let response = response.map_err(|error| CallSite::caller().report(error))?;
         let replay = Replay::from(response).readable_for(&self.accepted);
         Ok(replay.with_header(REPLAYED, "true"))
     }

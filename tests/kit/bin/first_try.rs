@@ -1,0 +1,58 @@
+//! Calls two locked functions 100 times, and logs to stdout. Its arguments choose the logger, and
+//! whether there is a manager. A process can only set either once, so tests can't do this.
+
+#![expect(clippy::print_stdout, reason = "the test reads the log")]
+
+use lockruntime::{LockError, LockManager, distributed_lock};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+
+struct Logger;
+
+impl log::Log for Logger {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        println!("{}", record.args());
+    }
+
+    fn flush(&self) {}
+}
+
+#[distributed_lock(key = "boleto:<id>")]
+async fn pay(id: u64) -> Result<(), LockError> {
+    Ok(())
+}
+
+#[distributed_lock(key = "refund:<id>", once = "1h")]
+async fn refund(id: u64) -> Result<(), LockError> {
+    Ok(())
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let has_manager = std::env::args().any(|argument| argument == "installed");
+    if has_manager {
+        LockManager::memory().install().expect("it is the first");
+    }
+    match std::env::args().nth(1).as_deref() {
+        Some("tracing") => tracing_subscriber::fmt().init(),
+        // The examples of axum only show the program's own crate.
+        Some("filtered") => {
+            let own_crate = Targets::new().with_target("first_try", tracing::Level::DEBUG);
+            let layer = tracing_subscriber::fmt::layer().with_filter(own_crate);
+            tracing_subscriber::registry().with(layer).init();
+        }
+        Some("log") => {
+            log::set_logger(&Logger).expect("it is the first");
+            log::set_max_level(log::LevelFilter::Info);
+        }
+        _ => {}
+    }
+    for id in 0..100 {
+        assert_eq!(pay(id).await.is_ok(), has_manager);
+        assert_eq!(refund(id).await.is_ok(), has_manager);
+    }
+}

@@ -1,0 +1,217 @@
+//! What the log says when a call is wrong.
+
+use std::process::Command;
+use std::time::Duration;
+
+use lockruntime::testing::TestLocks;
+use lockruntime::{LockError, LockManager, Redact, distributed_lock};
+use tests::{RedisServer, logs};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Makes a call with 100 keys that start with `name`, and expects one line with the cause.
+async fn assert_logged_once(name: &str, cause: &str, call: impl AsyncFn(&LockManager, &str)) {
+    logs::listen();
+    let locks = LockManager::memory();
+    for id in 0..100 {
+        locks.scope(call(&locks, &format!("{name}-{id}"))).await;
+    }
+    let lines = logs::mistakes_about(name);
+    let [line] = &lines[..] else {
+        panic!("{name}: {lines:#?}")
+    };
+    assert!(
+        line.starts_with("ERROR") && line.contains(cause) && line.contains(file!()),
+        "{line}"
+    );
+    assert_eq!(logs::warnings_about(&[name]), Vec::<String>::new());
+}
+
+async fn store_secret(locks: &LockManager, key: &str) {
+    let secret = async { Ok::<_, ()>("a-stored-secret".to_owned()) };
+    locks
+        .lock(key)
+        .once(HOUR)
+        .run(secret)
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test]
+async fn each_function_logs_its_mistake_once_whatever_it_returns() {
+    macro_rules! check {
+        ($name:literal, $output:ty, $($argument:tt)*) => {{
+            #[distributed_lock(key = "<key>", lease = Duration::ZERO, $($argument)*)]
+            async fn pay(key: &str) -> $output {
+                unreachable!("the lease is too short")
+            }
+            assert_logged_once($name, "the lease must be", async |_, key| {
+                let _output = pay(key).await;
+            })
+            .await;
+        }};
+    }
+    check!("wrong-result", Result<(), LockError>,);
+    check!("wrong-option", Option<u8>, mode = "skip");
+    check!("wrong-or-else", bool, or_else = |_| false);
+    check!("wrong-background", Result<(), LockError>, release = "background");
+    check!("wrong-once", Result<(), LockError>, once = "1h");
+}
+
+#[tokio::test]
+async fn a_mistake_that_depends_on_other_calls_is_logged() {
+    #[distributed_lock(key = "<key>", reentrant = false)]
+    async fn strict(key: &str) -> Result<(), LockError> {
+        Ok(())
+    }
+    #[distributed_lock(key = "<key>", permits = 2)]
+    async fn shared(key: &str) -> Result<(), LockError> {
+        Ok(())
+    }
+    #[distributed_lock(key = "<key>", once = "1h")]
+    async fn once(key: &str) -> Result<u8, LockError> {
+        Ok(1)
+    }
+    assert_logged_once("nested-strict", "deadlock", async |locks, key| {
+        locks.lock(key).run(strict(key)).await.unwrap().unwrap_err();
+    })
+    .await;
+    assert_logged_once("other-permits", "the same setting", async |locks, key| {
+        let _guard = locks.lock(key).permits(3).acquire().await.unwrap();
+        shared(key).await.unwrap_err();
+    })
+    .await;
+    assert_logged_once("nested-once", "an outer function", async |locks, key| {
+        locks.lock(key).run(once(key)).await.unwrap().unwrap_err();
+    })
+    .await;
+    assert_logged_once("other-type", "deserialized", async |locks, key| {
+        store_secret(locks, key).await;
+        once(key).await.unwrap_err();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn calls_without_the_attribute_log_their_mistakes_too() {
+    assert_logged_once("no-permit", "one permit", async |locks, key| {
+        locks
+            .lock_all([key])
+            .permits(0)
+            .run(async {})
+            .await
+            .unwrap_err();
+    })
+    .await;
+    assert_logged_once("nested-guard", "deadlock", async |locks, key| {
+        let inner = locks.lock(key).acquire();
+        locks.lock(key).run(inner).await.unwrap().unwrap_err();
+    })
+    .await;
+    assert_logged_once("no-ttl", "TTL", async |locks, key| {
+        let once = locks.lock(key).once(Duration::ZERO);
+        once.run(async { Ok::<u8, ()>(1) }).await.unwrap_err();
+    })
+    .await;
+    assert_logged_once("no-number", "deserialized", async |locks, key| {
+        store_secret(locks, key).await;
+        let once = locks.lock(key).once(HOUR);
+        once.run(async { Ok::<u8, ()>(1) }).await.unwrap_err();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_missing_permission_is_logged() {
+    let server = RedisServer::start();
+    server
+        .raw()
+        .run::<()>(&["ACL", "SETUSER", "default", "resetkeys"]);
+    let locks = server.manager();
+    for _ in 0..3 {
+        locks.lock("not-permitted").acquire().await.unwrap_err();
+    }
+    assert_eq!(
+        logs::mistakes_about("permission denied for lock \"not-permitted").len(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_busy_lock_a_replay_and_a_clients_empty_id_are_no_mistakes() {
+    #[distributed_lock(key = "blameless:<id>", mode = "reject", once = "1h")]
+    async fn pay(id: &str) -> Result<(), LockError> {
+        Ok(())
+    }
+    logs::listen();
+    let locks = LockManager::memory();
+    let _guard = locks.lock("blameless:held").acquire().await.unwrap();
+    for (id, succeeds) in [("held", false), ("", false), ("1", true), ("1", true)] {
+        assert_eq!(locks.scope(pay(id)).await.is_ok(), succeeds);
+    }
+    assert_eq!(logs::mistakes_about("blameless"), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn the_line_has_neither_a_redacted_key_nor_the_stored_value() {
+    #[distributed_lock(key = "private:<id>", once = "1h")]
+    async fn pay(id: &str) -> Result<u8, LockError> {
+        Ok(1)
+    }
+    logs::listen();
+    let builder = LockManager::builder().url("memory://");
+    let locks = builder.redact(Redact::VALUES).build().unwrap();
+    let nested = locks.lock("private:a-secret-id").run(pay("a-secret-id"));
+    locks.scope(nested).await.unwrap().unwrap_err();
+    store_secret(&locks, "private:a-secret-id").await;
+    locks.scope(pay("a-secret-id")).await.unwrap_err();
+    assert_eq!(logs::mistakes_about("private:<id>").len(), 2);
+    assert_eq!(logs::mistakes_about("-secret"), Vec::<String>::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mistake_that_lasts_is_logged_once_a_minute() {
+    logs::listen();
+    let process = TestLocks::new();
+    let locks = process.manager();
+    for _ in 0..150 {
+        locks
+            .lock("lasting")
+            .permits(0)
+            .acquire()
+            .await
+            .unwrap_err();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(logs::mistakes_about("lasting").len(), 3);
+}
+
+/// Runs `kit/bin/first_try.rs`, and returns its log and its stderr.
+fn run_first_try(logger: &str, manager: &str) -> [String; 2] {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_first_try"));
+    let output = command.args([logger, manager]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap())
+}
+
+#[test]
+fn a_missing_manager_goes_to_stderr_once_unless_a_subscriber_shows_it() {
+    for (logger, expected) in [
+        ("none", [0, 1]),
+        ("tracing", [2, 0]),
+        ("filtered", [0, 1]),
+        ("log", [2, 1]),
+    ] {
+        let advice = "RunToEnd::new(locks.clone()).for_every_lock()";
+        let counts = run_first_try(logger, "missing").map(|text| text.matches(advice).count());
+        assert_eq!(counts, expected, "{logger}");
+    }
+}
+
+#[test]
+fn an_ordinary_call_logs_nothing_at_info() {
+    for logger in ["none", "tracing", "log"] {
+        assert_eq!(run_first_try(logger, "installed"), ["", ""], "{logger}");
+    }
+}
