@@ -5,6 +5,8 @@
 //! cargo run -p examples --features actix --example actix_handler -- --demo   sends itself some requests, then ends
 //! ```
 //!
+//! It uses this package's bank and demo, so copy `actix_service.rs` to start your own project.
+//!
 //! With `LOCK_URL=redis://…`, all copies of this program share their locks.
 //!
 //! These locks only keep requests from overlapping, so a retry calls the bank again. That is safe
@@ -48,7 +50,7 @@ async fn pay(bank: Data<Bank>, id: Path<u64>) -> Result<Json<Receipt>, ApiError>
 /// Queue with a limit: after a second, the response is 503. The key contains a field of the JSON body. The handler returns a `LockError`
 /// directly, because it is a `ResponseError`.
 ///
-/// `wait` is short for this example. In a service, make it longer than the lease, so that callers still get the lock if a holder dies.
+/// `wait` is short for this example. In a service, keep it just below your client's timeout.
 #[post("/refunds")]
 #[distributed_lock(key = "account:<refund.account>", lease = "30s", wait = "1s")]
 async fn refund(bank: Data<Bank>, Json(refund): Json<Refund>) -> actix_web::Result<Json<Receipt>> {

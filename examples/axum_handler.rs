@@ -5,6 +5,8 @@
 //! cargo run -p examples --features axum --example axum_handler -- --demo   sends itself some requests, then ends
 //! ```
 //!
+//! It uses this package's bank and demo, so copy `axum_service.rs` to start your own project.
+//!
 //! With `LOCK_URL=redis://…`, all copies of this program share their locks.
 //!
 //! These locks only keep requests from overlapping, so a retry calls the bank again. That is safe
@@ -50,7 +52,7 @@ async fn pay(State(bank): State<Bank>, Path(id): Path<u64>) -> Result<Json<Recei
 /// Queue with a limit: after a second, the response is 503. The key contains a field of the JSON body. The handler returns a `LockError`
 /// directly, because it is a response.
 ///
-/// `wait` is short for this example. In a service, make it longer than the lease, so that callers still get the lock if a holder dies.
+/// `wait` is short for this example. In a service, keep it just below your client's timeout.
 #[distributed_lock(key = "account:<refund.account>", lease = "30s", wait = "1s")]
 async fn refund(
     State(bank): State<Bank>,

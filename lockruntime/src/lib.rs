@@ -1,8 +1,7 @@
-//! Distributed locks and idempotency for async Rust, backed by Redis or PostgreSQL.
+//! A distributed lock for async Rust, backed by Redis or PostgreSQL.
 //!
 //! Add the attribute [`distributed_lock`], and calls with the same key run one at a time across all
-//! instances of your service. With `once`, a duplicate also gets the first call's result instead of
-//! running again. This service pays each boleto, a Brazilian payment slip, once:
+//! instances of your service. Here, requests for one boleto, a Brazilian payment slip, take turns:
 //!
 #![cfg_attr(all(feature = "macros", feature = "axum"), doc = "```no_run")]
 #![cfg_attr(not(all(feature = "macros", feature = "axum")), doc = "```ignore")]
@@ -10,10 +9,8 @@
 //! use lockruntime::web::{RunToEnd, shutdown_signal};
 //! use lockruntime::{LockError, LockManager, distributed_lock};
 //!
-//! #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+//! #[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
 //! async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
-//!     lockruntime::start_effect();
-//!     // Call your bank here.
 //!     Ok(format!("boleto {id} is paid"))
 //! }
 //!
@@ -32,21 +29,20 @@
 //!
 //! * The lock is renewed while `pay` runs, and released however it exits. If the lock is lost, the
 //!   function is cancelled at its next `.await`.
-//! * After [`start_effect`], an error means that the bank may have charged. `"refuse"` then keeps
-//!   retries out until you [`resolve`](LockManager::resolve) the payment or the 24 hours end, as it
-//!   does after a crash.
 //! * The layer `web::RunToEnd`, from the feature `axum` or `actix`, gives your handlers their
 //!   manager, and lets a payment finish if its client disconnects. Outside a web server, use
 //!   [`LockManager::scope`] or [`LockManager::install`].
-//! * On SIGTERM, [`serve`](LockManager::serve) waits for running payments, within its budget. Your
-//!   supervisor must wait longer than that, so give Docker `--stop-timeout 30`.
+//! * On SIGTERM, [`serve`](LockManager::serve) waits for running payments, within its budget.
+//!
+//! This lock is the core. Stored results, locks in transactions, `Idempotency-Key`, jobs and leader
+//! election are optional. Without a stored result, a duplicate still runs when its turn comes.
 //!
 //! # Where to go next
 //!
-//! **Read [`guide::payments`] first.** It adds a bank that times out, and has all you need to ship.
-//!
 //! | To | Read |
 //! | --- | --- |
+//! | Add the lock to your axum or actix-web service | [`guide::service`] |
+//! | Pay once, even if a client retries | [`guide::payments`], [`guide::pending`] |
 //! | Look up the attribute's arguments | [`distributed_lock`] |
 //! | Write exactly once in your own PostgreSQL transaction | [`guide::within`] |
 //! | Handle the `Idempotency-Key` header | [`guide::idempotency`] |
@@ -59,6 +55,19 @@
 //!
 //! The [`guide`] lists all pages.
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![cfg_attr(
+    not(all(
+        feature = "actix",
+        feature = "cli",
+        feature = "dashboard",
+        feature = "sqlx-0_9",
+        feature = "testing"
+    )),
+    allow(
+        rustdoc::broken_intra_doc_links,
+        reason = "the manual links to optional items; the build with all features checks each link"
+    )
+)]
 #![forbid(unsafe_code)]
 #![cfg_attr(
     not(all(feature = "cli", feature = "testing", feature = "transaction")),

@@ -62,14 +62,16 @@ fn main() -> io::Result<()> {
     ];
     write("layer", &layer.concat())?;
 
-    let handler = snippet(README, "mode = \"queue\"")?;
     let service = snippet(README, "fn main(")?;
-    write("readme", &service)?;
-    let (handler_with_once, main) = split_before(&service, "#[tokio::main]")?;
+    let (handler, main) = split_before(&service, "#[tokio::main]")?;
+    // The README's last step replaces the function.
+    let (imports, _) = split_before(handler, "#[distributed_lock")?;
+    let handler_with_once = &(imports.to_owned() + &snippet(README, "once =")?);
+    write("readme", &format!("{handler_with_once}{main}"))?;
     let routed = replace(main, ROUTER, "routes(&locks)")?;
     write("readme_main", &routed)?;
     write("scaled_axum_main", &scale_service(&routed)?)?;
-    let observed = observe_payment(&handler)?;
+    let observed = observe_payment(handler)?;
     write("readme_handler", &observed)?;
     write("readme_once", &observe_payment(handler_with_once)?)?;
     write_first_guide()?;

@@ -37,5 +37,6 @@ mod layers;
 mod once_outputs;
 mod paid_once;
 mod responded;
+mod service_page;
 mod shutdown;
 mod site;

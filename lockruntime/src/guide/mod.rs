@@ -35,6 +35,7 @@ macro_rules! pages {
 }
 
 pages! {
+    service: "guide/service",
     payments: "guide/payments" if "axum",
     within: "guide/within" if "axum" && "sqlx-0_9",
     transaction: "guide/transaction" if "sqlx-0_9",

@@ -77,11 +77,24 @@ fn every_link_works_in_a_repository_browser() {
 #[test]
 fn every_link_leads_to_the_same_place_in_rustdoc() {
     let pages = rustdoc_pages();
+    let index = in_crate("src/docs/README.md");
     for page in files_in(in_crate("src/docs"), "md") {
+        // Rustdoc has its own index, in `guide/mod.rs`.
+        if page == index {
+            continue;
+        }
         let is_shown = pages.iter().any(|(_, it)| *it == page);
         assert!(is_shown || page.ends_with("links.md"), "{page:?}");
         let faulty = faulty_links(&page, &fs::read_to_string(&page).unwrap());
         assert!(faulty.is_empty(), "{page:?}: {faulty:#?}");
+    }
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let listed = links(include_str!("../../docs/README.md"));
+    for (_, page) in rustdoc_pages() {
+        assert!(listed.iter().any(|link| page.ends_with(link)), "{page:?}");
     }
 }
 

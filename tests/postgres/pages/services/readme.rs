@@ -1,4 +1,4 @@
-//! The service of the README, unchanged.
+//! The service of the README, after its last step.
 
 #![expect(clippy::print_stdout, reason = "the README shows who charges")]
 
