@@ -7,7 +7,7 @@
 //! | Reference | [`choosing`], [`settings`], [`time_limits`], [`once`], [`outcomes`], [`cancellation`], [`guarantees`], [`comparison`] |
 //! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
 //! | Operations | [`operating`], [`failures`], [`errors`], [`database`] |
-//! | Internals | [`edge_cases`], [`shutdown_cases`], [`connections`], [`server_replies`], [`wire`], [`review`] |
+//! | Internals | [`edge_cases`], [`connections`], [`server_replies`], [`wire`], [`review`] |
 //!
 //! To test your own code, see the `testing` module, behind the feature of that name.
 
@@ -71,12 +71,14 @@ pages! {
     database: "database",
 
     edge_cases: "edge_cases",
-    shutdown_cases: "shutdown_cases",
     connections: "connections",
     server_replies: "server_replies",
     wire: "wire",
     review: "review",
 }
+
+/// See [the limits of a shutdown](shutdown#limits).
+pub mod shutdown_cases {}
 
 // Released programs and their docs may link to these names.
 macro_rules! moved {

@@ -622,24 +622,25 @@ mod tests {
         assert!(error.to_string().contains("requirepass"), "{error}");
     }
 
-    /// The page has the same tables, and no line is there twice.
+    /// The page has a row for each kind, and no error is there twice.
     #[test]
     fn the_docs_show_the_table() {
         let page = include_str!("../../docs/server_replies.md");
-        let row = |(error_text, kind, what): &Row, quote: &str| {
+        let codes = CODES
+            .iter()
+            .map(|(code, kind, _)| (format!("`{code}`"), kind));
+        let phrases = PHRASES
+            .iter()
+            .map(|(phrase, kind, _)| (format!("\"{phrase}\""), kind));
+        let errors: Vec<_> = codes.chain(phrases).collect();
+        for (_, kind) in &errors {
+            let of_kind = errors.iter().filter(|(_, other)| other == kind);
+            let texts: Vec<_> = of_kind.map(|(text, _)| text.as_str()).collect();
             let passes = if kind.is_transient() { "yes" } else { "**no**" };
-            format!("| {quote}{error_text}{quote} | {what} | `{kind:?}` | {passes} |")
-        };
-        let rows = CODES.iter().map(|code| row(code, "`"));
-        let rows: Vec<_> = rows
-            .chain(PHRASES.iter().map(|phrase| row(phrase, "\"")))
-            .collect();
-        let shown: Vec<_> = page
-            .lines()
-            .filter(|line| rows.iter().any(|row| row == line))
-            .collect();
-        assert_eq!(shown, rows, "the table should be:\n{}", rows.join("\n"));
-        let known: BTreeSet<_> = rows.iter().collect();
-        assert_eq!(known.len(), rows.len());
+            let row = format!("| `{kind:?}` | {passes} | {} |", texts.join(", "));
+            assert!(page.contains(&row), "the page lacks: {row}");
+        }
+        let known: BTreeSet<_> = errors.iter().map(|(text, _)| text).collect();
+        assert_eq!(known.len(), errors.len());
     }
 }
