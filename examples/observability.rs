@@ -20,7 +20,7 @@ const SECONDS: [f64; 11] = [
 /// Buckets for the histogram of queues, in callers.
 const CALLERS: [f64; 6] = [0.0, 1.0, 3.0, 10.0, 30.0, 100.0];
 
-/// `wait` is short, so that the metrics show timeouts. In a service, make it longer than the lease.
+/// `wait` is short, so that the metrics show timeouts.
 #[distributed_lock(key = "boleto:<id>", mode = "queue", wait = "40ms")]
 async fn pay(id: u64) -> Result<(), LockError> {
     tokio::time::sleep(Duration::from_millis(25)).await;
