@@ -1,9 +1,9 @@
-//! The manual. Start with [`payments`], which builds a complete service, and look the other pages
+//! The manual. Start with [`payments`], which builds a payment service, and look the other pages
 //! up when you need them.
 //!
 //! | For | Pages |
 //! |---|---|
-//! | Tasks | [`payments`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
+//! | Tasks | [`payments`], [`pending`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
 //! | Reference | [`choosing`], [`settings`], [`time_limits`], [`once`], [`outcomes`], [`cancellation`], [`guarantees`], [`comparison`] |
 //! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
 //! | Operations | [`operating`], [`failures`], [`errors`], [`database`] |
@@ -36,6 +36,7 @@ macro_rules! pages {
 
 pages! {
     payments: "guide/payments" if "axum",
+    pending: "guide/pending",
     within: "guide/within" if "axum" && "sqlx-0_9",
     transaction: "guide/transaction" if "sqlx-0_9",
     idempotency: "guide/idempotency" if "axum" && "sqlx-0_9",
