@@ -1,4 +1,5 @@
-//! The service of the first guide, in actix-web. `demo.rs` says how to run it.
+//! The service of the first guide, in actix-web. It also runs the job of `guide::outcomes`.
+//! `demo.rs` says how to run it.
 
 #![expect(unreachable_pub, reason = "the files are those of the guide")]
 
@@ -22,12 +23,7 @@ async fn main() -> Result<(), bank::BankError> {
     let bank = bank::Bank::new(std::env::var("BANK_URL")?, Duration::from_secs(5))?;
     let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
 
-    let (job_locks, job_bank) = (locks.clone(), bank.clone());
-    let job = locks.every("job:reconcile", Duration::from_secs(60));
-    let job = job.limit(Duration::MAX); // By default, a run has half of its period.
-    tokio::spawn(
-        job.run(move |run| reconcile::reconcile(job_locks.clone(), job_bank.clone(), run)),
-    );
+    tokio::spawn(reconcile::run_job(locks.clone(), bank.clone()));
 
     let layer = RunToEnd::new(locks.clone()).for_every_lock();
     let app = move || {

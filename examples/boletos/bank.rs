@@ -46,9 +46,7 @@ impl Bank {
 }
 
 impl Bank {
-    /// `None` means that the bank has answered, and has no charge for this boleto. This bank only
-    /// lists completed charges. If yours lists others, skip those that it has declined, and return
-    /// an `Err` for one that is pending.
+    /// Only returns a completed charge. If your bank lists pending or declined ones, skip them.
     pub async fn find_charge(&self, boleto: u64) -> Result<Option<Receipt>, BankError> {
         let request = self.client.get(format!("{}/charges/{boleto}", self.url));
         let response = request.send().await?.error_for_status()?;

@@ -1,13 +1,8 @@
 //! The payment, which both frameworks share.
 
-use std::time::Duration;
-
 use lockruntime::{LockError, distributed_lock};
 
 use crate::bank::{Bank, BankError, Charge, Receipt};
-
-pub const TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-pub const LEASE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub enum PayError {
@@ -21,7 +16,12 @@ pub enum PayError {
     Lock(#[from] LockError),
 }
 
-#[distributed_lock(key = "boleto:<id>", once = TTL, on_interrupted = "refuse", lease = LEASE, wait = "8s")]
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "7d",
+    on_interrupted = "refuse",
+    wait = "8s"
+)]
 async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
     let effect = lockruntime::start_effect();
     match bank.charge(id, cents).await? {
@@ -47,7 +47,7 @@ async fn a_retry_after_a_timeout_is_refused() -> Result<(), BankError> {
     // This bank accepts connections, and never answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
     let url = format!("http://{}", silent.local_addr()?);
-    let bank = Bank::new(url, Duration::from_millis(100))?;
+    let bank = Bank::new(url, std::time::Duration::from_millis(100))?;
     let locks = lockruntime::LockManager::memory();
 
     let first = locks.scope(pay(&bank, 42, 990)).await;

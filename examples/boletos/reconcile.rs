@@ -1,37 +1,42 @@
 //! The job that asks the bank about payments whose outcome is unknown.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use lockruntime::backend::InterruptedKey;
-use lockruntime::{JobRun, LockManager, Resolution, Resolved};
+use lockruntime::{ConfigError, JobRun, LockManager, Resolution, Resolved};
 use percent_encoding::percent_decode_str;
+use rand::seq::SliceRandom;
 
 use crate::bank::{Bank, BankError};
-use crate::payments::{LEASE, TTL};
 
-/// The longest time between sending a charge and seeing it in a lookup. Ask your bank.
-const LONGEST_DELAY: Duration = Duration::from_secs(10 * 60);
+/// Keep this below your bank's quota.
+const LOOKUPS_PER_RUN: usize = 20;
 
-pub async fn reconcile(locks: LockManager, bank: Bank, run: JobRun) -> Result<(), BankError> {
-    let marked = locks.list_interrupted("boleto:*").await?;
-    for gap in &marked.gaps {
-        tracing::warn!(gap, "the list of marked boletos is incomplete");
-    }
-    for entry in &marked.keys {
+pub async fn run_job(locks: LockManager, bank: Bank) -> Result<(), ConfigError> {
+    let job = locks.every("job:reconcile", Duration::from_secs(60));
+    let work = move |run| reconcile(locks.clone(), bank.clone(), run);
+    job.limit(Duration::MAX).run(work).await
+}
+
+async fn reconcile(locks: LockManager, bank: Bank, run: JobRun) -> Result<(), BankError> {
+    // Without jitter, a client that retries on the minute would hold its key in every run.
+    tokio::time::sleep(Duration::from_secs(10).mul_f64(rand::random())).await;
+    let mut marked = locks.list_interrupted("boleto:*").await?;
+    // In a fixed order, the same unanswered keys would use up every run.
+    marked.keys.shuffle(&mut rand::rng());
+    // A gap may hide marks, so it counts as one.
+    let mut left = marked.keys.len() + marked.gaps.len();
+    for entry in marked.keys.iter().take(LOOKUPS_PER_RUN) {
         if run.should_stop() {
             break;
         }
-        // The age counts from when the attempt got its lock, and the lease covers the time from
-        // there until it sent its request.
-        let age = TTL.saturating_sub(entry.remaining);
-        if age < LEASE + LONGEST_DELAY {
-            continue; // The charge may still be on its way.
-        }
         match resolve(&locks, &bank, entry).await {
-            Ok(outcome) => tracing::info!(entry.key, ?outcome, "boleto checked"),
-            Err(error) => tracing::warn!(entry.key, ?error, "outcome still unknown"),
+            Ok(Resolved::Done) => left -= 1,
+            outcome => tracing::warn!(entry.key, ?outcome, "not resolved"),
         }
     }
+    metrics::gauge!("unresolved_marks").set(left as f64);
+    metrics::gauge!("unresolved_marks_timestamp_seconds").set(UNIX_EPOCH.elapsed()?);
     Ok(())
 }
 
@@ -42,10 +47,9 @@ pub async fn resolve(
 ) -> Result<Resolved, BankError> {
     let id = decode_id(&entry.key)?.parse()?;
     let ask_the_bank = async {
-        match bank.find_charge(id).await? {
-            Some(receipt) => Ok(Resolution::Done(receipt)),
-            None => Ok(Resolution::NotDone),
-        }
+        let receipt = bank.find_charge(id).await?.ok_or("no charge was found")?;
+        // If your payment saves a row, save it here too.
+        Ok(Resolution::Done(receipt))
     };
     locks.resolve(entry, ask_the_bank).await?
 }

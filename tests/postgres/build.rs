@@ -9,7 +9,7 @@ const CONSUMERS: &str = "../../lockruntime/src/docs/guide/consumers.md";
 const IDEMPOTENCY: &str = "../../lockruntime/src/docs/guide/idempotency.md";
 const JOBS: &str = "../../lockruntime/src/docs/guide/jobs.md";
 const LEADERS: &str = "../../lockruntime/src/docs/guide/leaders.md";
-const ONCE: &str = "../../lockruntime/src/docs/guide/once.md";
+const OUTCOMES: &str = "../../lockruntime/src/docs/guide/outcomes.md";
 const PAYMENTS: &str = "../../lockruntime/src/docs/guide/payments.md";
 const SHUTDOWN: &str = "../../lockruntime/src/docs/guide/shutdown.md";
 const TESTING: &str = "../../lockruntime/src/docs/testing.md";
@@ -40,12 +40,6 @@ fn main() -> io::Result<()> {
     write(
         "testing",
         &snippet(TESTING, SQLX_TEST)?.replace(SQLX_TEST, ""),
-    )?;
-    let pattern = snippet(ONCE, "was_interrupted()")?;
-    let pattern = replace(&pattern, "fn find_charge(", "fn unused_find_charge(")?;
-    write(
-        "after_interruption",
-        &replace(&pattern, "fn charge(", "fn unused_charge(")?,
     )?;
 
     let main = snippet(SHUTDOWN, "#[actix_web::main]")?;
@@ -106,6 +100,7 @@ fn write_first_guide() -> io::Result<()> {
     let bank = code("pub struct Bank")? + &code("fn find_charge(")?;
     write("boletos_bank", &bank)?;
     let payments = code("enum PayError")? + &code("fn charge_once(")? + &code("fn pay(")?;
+    write("boletos_refusing", &payments)?;
     write(
         "boletos_tested",
         &(payments.clone() + &code("#[tokio::test]")?),
@@ -126,21 +121,15 @@ fn write_first_guide() -> io::Result<()> {
     )?;
 
     // The processes have shorter times, so that a test can outlast their leases.
-    let payments = replace(&payments, "from_secs(30)", "from_secs(4)")?;
+    let payments = replace(&payments, "wait =", "lease = \"4s\", wait =")?;
     let payments = replace(
         &payments,
         "lockruntime::start_effect",
         "crate::start_effect",
     )?;
     write("boletos_payments", &payments)?;
-    let job = replace(
-        &code("fn reconcile(")?,
-        "from_secs(10 * 60)",
-        "from_secs(2)",
-    )?;
-    write("boletos_reconcile", &job)?;
-    write("boletos_decode_id", split_before(&job, "fn decode_id(")?.1)?;
-    let start = replace(&code(".every(")?, "from_secs(60)", "from_secs(1)")? + "let layer";
+    write_reconciling_job()?;
+    let start = snippet(OUTCOMES, "tokio::spawn(")? + "let layer";
     for (name, routes, main) in [
         ("axum", "impl IntoResponse", "#[tokio::main]"),
         ("actix", "impl ResponseError", "#[actix_web::main]"),
@@ -152,6 +141,22 @@ fn write_first_guide() -> io::Result<()> {
         write(&format!("boletos_{name}_main"), &main)?;
     }
     Ok(())
+}
+
+fn write_reconciling_job() -> io::Result<()> {
+    let job = snippet(OUTCOMES, "fn reconcile(")?.replace("crate::", "super::");
+    write("boletos_decode_id", split_before(&job, "fn decode_id(")?.1)?;
+    write("boletos_job", &job)?;
+    let job = replace(&job, "from_secs(10)", "from_millis(20)")?;
+    let saving = replace_line(&job, "save it here", "bank.save(&receipt).await?;")?;
+    write(
+        "boletos_saving_job",
+        &replace(&saving, "async fn reconcile(", "pub async fn reconcile(")?,
+    )?;
+    write(
+        "boletos_reconcile",
+        &replace(&job, "from_secs(60)", "from_secs(1)")?,
+    )
 }
 
 fn write_recipes() -> io::Result<()> {

@@ -9,7 +9,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
     let app = payments::routes(db).layer(RunToEnd::new(payments::LOCKS.clone()).for_every_lock());
-    let budget = std::time::Duration::from_secs(20); // your supervisor must wait longer: `docker run --stop-timeout 30`
+    let budget = std::time::Duration::from_secs(20); // your supervisor must wait longer
     payments::LOCKS.serve(shutdown_signal(), budget, |stop| axum::serve(listener, app).with_graceful_shutdown(stop)).await?;
     Ok(())
 }

@@ -1,6 +1,6 @@
-//! The first guide's service as two processes, one in each framework, with its reconciling job.
+//! The first guide's service as two processes, one in each framework, with the reconciling job.
 //! Its bank doesn't deduplicate, its clients are impatient, and its processes are killed and
-//! deployed. `build.rs` shortens the guide's times.
+//! deployed. An operator frees the marks that the job leaves. `build.rs` shortens the times.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -19,8 +19,10 @@ use tests::server::Port;
 use tests::{Child, RedisServer, timing};
 use tokio::time::{sleep, timeout};
 
+use crate::repairs::{list_marks, run_page_command};
+
 const BOLETOS: u64 = 200;
-/// This is longer than a client pauses, and shorter than the job waits before it asks the bank.
+/// This is longer than a client pauses, and shorter than the operator waits for late requests.
 const LATE_CHARGE: Duration = Duration::from_secs(2);
 /// This only keeps a run from hanging.
 const LONGEST_RUN: Duration = Duration::from_secs(400);
@@ -129,6 +131,23 @@ impl Site {
         }
     }
 
+    /// Takes the guide's steps for an operator, but leaves the charged boletos to the job.
+    async fn free_unpaid_boletos(&self) -> ! {
+        loop {
+            let marks = list_marks(&self.lock_url).await;
+            sleep(2 * LATE_CHARGE).await;
+            for (key, expires_at) in marks {
+                let boleto = key.strip_prefix("boleto:").unwrap().parse().unwrap();
+                if self.bank.charges_of(boleto).is_empty() {
+                    let edits = [("boleto:42", &*key), ("TIME", &*expires_at)];
+                    let output = run_page_command(&self.lock_url, "--not-done", &edits).await;
+                    // The job or a retry may hold the key, which is exit code 3.
+                    assert!(matches!(output.code, 0 | 3), "{output:?}");
+                }
+            }
+        }
+    }
+
     /// Pays all boletos, with two clients for each. Returns their receipts.
     async fn pay_all(&self, instances: &mut [(Child, Port); 2]) -> Vec<Vec<String>> {
         let started = Cell::new(0);
@@ -139,7 +158,10 @@ impl Site {
         });
         let faults = self.disturb(instances, || started.get() < BOLETOS);
         let run = async { tokio::join!(join_all(clients), faults).0 };
-        let receipts = timeout(LONGEST_RUN, run).await.expect("all are paid");
+        let receipts = tokio::select! {
+            receipts = timeout(LONGEST_RUN, run) => receipts.expect("all are paid"),
+            never = self.free_unpaid_boletos() => never,
+        };
         // A second charge may still be on its way.
         sleep(LATE_CHARGE).await;
         receipts

@@ -12,7 +12,10 @@ use examples::{Behavior, FakeBank};
 use lockruntime::LockManager;
 use tests::timing;
 
-const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/payments.md");
+const PAGES: &str = concat!(
+    include_str!("../../../lockruntime/src/docs/guide/payments.md"),
+    include_str!("../../../lockruntime/src/docs/guide/outcomes.md"),
+);
 
 /// Declares a module with one version of the guide's `bank.rs` and `payments.rs`.
 macro_rules! version {
@@ -50,7 +53,7 @@ fn the_example_is_the_service_of_the_page() {
                 .iter()
                 .any(|start| line.starts_with(start))
     };
-    let page: Vec<_> = PAGE.lines().map(str::trim).collect();
+    let page: Vec<_> = PAGES.lines().map(str::trim).collect();
     for line in example.lines().filter(|line| !is_only_in_example(line)) {
         assert!(page.contains(&line.trim()), "the page lacks: {line}");
     }
@@ -105,7 +108,7 @@ async fn with_a_lookup_a_retry_finds_a_charge_and_never_sends_another() {
     assert_eq!(fake.charges_of(42).len(), 1);
 }
 
-/// With a wrong id, the bank would report no charge, and the job would permit a second one.
+/// With a wrong id, the job would miss the charge, or record another payment's receipt.
 #[tokio::test]
 async fn the_job_decodes_any_text_id_from_its_key_or_fails() {
     mod job {

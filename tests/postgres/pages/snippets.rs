@@ -94,45 +94,6 @@ mod readme {
     }
 }
 
-#[expect(dead_code, reason = "the test has a bank of its own")]
-mod once {
-    use std::cell::Cell;
-
-    include!(concat!(env!("OUT_DIR"), "/after_interruption.rs"));
-
-    thread_local!(static CHARGED: Cell<Option<u64>> = const { Cell::new(None) });
-
-    async fn find_charge(_: u64) -> Result<Option<u64>, PayError> {
-        Ok(CHARGED.get())
-    }
-
-    /// Boleto 1 crashes after its charge, and the reply for any other times out.
-    async fn charge(id: u64, cents: u64) -> Result<(), PayError> {
-        CHARGED.set(Some(CHARGED.get().unwrap_or(0) + cents));
-        if id == 1 {
-            std::panic::resume_unwind(Box::new("a crash after the charge"));
-        }
-        Err("the reply timed out".into())
-    }
-
-    #[tokio::test]
-    async fn after_an_interruption_only_the_charged_amount_is_confirmed() {
-        let locks = lockruntime::LockManager::memory();
-        tokio::spawn(locks.scope(pay(1, 10))).await.unwrap_err();
-        locks.scope(pay(1, 500)).await.unwrap_err();
-        assert_eq!(locks.scope(pay(1, 10)).await.unwrap(), 10);
-        assert_eq!(CHARGED.get(), Some(10));
-    }
-
-    #[tokio::test]
-    async fn after_a_timeout_the_retry_asks_the_bank_instead_of_charging() {
-        let locks = lockruntime::LockManager::memory();
-        locks.scope(pay(2, 10)).await.unwrap_err();
-        assert_eq!(locks.scope(pay(2, 10)).await.unwrap(), 10);
-        assert_eq!(CHARGED.get(), Some(10));
-    }
-}
-
 mod transfers {
     use lockruntime::{LockError, LockManager, distributed_lock};
 
