@@ -1,6 +1,6 @@
 //! Locks as JSON, for `lockctl --json` and the dashboard. Times are in milliseconds, dates are RFC 3339 in UTC. Scripts depend on these names.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
@@ -10,6 +10,18 @@ use crate::backend::{
     Held, Holder, InterruptedList, Inventory, Listed, LockState, RenewalState, Snapshot,
     WaitingTicket,
 };
+use crate::clock::{self, Moment};
+
+/// The date of a moment, by this machine's clock.
+pub(crate) fn date(moment: Moment) -> SystemTime {
+    let now = clock::now();
+    clock::wall_time() + moment.since(now) - now.since(moment)
+}
+
+/// When a mark ends, in the form that `--expires` takes: `2027-01-07T14:03:09Z`.
+pub(crate) fn expiry(ends: Moment) -> String {
+    humantime::format_rfc3339_seconds(date(ends)).to_string()
+}
 
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
@@ -88,7 +100,13 @@ pub(crate) fn list(inventory: &Inventory) -> Value {
 pub(crate) fn interrupted(list: &InterruptedList) -> Value {
     let entries = list.keys.iter();
     let keys: Vec<_> = entries
-        .map(|entry| json!({ "key": entry.key, "remainingMs": millis(entry.remaining) }))
+        .map(|entry| {
+            json!({
+                "key": entry.key,
+                "remainingMs": millis(entry.remaining),
+                "expires_at": expiry(entry.ends),
+            })
+        })
         .collect();
     json!({ "keys": keys, "gaps": list.gaps })
 }

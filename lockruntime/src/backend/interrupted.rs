@@ -2,6 +2,13 @@
 
 use std::time::Duration;
 
+use crate::clock::{self, Moment};
+
+/// How much later a mark can seem to end than its entry says, through rounding and clock drift.
+const CLOCK_SLACK: Duration = Duration::from_millis(50);
+/// How much earlier it can seem to end, because the list's reply was delayed.
+const REPLY_SLACK: Duration = Duration::from_secs(2);
+
 /// The keys that [`list_interrupted`](crate::LockManager::list_interrupted) found on all servers
 /// that replied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,25 +29,52 @@ impl From<Vec<InterruptedKey>> for InterruptedList {
 }
 
 /// A key that has the mark of an interrupted attempt, but no result and no running attempt.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 #[non_exhaustive]
 pub struct InterruptedKey {
     /// The key without its prefix, [escaped and shortened](crate::LockKey) as the backend stores
     /// it. Pass the whole entry to `resolve`, because this text alone would be escaped again.
     ///
     /// **Percent-decode an id before you ask your bank about it**, as
-    /// [the guide's job](crate::guide::payments#with-a-lookup) does. The bank has no charge for
+    /// [the guide's job](crate::guide::outcomes#a-reconciling-job) does. The bank has no charge for
     /// `INV%3A42`, although it may have one for `INV:42`.
     pub key: String,
-    /// The remaining TTL of the key's newest mark. When it ends, a retry runs the function again.
+    /// The remaining TTL of the key's newest mark, at the time when the list read it. When it ends,
+    /// a retry runs the function again.
     pub remaining: Duration,
+    /// When the mark ends. Unlike `remaining`, this stays true while a scan or its caller goes on.
+    pub(crate) ends: Moment,
+    /// Whether a manager has listed this entry. One that a program has rebuilt from saved fields
+    /// has an `ends` that is too late.
+    pub(crate) is_listed: bool,
 }
 
 impl InterruptedKey {
-    /// Creates an entry, for a backend.
+    /// Creates an entry, for a backend. Call this as soon as you have read `remaining`, because the
+    /// entry counts that time from now.
     #[must_use]
     pub fn new(key: impl Into<String>, remaining: Duration) -> Self {
-        let key = key.into();
-        Self { key, remaining }
+        Self {
+            key: key.into(),
+            remaining,
+            ends: clock::now() + remaining,
+            is_listed: false,
+        }
+    }
+
+    /// Whether this entry's mark is the one that has just been read with this `ttl`, by a request
+    /// that was sent at `asked_at`.
+    pub(crate) fn is_same_mark(&self, asked_at: Moment, ttl: Duration) -> bool {
+        let ends_later = ttl > self.remaining || asked_at + ttl > self.ends + CLOCK_SLACK;
+        // A newer mark ends earlier if a deploy has lowered the TTL.
+        let ends_earlier = self.is_listed && clock::now() + ttl + REPLY_SLACK < self.ends;
+        !ends_later && !ends_earlier
+    }
+}
+
+/// Entries are equal if their public fields are.
+impl PartialEq for InterruptedKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key && self.remaining == other.remaining
     }
 }

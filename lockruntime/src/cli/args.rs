@@ -1,6 +1,6 @@
 //! The command line.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand};
 
@@ -13,7 +13,7 @@ Examples:
   lockctl ls --database postgres://host/shop       include locks held by transactions
   lockctl --app payments --env prod ls             the locks of this app and environment
   lockctl release boleto:42 --owner 5f0c…          take it from a dead or stuck holder
-  lockctl resolve boleto:42 --not-done             let an interrupted attempt run again
+  lockctl resolve --help                           how to record an attempt's outcome
   lockctl doctor                                   check the backend's configuration
   lockctl sweep --database postgres://host/shop    delete the expired rows of `within`
   lockctl ls --json | jq '.locks[] | select(.waiting > 0)'
@@ -25,11 +25,12 @@ Exit codes:
   2  invalid command line
   3  show: the lock has no holder and no waiters
      forget: there is no stored result and no mark
-     resolve: the key is locked, has a result or has no mark, so nothing was changed
+     resolve: the key is locked or isn't in the expected state, so nothing was changed
      release: this owner no longer holds the lock, so nothing was done
   4  doctor: there is a problem, or something couldn't be checked
 
-Times are measured by the backend's clock, and dates are in UTC. NO_COLOR=1 turns colours off.";
+Times are measured by the backend's clock, and dates are in UTC. A mark's expiry is its remaining
+time added to this machine's clock. NO_COLOR=1 turns colours off.";
 
 #[derive(Debug, Parser)]
 #[command(
@@ -119,28 +120,38 @@ Example:
     },
     /// Record whether an interrupted attempt has done its work, and clear its mark
     #[command(
-        override_usage = "lockctl resolve [OPTIONS] <KEY> <--done [JSON]|--not-done>",
+        override_usage = "lockctl resolve [OPTIONS] <KEY> <--done [JSON]|--not-done --expires <TIME>>",
         after_help = "\
-Find out first what the attempt did, for example from your bank. Only use --not-done when its
-request can't arrive any more, or the next call pays a second time.
+Follow these steps in order, or the next call may pay a second time:
+  1. Run `ls --interrupted`, and note when the mark expires. That time less the TTL of `once` is
+     when the attempt started.
+  2. Wait until the attempt's request can't arrive any more.
+  3. Ask your bank what happened. An empty lookup doesn't prove that nothing did, because it can lag
+     or leave out scheduled payments. If in doubt, leave the mark.
+  4. Record the answer. Give --not-done the time from step 1, so that it can't clear a newer mark.
 
-The JSON must have the type that the function stores, which is the T of its Result<T, E>. lockctl
+The JSON must have the type that the function stores, which is the T of its Result<T, E>: null for
+(), [201, value] for a status with a value, and a whole response behind `impl IntoResponse`. lockctl
 can't check that, and retries get an error if it doesn't fit. Keys of the Idempotency-Key layer take
-no value. For a key of `transaction`, repair the rows yourself and use --not-done.
+no value. For a key of `transaction`, repair the rows yourself and resolve it as not done.
 
-Exit code 3: the key is locked, has a result or has no mark, so nothing was changed. After exit
-code 1 the answer may have been recorded, so check with `show`.
+Exit code 3: nothing was changed, because the key is locked, has a result, has no mark, or has
+another mark than --expires names. After exit code 1 the answer may have been recorded, so check
+with `show`.
 
 Examples:
   lockctl ls --interrupted
   lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1500}'
-  lockctl resolve boleto:43 --not-done"
+  lockctl resolve boleto:43 --not-done --expires 2027-01-07T14:03:09Z"
     )]
     Resolve {
         /// The key as `ls --interrupted` prints it, including escapes: boleto:42
         key: String,
         #[command(flatten)]
         answer: Answer,
+        /// Only resolve a mark that expires within two seconds of this time, as `ls --interrupted` printed it
+        #[arg(long, value_name = "TIME", value_parser = expiry)]
+        expires: Option<SystemTime>,
     },
     /// Delete a stored `once` result, and any mark, so that the next call runs again
     #[command(after_help = "\
@@ -260,7 +271,7 @@ pub(super) struct Answer {
         reason = "clap's type for an option with an optional value"
     )]
     pub(super) done: Option<Option<String>>,
-    /// The work wasn't done and never will be, so the next call runs the function
+    /// The work wasn't done and never will be, so the next call runs the function. Use it with --expires
     #[arg(long)]
     not_done: bool,
 }
@@ -305,6 +316,15 @@ pub(super) struct Page {
     /// Allow anyone who can open the dashboard to release locks
     #[arg(long)]
     pub(super) allow_release: bool,
+}
+
+fn expiry(text: &str) -> Result<SystemTime, String> {
+    humantime::parse_rfc3339(text).map_err(|error| {
+        format!(
+            "{error}; give the time in UTC as `ls --interrupted` printed it, such as \
+             2027-01-07T14:03:09Z"
+        )
+    })
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

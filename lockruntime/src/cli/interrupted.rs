@@ -19,11 +19,12 @@ pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen
         write_gaps(&list.gaps, screen)?;
         if !list.keys.is_empty() {
             write_keys(&list.keys, screen)?;
-        } else if list.gaps.is_empty() {
-            write_nothing_found(locks, pattern, screen).await?;
         }
     }
     if list.keys.is_empty() {
+        if list.gaps.is_empty() {
+            write_nothing_found(locks, pattern, screen).await?;
+        }
         advice::about_pasted(pattern, "ls", " --interrupted", screen)?;
     }
     Ok(if list.gaps.is_empty() {
@@ -35,7 +36,8 @@ pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen
 
 fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()> {
     let rows: Vec<_> = keys.iter().map(row).collect();
-    table(screen.out, screen.colored, &["KEY", "MARK ENDS IN"], &rows)?;
+    let head = ["KEY", "MARK ENDS IN", "EXPIRES AT"];
+    table(screen.out, screen.colored, &head, &rows)?;
     // A bank has no charge for an id that is still escaped, which would suggest `--not-done`.
     if keys.iter().any(|entry| entry.key.contains('%')) {
         writeln!(
@@ -45,8 +47,10 @@ fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()
     }
     writeln!(
         screen.out,
-        "{} interrupted; find out what each attempt did, and then record it: {} with --done \
-         [JSON] or --not-done",
+        "{} interrupted; each attempt started at its expiry less the TTL of `once`. Wait until its \
+         request can't arrive any more, ask your bank what it did (an empty lookup is no proof), \
+         and then record that: {} with --done JSON, or with --not-done --expires TIME from this \
+         list",
         keys.len(),
         screen.advice.command("resolve", "KEY", "")
     )
@@ -59,7 +63,11 @@ fn row(entry: &InterruptedKey) -> Vec<Cell> {
     } else {
         entry.key.clone()
     };
-    vec![cell(key), cell(time(entry.remaining))]
+    vec![
+        cell(key),
+        cell(time(entry.remaining)),
+        cell(report::expiry(entry.ends)),
+    ]
 }
 
 /// Names the system, because with a wrong `--app` or `--env` every payment looks settled.
@@ -70,13 +78,22 @@ async fn write_nothing_found(
 ) -> io::Result<()> {
     let (app, environment) = locks.system();
     writeln!(
-        screen.out,
+        screen.notes(),
         "no interrupted attempts were found under app {app} and env {environment}"
     )?;
+    write_marks_elsewhere(locks, pattern, screen).await
+}
+
+/// Prints the other systems that have such marks.
+pub(super) async fn write_marks_elsewhere(
+    locks: &LockManager,
+    pattern: &str,
+    screen: &mut Screen<'_>,
+) -> io::Result<()> {
     for (app, environment) in locks.interrupted_elsewhere(pattern).await {
         let advice = screen.advice.in_system(&app, &environment);
         writeln!(
-            screen.out,
+            screen.notes(),
             "a matching mark exists under another app or env: {}",
             advice.command("ls", pattern, " --interrupted")
         )?;

@@ -80,6 +80,11 @@ impl<'a> Screen<'a> {
             advice: Advice::default(),
         }
     }
+
+    /// Where a sentence for people goes, so that it doesn't break the JSON.
+    fn notes(&mut self) -> &mut dyn Write {
+        if self.json { self.complaints } else { self.out }
+    }
 }
 
 /// Why a command ended early.
@@ -215,9 +220,11 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             Command::Show { key, .. } => show::show(&locks, &key, database, screen).await,
             Command::Release { key, owner } => release::release(&locks, &key, &owner, screen).await,
             Command::Forget { key, .. } => release::forget(&locks, &key, database, screen).await,
-            Command::Resolve { key, answer } => {
-                resolve::resolve(&locks, &key, &answer, screen).await
-            }
+            Command::Resolve {
+                key,
+                answer,
+                expires,
+            } => resolve::resolve(&locks, &key, &answer, expires, screen).await,
             Command::Doctor { .. } => doctor::doctor(&locks, database, screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await

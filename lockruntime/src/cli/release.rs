@@ -99,9 +99,11 @@ pub(super) async fn forget(
             clean(key)
         )?;
     } else {
+        let (app, environment) = locks.system();
         writeln!(
             screen.complaints,
-            "lockctl: {} has no stored result, and no mark of an interrupted attempt",
+            "lockctl: {} has no stored result, and no mark of an interrupted attempt, under app \
+             {app} and env {environment}",
             clean(key)
         )?;
     }

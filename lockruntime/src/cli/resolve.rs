@@ -1,43 +1,60 @@
 //! `resolve`: records what an interrupted attempt has done.
 
+use std::time::{Duration, SystemTime};
+
 use serde_json::json;
 
 use super::args::Answer;
 use super::render::{self, clean};
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
+use crate::error::LockError;
 use crate::manager::{LockManager, Resolution, Resolved};
 use crate::stored::LARGEST_VALUE;
+use crate::{clock, report};
+
+/// How far a mark's end may be from `--expires`, which lacks the fraction of its second and
+/// includes the delay of a reply.
+const EXPIRY_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// `lockctl resolve`.
 pub(super) async fn resolve(
     locks: &LockManager,
     key: &str,
     answer: &Answer,
+    expires: Option<SystemTime>,
     screen: &mut Screen<'_>,
 ) -> Outcome {
-    let (resolution, option) = match &answer.done {
-        Some(Some(json)) => (
-            Resolution::Done(Some(check_value(json)?)),
-            format!(" --done={}", advice::word(json)),
-        ),
-        Some(None) => (Resolution::Done(None), " --done".to_owned()),
-        None => (Resolution::NotDone, " --not-done".to_owned()),
+    let resolution = match &answer.done {
+        Some(json) => Resolution::Done(json.as_deref().map(check_value).transpose()?),
+        None => Resolution::NotDone,
     };
     let has_value = matches!(resolution, Resolution::Done(Some(_)));
-    let resolved = locks.resolve_listed(key, resolution).await?;
+    let stored_key = locks.stored_key_as_listed(key).await?;
+    let mut is_other_mark = false;
+    let is_expected = |_, ttl| {
+        is_other_mark = expires.is_some_and(|time| !ends_at(time, ttl));
+        !is_other_mark
+    };
+    let ask = std::future::ready(Ok::<_, LockError>(resolution));
+    let resolved = locks
+        .resolve_mark(stored_key.clone(), is_expected, ask)
+        .await??;
     let (outcome, code) = match resolved {
         Resolved::Done => ("done", SUCCESS),
         Resolved::NotDone => ("notDone", SUCCESS),
+        Resolved::Busy if is_other_mark => ("otherMark", NOT_HELD),
         Resolved::Busy => ("busy", NOT_HELD),
         Resolved::NotMarked => ("notMarked", NOT_HELD),
     };
     if resolved == Resolved::NotMarked {
-        advice::about_pasted(key, "resolve", &option, screen)?;
+        advice::about_pasted(key, "resolve", &options(answer, expires), screen)?;
     }
     if screen.json {
         let value = json!({ "key": key, "resolved": code == SUCCESS, "outcome": outcome });
         writeln!(screen.out, "{}", render::json(&value))?;
-        return Ok(code);
+        if code == SUCCESS {
+            return Ok(code);
+        }
     }
     let show = screen.advice.command("show", key, "");
     let key = clean(key);
@@ -55,22 +72,60 @@ pub(super) async fn resolve(
             screen.out,
             "resolved {key} as not done: the next call will run the function"
         ),
+        // This leaves out the mark's real time, which people would paste without asking again.
+        Resolved::Busy if is_other_mark => writeln!(
+            screen.complaints,
+            "lockctl: the mark of {key} doesn't expire at that time, so nothing was changed. \
+             Another attempt may have done the work since you looked, so don't just change the \
+             time. Start again, on this machine: note the new time, wait for late requests, and \
+             ask your bank once more: {show}"
+        ),
         Resolved::Busy => writeln!(
             screen.complaints,
             "lockctl: {key} is locked, so nothing was changed. A retry may be doing the work now, \
              or a dead holder's lease hasn't expired yet, so check the outcome again once the key is free: {show}"
         ),
+        Resolved::NotMarked if locks.result(stored_key, false).await?.is_some() => writeln!(
+            screen.complaints,
+            "lockctl: {key} has a result already, so nothing was changed, and retries don't run \
+             the function. To see what you can do: {show}"
+        ),
         Resolved::NotMarked => {
             let (app, environment) = locks.system();
             writeln!(
                 screen.complaints,
-                "lockctl: nothing was changed, because {key} has a result already, or no mark \
-                 under app {app} and env {environment}. Give the key as `ls --interrupted` prints \
-                 it, with escapes such as %3A. To see what it has: {show}"
+                "lockctl: {key} has no mark and no result under app {app} and env {environment}, \
+                 so your answer wasn't recorded. Check those names, and give the key as `ls \
+                 --interrupted` prints it, with escapes such as %3A. If all are right, the mark \
+                 has expired or was cleared, and no longer stops a retry. To search other apps \
+                 and envs: {show}"
             )
         }
     }?;
     Ok(code)
+}
+
+/// Whether a mark that has just been read with this `ttl` ends at `time`.
+fn ends_at(time: SystemTime, ttl: Duration) -> bool {
+    let distance = match report::date(clock::now() + ttl).duration_since(time) {
+        Ok(later) => later,
+        Err(earlier) => earlier.duration(),
+    };
+    distance <= EXPIRY_TOLERANCE
+}
+
+/// The options that repeat this answer in an advised command.
+fn options(answer: &Answer, expires: Option<SystemTime>) -> String {
+    let guard = match expires {
+        Some(time) => format!(" --expires {}", humantime::format_rfc3339_seconds(time)),
+        None if answer.done.is_none() => " --expires TIME".to_owned(),
+        None => String::new(),
+    };
+    match &answer.done {
+        Some(Some(json)) => format!(" --done={}{guard}", advice::word(json)),
+        Some(None) => format!(" --done{guard}"),
+        None => format!(" --not-done{guard}"),
+    }
 }
 
 /// The bytes to store for the argument of `--done`. They aren't parsed and written again, because

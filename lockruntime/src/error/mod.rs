@@ -347,8 +347,8 @@ pub enum LockError {
     /// [`resolve`](crate::LockManager::resolve). See [`guide::outcomes`](crate::guide::outcomes).
     #[error(
         "lock {key:?}: the function didn't run, because an earlier attempt was interrupted and \
-         may have done its work. Check what that attempt did, and record the answer: lockctl \
-         resolve KEY with --done or --not-done, and with this service's --app and --env"
+         may have done its work. Check what that attempt did, and record the answer with lockctl \
+         resolve. For the steps, run lockctl show KEY with this service's --app and --env"
     )]
     #[non_exhaustive]
     Interrupted {

@@ -49,13 +49,14 @@ impl LockManager {
         Ok(listed.unwrap_or(key))
     }
 
-    /// Like [`key_as_listed`](Self::key_as_listed), but a marked key may be longer than this
-    /// manager's limit, because the service that has marked it may have a higher one.
+    /// Like [`key_as_listed`](Self::key_as_listed), but a key with a mark or a result may be longer
+    /// than this manager's limit, because the service that has stored it may have a higher one.
     #[cfg(feature = "cli")]
-    pub(super) async fn marked_key_as_listed(&self, text: &str) -> Result<LockKey, LockError> {
+    pub(crate) async fn stored_key_as_listed(&self, text: &str) -> Result<LockKey, LockError> {
         let long = LockKey::as_listed(text).filter(|_| text.len() > self.key_limit());
         if let Some(key) = long
-            && self.mark(key.clone()).await?.is_some()
+            && (self.mark(key.clone()).await?.is_some()
+                || self.result(key.clone(), false).await?.is_some())
         {
             return Ok(key);
         }
@@ -107,7 +108,9 @@ impl LockManager {
     /// Lists the keys whose last attempt with `once` was interrupted, sorted by key.
     ///
     /// A key is listed if it has a mark, but no result and no running attempt. An attempt whose
-    /// process has died counts as running until its lease expires, and a mark ends with its TTL.
+    /// process has died counts as running until its lease expires. **A mark ends with its TTL, and
+    /// then a retry runs the function again**, so [`resolve`](Self::resolve) each key before that.
+    /// [`guide::outcomes`](crate::guide::outcomes#a-reconciling-job) has a job for this.
     ///
     /// `pattern`, permissions and [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
     /// On PostgreSQL, a mark is also a gap if a version before 0.1.8 has deleted its key's name.
@@ -124,9 +127,14 @@ impl LockManager {
     /// includes a quorum and `none://`, which store none.
     pub async fn list_interrupted(&self, pattern: &str) -> Result<InterruptedList, BackendError> {
         let listing = Listing::new(self.inner.naming.prefix(), pattern);
-        self.watchdog()
+        let mut list = self
+            .watchdog()
             .call(move |backend| backend.list_interrupted(listing))
-            .await
+            .await?;
+        for entry in &mut list.keys {
+            entry.is_listed = true;
+        }
+        Ok(list)
     }
 
     /// Checks the version, memory, replicas, clock and other properties of each backend server.

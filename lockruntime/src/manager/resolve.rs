@@ -17,11 +17,11 @@ use crate::acquisition::ReleaseOutcome;
 use crate::backend::InterruptedKey;
 use crate::call::once::Storable;
 use crate::call::{nesting, run};
-use crate::clock;
+use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::{AcquireOptions, Mode};
-use crate::stored::{OnceCall, OnceOptions, StoredResult};
+use crate::stored::{LARGEST_VALUE, OnceCall, OnceOptions, StoredResult};
 use crate::telemetry::{self, NO_TEMPLATE};
 
 /// The TTL of the call's own mark, which is the shortest possible one (invariant 3).
@@ -34,7 +34,8 @@ const OWN_MARK_TTL: Duration = Duration::from_millis(1);
 pub enum Resolution<T> {
     /// The work was done, so retries get this value.
     Done(T),
-    /// The work wasn't done and never will be, so a retry runs the function.
+    /// The work wasn't done and never will be, so a retry runs the function. A lookup that finds
+    /// nothing doesn't prove this.
     NotDone,
 }
 
@@ -65,15 +66,15 @@ pub trait ResolveKey {
 #[derive(Debug)]
 pub struct Target {
     key: LockKey,
-    /// The mark's remaining TTL when the caller saw it.
-    listed_ttl: Option<Duration>,
+    /// The mark that the caller saw.
+    entry: Option<InterruptedKey>,
 }
 
 impl ResolveKey for str {
     fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
         Ok(Target {
             key: locks.key_by_hand(self)?,
-            listed_ttl: None,
+            entry: None,
         })
     }
 }
@@ -91,7 +92,7 @@ impl ResolveKey for InterruptedKey {
             .ok_or_else(|| LockError::invalid_key(&self.key, Mode::Reject, reason))?;
         Ok(Target {
             key,
-            listed_ttl: Some(self.remaining),
+            entry: Some(self.clone()),
         })
     }
 }
@@ -108,13 +109,21 @@ impl LockManager {
     /// `key` is an entry of [`list_interrupted`](Self::list_interrupted), or a key as
     /// [`lock`](Self::lock) takes it. This method locks the key without waiting, and only runs
     /// `ask` if the key is still marked. `ask` finds out what happened, usually from your bank. It
-    /// must only read, because nothing protects a charge that it sends:
+    /// may write idempotently, for example a row that the function saves after its charge. But it
+    /// **must not move money**, because nothing protects a charge that it sends.
     ///
     /// * [`Resolution::Done`] stores its value as the result, for the mark's remaining TTL. The
-    ///   value must have the type that the function stores, and it gets no fingerprint.
-    /// * [`Resolution::NotDone`] lets the next call run the function. **Only return it when the
-    ///   attempt's request can't arrive any more**, or the retry pays a second time.
+    ///   value must have the type that the function stores, and it gets no fingerprint. If JSON
+    ///   can't represent it, or needs over 256 KiB, this logs a warning and only stores the
+    ///   success, so retries get [`LockError::NoResult`].
+    /// * [`Resolution::NotDone`] lets the next call run the function. **Never return it just
+    ///   because a lookup finds nothing**: the request may still arrive, and a lookup can lag or
+    ///   leave out scheduled payments. It needs a person's decision, or a bank's guarantee, such as
+    ///   a cancellation by your reference.
     /// * An `Err` means that the outcome is still unknown. It keeps the mark, and so does a crash.
+    ///
+    /// Check the [`Resolved`] that you get, because `resolve(…).await??;` discards
+    /// [`Busy`](Resolved::Busy), which means that nothing was recorded.
     ///
     /// [`guide::outcomes`](crate::guide::outcomes) has a complete job, and the limits for
     /// `transaction` and `web::IdempotencyKeys`.
@@ -145,8 +154,10 @@ impl LockManager {
     ///
     /// Same as [`LockRequest::run`](crate::LockRequest::run), and [`LockError::Unsupported`] if the
     /// backend has no marks, or [`LockError::InvalidKey`] if an enclosing function holds the key.
-    /// After an error the answer may or may not have been recorded, and you can safely call this
-    /// method again.
+    ///
+    /// After an error the answer may or may not have been recorded. You can repeat the call with
+    /// the same entry, which only resolves the mark that it was listed for. **Don't repeat a fixed
+    /// `NotDone` with a string key**, because a retry may have charged and left a new mark since.
     ///
     /// The inner `Err` is the error from `ask`.
     pub async fn resolve<T: Storable, E>(
@@ -154,39 +165,40 @@ impl LockManager {
         key: impl ResolveKey,
         ask: impl Future<Output = Result<Resolution<T>, E>>,
     ) -> Result<Result<Resolved, E>, LockError> {
+        let mut drops_value = false;
         let ask_for_json = async {
-            Ok(match ask.await? {
-                Resolution::Done(value) => Resolution::Done(value.write().and_then(Result::ok)),
-                Resolution::NotDone => Resolution::NotDone,
-            })
+            let Resolution::Done(value) = ask.await? else {
+                return Ok(Resolution::NotDone);
+            };
+            let json = value.write().and_then(Result::ok);
+            drops_value = json.as_ref().is_none_or(|json| json.len() > LARGEST_VALUE);
+            Ok(Resolution::Done(json))
         };
-        let target = key.target(self)?;
-        self.resolve_target(target, ask_for_json).await
+        let Target { key, entry } = key.target(self)?;
+        let key = key.redact(self.redaction(), NO_TEMPLATE);
+        let is_expected = |asked_at, ttl| entry.is_none_or(|it| it.is_same_mark(asked_at, ttl));
+        let resolved = self
+            .resolve_mark(key.clone(), is_expected, ask_for_json)
+            .await?;
+        if drops_value && matches!(resolved, Ok(Resolved::Done)) {
+            telemetry::advise(&format!(
+                "lock {} was resolved as done, but its value is too large to store, or JSON \
+                 can't represent it, so retries get the error NoResult; to give them a value, run \
+                 `lockctl resolve KEY --done JSON --replace`",
+                key.logged()
+            ));
+        }
+        Ok(resolved)
     }
 
-    /// Resolves a key as lists and logs show it. The value is JSON, or `None` for a success
-    /// without a value.
-    #[cfg(feature = "cli")]
-    pub(crate) async fn resolve_listed(
+    /// Resolves the key's mark if `is_expected` accepts it, given when the request for it was sent
+    /// and its remaining TTL. The value is JSON, or `None` for a success without a value.
+    pub(crate) async fn resolve_mark<E>(
         &self,
-        key: &str,
-        resolution: Resolution<Option<Vec<u8>>>,
-    ) -> Result<Resolved, LockError> {
-        let target = Target {
-            key: self.marked_key_as_listed(key).await?,
-            listed_ttl: None,
-        };
-        let answer = std::future::ready(Ok(resolution));
-        self.resolve_target(target, answer).await?
-    }
-
-    async fn resolve_target<E>(
-        &self,
-        target: Target,
+        key: LockKey,
+        is_expected: impl FnOnce(Moment, Duration) -> bool,
         ask: impl Future<Output = Result<Resolution<Option<Vec<u8>>>, E>>,
     ) -> Result<Result<Resolved, E>, LockError> {
-        let Target { key, listed_ttl } = target;
-        let key = key.redact(self.redaction(), NO_TEMPLATE);
         let options = AcquireOptions {
             mode: Mode::Reject,
             ..AcquireOptions::default()
@@ -212,13 +224,13 @@ impl LockManager {
         // This is set once the release has an answer to carry.
         let mut answered_under = None;
         let function = Box::pin(async {
+            let asked_at = clock::now();
             // Invariant 1.
             let Some(ttl) = self.mark(key.clone()).await? else {
                 return Ok(Ok(Resolved::NotMarked));
             };
-            // The caller has judged the mark's age by its entry. A longer TTL belongs to a younger
-            // attempt, whose request may still be on its way to the bank.
-            if listed_ttl.is_some_and(|listed| ttl > listed) {
+            // The caller's answer is about the attempt that it saw. A newer one may have charged.
+            if !is_expected(asked_at, ttl) {
                 return Ok(Ok(Resolved::Busy));
             }
             let read_at = clock::now();

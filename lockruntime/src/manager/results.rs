@@ -84,7 +84,7 @@ impl LockManager {
         self.mark(self.key_as_listed(key)?).await
     }
 
-    pub(super) async fn mark(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
+    pub(crate) async fn mark(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
         let record = self.inner.naming.record(&key);
         self.watchdog()
             .call(move |backend| backend.mark(&record))
@@ -92,7 +92,7 @@ impl LockManager {
             .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
-    pub(super) async fn result(
+    pub(crate) async fn result(
         &self,
         key: LockKey,
         forget: bool,

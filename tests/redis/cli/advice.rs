@@ -189,7 +189,9 @@ async fn a_mark_is_shown_with_the_commands_that_resolve_it() {
     crate::interrupt(&locks, "-it's").await;
     let (_, shown) = shell("lockctl --app payments show -- \"-it's\"", Some(&url));
     assert!(
-        shown.contains(" --done") && !shown.contains("forget"),
+        shown.contains(" --done")
+            && shown.contains(" --not-done --expires 2")
+            && !shown.contains("forget"),
         "{shown}"
     );
     let (code, printed) = shell(advised(&shown), Some(&url));

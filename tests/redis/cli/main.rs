@@ -6,6 +6,7 @@
 )]
 
 mod advice;
+mod expiry;
 mod inspecting;
 mod interrupted;
 mod lists;
@@ -18,6 +19,9 @@ mod topologies;
 use std::time::Duration;
 
 use lockruntime::{LockGuard, LockManager};
+use tests::postgres::{self, PostgresServer};
+use tests::topology::{Cluster, Sentinel, Topology};
+use tests::wire::ENVIRONMENT;
 use tests::{RedisServer, timing};
 use tokio::task::JoinHandle;
 
@@ -43,8 +47,12 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Leaves the mark of an interrupted attempt on `key`, and returns when the lock is free.
 async fn interrupt(locks: &LockManager, key: &str) {
+    interrupt_with_ttl(locks, key, DAY).await;
+}
+
+async fn interrupt_with_ttl(locks: &LockManager, key: &str, ttl: Duration) {
     let (started, has_started) = tokio::sync::oneshot::channel();
-    let attempt = locks.lock(key).once(DAY).run(async {
+    let attempt = locks.lock(key).once(ttl).run(async {
         started.send(()).unwrap();
         std::future::pending::<Result<u64, ()>>().await
     });
@@ -61,4 +69,20 @@ fn advised(server: &RedisServer, app: &str, environment: &str) -> String {
         "lockctl --url '{}' --app {app} --env {environment}",
         server.url()
     )
+}
+
+/// Runs `check` with the URL and a manager of each backend that stores results and marks.
+async fn on_each_backend(check: impl AsyncFn(&str, &LockManager)) {
+    let check_at = async |url: String| {
+        let builder = tests::server::manager_builder(&url);
+        let locks = builder.lease(timing::long_lease()).build().unwrap();
+        tests::calls::connect(&locks).await;
+        check(&url, &locks).await;
+    };
+    // Each server is a temporary, so it runs until the end of its statement.
+    check_at(RedisServer::start().url()).await;
+    check_at(Sentinel::start().url_in(ENVIRONMENT)).await;
+    check_at(Cluster::start().url_in(ENVIRONMENT)).await;
+    let server = PostgresServer::start(&[]);
+    check_at(postgres::url(&server.address(), postgres::DATABASE)).await;
 }

@@ -1,10 +1,12 @@
 //! `resolve`.
 
+use std::collections::BTreeMap;
+
 use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
-use lockruntime::{LockError, LockManager, OnInterrupted};
+use lockruntime::{LockError, LockManager, OnInterrupted, Resolution, Resolved};
 use serde_json::json;
-use tests::RedisServer;
 use tests::lockctl::lockctl;
+use tests::{RedisServer, logs};
 
 use crate::{DAY, interrupt};
 
@@ -81,6 +83,15 @@ async fn a_wrong_answer_is_refused_before_anything_changes() {
         (&["--done", ""], "isn't JSON"),
         (&["--done", "1 2"], "isn't JSON"),
         (&["--done", &large], "the limit is"),
+        (&["--not-done", "--expires", ""], "in UTC"),
+        (
+            &["--not-done", "--expires", "2027-01-07T14:03:09"],
+            "in UTC",
+        ),
+        (
+            &["--not-done", "--expires", "2027-01-07T14:03:09-03:00"],
+            "in UTC",
+        ),
     ] {
         let output = lockctl(&server.url(), &[&["resolve", "boleto:1"], answer].concat());
         assert_eq!(output.code, USAGE_ERROR, "{output:?}");
@@ -116,4 +127,50 @@ async fn a_key_that_is_busy_or_not_marked_stays_as_it_is() {
     assert!(locks.interrupted("held").await.unwrap().is_some());
     assert!(locks.stored_result("paid").await.unwrap().is_some());
     assert_eq!(locks.stored_result("new").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_wrong_name_reads_neither_like_a_settled_key_nor_like_a_healthy_service() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    interrupt(&locks, "marked").await;
+    retry(&locks, "paid").await.unwrap();
+    for (line, words) in [
+        ("resolve paid --done", "has a result already"),
+        ("resolve typo --done", "no mark and no result under app"),
+        ("--app typo show marked", "under app typo"),
+        ("--app typo ls --interrupted", "under app typo"),
+        ("--app typo ls --interrupted", "a matching mark exists"),
+    ] {
+        for format in [None, Some("--json")] {
+            let line: Vec<_> = line.split(' ').chain(format).collect();
+            let output = lockctl(&server.url(), &line);
+            assert!(format.is_none() || output.json().is_object());
+            let printed = output.out + &output.complaints;
+            assert!(printed.contains(words), "{line:?}: {printed}");
+        }
+    }
+    let shown = lockctl(&server.url(), &["--app", "typo", "show", "marked"]);
+    assert!(shown.out.contains("a matching mark exists"), "{shown:?}");
+}
+
+#[tokio::test]
+async fn a_value_that_can_not_be_stored_logs_a_warning_and_still_counts_as_done() {
+    logs::listen();
+    let server = RedisServer::start();
+    let locks = server.manager();
+    // JSON has no maps whose keys are lists.
+    for (key, value, warnings) in [
+        ("value:large", ("x".repeat(300_000), BTreeMap::new()), 1),
+        ("value:no-json", (String::new(), [(vec![1], 1)].into()), 1),
+        ("value:small", (String::new(), BTreeMap::new()), 0),
+    ] {
+        interrupt(&locks, key).await;
+        let resolved = locks.resolve(key, async { Ok::<_, ()>(Resolution::Done(value)) });
+        assert_eq!(resolved.await.unwrap(), Ok(Resolved::Done));
+        assert!(locks.stored_result(key).await.unwrap().is_some());
+        let mut logged = logs::warnings_about(&[key]);
+        logged.retain(|line| line.contains("--replace"));
+        assert_eq!(logged.len(), warnings, "{key}: {logged:?}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::backend::Snapshot;
+use crate::backend::{InterruptedKey, Snapshot};
 use crate::cli::database::Connection;
 use crate::cli::table_lock::TableLock;
 use crate::cli::transactions::{self, Transaction};
@@ -15,8 +15,8 @@ pub(super) struct KeyState {
     pub(super) snapshot: Snapshot,
     /// The remaining TTL of the key's result or claim.
     pub(super) result: Option<Duration>,
-    /// The remaining TTL of an interrupted attempt's mark.
-    pub(super) mark: Option<Duration>,
+    /// The mark of an interrupted attempt.
+    pub(super) mark: Option<InterruptedKey>,
     pub(super) database: InDatabase,
 }
 
@@ -32,10 +32,13 @@ impl KeyState {
             None => InDatabase::default(),
         };
         let committed = database.committed.as_ref().map(|row| row.keep);
+        let stored_key = locks.stored_key_as_listed(key).await?;
+        let result = locks.result(stored_key.clone(), false).await?;
+        let mark = locks.mark(stored_key).await?;
         Ok(Self {
             snapshot,
-            result: locks.listed_result(key, false).await?.max(committed),
-            mark: locks.listed_mark(key).await?,
+            result: result.max(committed),
+            mark: mark.map(|left| InterruptedKey::new(key, left)),
             database,
         })
     }

@@ -3,6 +3,7 @@
 mod fetch;
 mod print;
 
+use super::interrupted::write_marks_elsewhere;
 use super::locks::hint;
 use super::render::clean;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice};
@@ -34,7 +35,17 @@ pub(super) async fn show(
         )?;
     }
     let code = state.exit_code();
-    let found_nothing = code == NOT_HELD && state.result.or(state.mark).is_none();
+    let found_nothing = code == NOT_HELD && state.result.is_none() && state.mark.is_none();
+    if found_nothing && locks.has_storage() {
+        // With a wrong name, a payment whose outcome is unknown looks like a healthy key.
+        let (app, environment) = locks.system();
+        writeln!(
+            screen.complaints,
+            "lockctl: {} has no lock, result or mark in the backend under app {app} and env \
+             {environment}",
+            clean(key)
+        )?;
+    }
     if found_nothing {
         advice::about_pasted(key, "show", "", screen)?;
     }
@@ -45,6 +56,7 @@ pub(super) async fn show(
         print::write_details(key, &state, screen)?;
         if found_nothing && locks.has_storage() {
             hint(locks, key, "show", screen).await?;
+            write_marks_elsewhere(locks, key, screen).await?;
         }
     }
     Ok(code)

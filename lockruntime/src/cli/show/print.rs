@@ -48,11 +48,17 @@ pub(super) fn write_json(
     }
     for (name, left) in [
         ("resultKeptMs", state.result),
-        ("interruptedMarkMs", state.mark),
+        (
+            "interruptedMarkMs",
+            state.mark.as_ref().map(|it| it.remaining),
+        ),
     ] {
         if let (Some(left), Some(fields)) = (left, value.as_object_mut()) {
             fields.insert(name.to_owned(), report::millis(left).into());
         }
+    }
+    if let (Some(mark), Some(fields)) = (&state.mark, value.as_object_mut()) {
+        fields.insert("expires_at".to_owned(), report::expiry(mark.ends).into());
     }
     if let Some(fields) = value.as_object_mut().filter(|_| database.is_some()) {
         let all = state
@@ -120,16 +126,21 @@ pub(super) fn write_summary(
              {}.\nIf its work is safe to repeat, let it run again: {forget}",
             time(left),
         )?;
-    } else if let Some(left) = state.mark {
+    } else if let Some(mark) = &state.mark {
+        let expires = report::expiry(mark.ends);
+        let not_done = format!(" --not-done --expires {expires}");
         writeln!(
             screen.out,
             "\nAn earlier attempt was interrupted, and may have done its work. For another {}, \
              calls with `once` are notified of this or refused, depending on \
-             `on_interrupted`.\nCheck what that attempt did.\nIf it did its work, give retries \
-             the function's value: {}\nIf it didn't, and its request can't arrive any more: {}",
-            time(left),
+             `on_interrupted`.\nIts mark expires at {expires}, and it started at that time less \
+             the TTL of `once`.\nWait until its request can't arrive any more, and then ask your \
+             bank what it did. An empty lookup is no proof, and an answer from before this output \
+             may be about an older attempt.\nIf it did its work, give retries the function's \
+             value: {}\nIf it didn't and never will: {}",
+            time(mark.remaining),
             screen.advice.command("resolve", key, " --done JSON"),
-            screen.advice.command("resolve", key, " --not-done"),
+            screen.advice.command("resolve", key, &not_done),
         )?;
     } else if state.database.is_unreadable() {
         writeln!(
