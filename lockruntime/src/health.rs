@@ -182,8 +182,8 @@ impl fmt::Display for Finding {
             Self::Evicts { policy } => write!(
                 f,
                 "the server's maxmemory-policy is {policy}, so it evicts keys, including held \
-                 locks, when its memory is full; set it to noeviction, or use a separate server \
-                 for locks"
+                 locks and the results and marks of `once`, when its memory is full; set it to \
+                 noeviction, or use a separate server for locks"
             ),
             Self::TooOld { version } => write!(
                 f,

@@ -147,10 +147,11 @@ fn persistence(info: &mut ServerInfo, append_only: bool, saved: &str, appended: 
             Warning,
             format!(
                 "no append-only file (last snapshot: {saved}); the server loses its locks when it \
-                 restarts, so two calls may run at the same time until the holders notice; if \
-                 that matters, run CONFIG SET appendonly yes, and then add that setting to the \
-                 configuration file (changing only the file can lose all data at the next \
-                 restart)"
+                 restarts, so two calls may run at the same time. It also loses the results and \
+                 marks of `once` since its last snapshot, so a retry may pay again. To keep them, \
+                 run CONFIG SET appendonly yes, and for payments CONFIG SET appendfsync always, \
+                 and then add those settings to the configuration file (changing only the file \
+                 can lose all data at the next restart)"
             ),
         );
     }
@@ -180,7 +181,7 @@ fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
         let (count, late) = (late.len(), late.join(", "));
         let result = format!(
             "{count} lagging by more than {LAG} s: {late}; if this server fails, the most recent \
-             locks will be lost. Check the replicas' load and their network"
+             locks, results and marks will be lost. Check the replicas' load and their network"
         );
         info.add("replicas", Warning, result);
     }

@@ -28,16 +28,17 @@ fn judge(setting: &str, receivers: &[&str], replicas: &[&str]) -> Verdict {
         Ok("none".to_owned())
     } else if listed.is_empty() {
         problem(
-            "replication is asynchronous, so after a failover two calls can hold the same lock; \
-             set synchronous_standby_names",
+            "replication is asynchronous, so after a failover two calls can hold the same lock, \
+             and results and marks can be lost; set synchronous_standby_names",
         )
     } else if replicas.iter().all(is_listed) && candidates <= awaited {
         Ok("commits wait for every replica".to_owned())
     } else {
         problem(format!(
             "commits don't wait for all replicas ({}), because synchronous_standby_names is \
-             {setting}; if a lagging replica is promoted, two calls can hold the same lock; \
-             configure failover to promote only a replica that has confirmed the last commit",
+             {setting}; if a lagging replica is promoted, two calls can hold the same lock, and \
+             results and marks can be lost; configure failover to promote only a replica that \
+             has confirmed the last commit",
             replicas.join(", ")
         ))
     }

@@ -50,8 +50,8 @@ pub(super) fn durability(settings: &Row) -> Result<Verdict, BackendError> {
         Ok("Neon replicates each commit to other machines, so it doesn't need fsync".to_owned())
     } else {
         problem(
-            "fsync is off, so after a power failure two calls can hold the same lock; set fsync = \
-             on",
+            "fsync is off, so after a power failure two calls can hold the same lock, and \
+             results and marks can be lost; set fsync = on",
         )
     })
 }
