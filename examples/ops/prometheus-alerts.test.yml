@@ -418,3 +418,73 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="LeaderKeepsChanging", template="feed"}', value: 1}
+  - name: the newest count of marks decides, whichever instance has it
+    interval: 1m
+    input_series:
+      - series: 'unresolved_marks{job="api", instance="a"}'
+        values: '3x19 1x9'
+      - series: 'unresolved_marks_timestamp_seconds{job="api", instance="a"}'
+        values: '1x19 1200x9'
+      - series: 'unresolved_marks{job="api", instance="b"}'
+        values: '_x10 0x19'
+      - series: 'unresolved_marks_timestamp_seconds{job="api", instance="b"}'
+        values: '_x10 600x19'
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="MarksAreLeft", alertstate="firing"}) or vector(0)
+        eval_time: 9m
+        exp_samples: [{value: 1}]
+      - expr: count(ALERTS{alertname="MarksAreLeft", alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{value: 0}]
+      - expr: count(ALERTS{alertname="MarksAreLeft", alertstate="firing"}) or vector(0)
+        eval_time: 20m
+        exp_samples: [{value: 1}]
+  - name: marks are left through failed scrapes and a restart, until the next count
+    interval: 1m
+    input_series:
+      - series: 'unresolved_marks{job="api", instance="a"}'
+        values: '0x119 0x9'
+      - series: 'unresolved_marks_timestamp_seconds{job="api", instance="a"}'
+        values: '1x119 7200x9'
+      - series: 'unresolved_marks{job="api", instance="b"}'
+        values: '_ 2x4 stale _x9 2x4 stale'
+      - series: 'unresolved_marks_timestamp_seconds{job="api", instance="b"}'
+        values: '_ 60x4 stale _x9 60x4 stale'
+    promql_expr_test:
+      - expr: sum(count_over_time(ALERTS{alertname="MarksAreLeft", alertstate="firing"}[3h]))
+        eval_time: 125m
+        exp_samples: [{value: 119}]
+  - name: an older count of marks stays void when the instance with the newest one is gone
+    interval: 1m
+    input_series:
+      - series: 'unresolved_marks{job="api", instance="a"}'
+        values: '3x120'
+      - series: 'unresolved_marks_timestamp_seconds{job="api", instance="a"}'
+        values: '1x120'
+      - series: 'unresolved_marks{job="api", instance="b"}'
+        values: '_ 0 stale'
+      - series: 'unresolved_marks_timestamp_seconds{job="api", instance="b"}'
+        values: '_ 60 stale'
+    promql_expr_test:
+      - expr: sum(count_over_time(ALERTS{alertname="MarksAreLeft", alertstate="firing"}[3h]))
+        eval_time: 120m
+        exp_samples: [{value: 1}]
+  - name: the newer count of another service or environment hides no marks
+    interval: 1m
+    input_series:
+      - series: 'unresolved_marks{namespace="prod", job="api", instance="a"}'
+        values: '2x5'
+      - series: 'unresolved_marks_timestamp_seconds{namespace="prod", job="api", instance="a"}'
+        values: '1x5'
+      - series: 'unresolved_marks{namespace="prod", job="refunds", instance="b"}'
+        values: '0x5'
+      - series: 'unresolved_marks_timestamp_seconds{namespace="prod", job="refunds", instance="b"}'
+        values: '60x5'
+      - series: 'unresolved_marks{namespace="staging", job="api", instance="c"}'
+        values: '0x5'
+      - series: 'unresolved_marks_timestamp_seconds{namespace="staging", job="api", instance="c"}'
+        values: '60x5'
+    promql_expr_test:
+      - expr: count by (namespace, job) (ALERTS{alertname="MarksAreLeft", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{labels: '{namespace="prod", job="api"}', value: 1}]

@@ -68,7 +68,8 @@ groups:
         annotations:
           summary: A function holding {{ $labels.template }} reached its maximum hold time
           description: "It exceeded max_hold, its job's limit, or its lease with watchdog = false. Check what it had already done."
-      # This leaves out the periods of jobs, which run again by themselves. A killed process counts nothing, so only the next rule finds it.
+      # This leaves out the periods of jobs, which run again by themselves. A killed process counts nothing, so only the next rule and
+      # MarksAreLeft find it.
       - alert: LockOutcomeUnknown
         expr: |
           sum by (template, cause) (
@@ -80,7 +81,7 @@ groups:
           severity: warning
         annotations:
           summary: A call for {{ $labels.template }} ended with an unknown outcome
-          description: "The cause is {{ $labels.cause }}. error: it failed after start_effect. dropped: its caller dropped it. stopped: it panicked, lost its lock or ran out of time. Run lockctl ls --interrupted, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert. See operating.md#a-payment-with-an-unknown-outcome."
+          description: "The cause is {{ $labels.cause }}. error: it failed after start_effect. dropped: its caller dropped it. stopped: it panicked, lost its lock or ran out of time. Run lockctl ls --interrupted, wait for late requests, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert. See operating.md#a-payment-with-an-unknown-outcome."
       - alert: LockRetryRefused
         expr: |
           sum by (template) (
@@ -92,7 +93,7 @@ groups:
           severity: critical
         annotations:
           summary: Retries for {{ $labels.template }} are refused, because an earlier outcome is unknown
-          description: "They stay refused until somebody decides, or until the mark expires and a retry runs again. Run lockctl ls --interrupted, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert. See operating.md#a-payment-with-an-unknown-outcome."
+          description: "They stay refused until somebody decides, or until the mark expires and a retry runs again. Run lockctl ls --interrupted, wait for late requests, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert. See operating.md#a-payment-with-an-unknown-outcome."
   # These rules group by namespace and job, so that a healthy staging can't hide production. If other labels tell your services or
   # environments apart, add those to each `by` and to each `on` that names the namespace. The Helm chart's job kubernetes-pods needs that,
   # for example with app_kubernetes_io_name: otherwise any other pod of the namespace hides that all your workers are down.
@@ -117,6 +118,22 @@ groups:
         annotations:
           summary: The job {{ $labels.template }} is missing a period
           description: "No instance has finished a run in the first three quarters of a period, or a new job hasn't finished its first run. Check that the workers are up, and search their logs for the job's key."
+      # The reconciling job of guide/outcomes.md sets both gauges on the instance that ran it. The other instances keep their older counts,
+      # so this takes the count with the newest timestamp. It looks back a week, because that instance may have restarted or gone since.
+      # If one service has several such jobs, give their gauges a label, and add it to each `by` and `on` here.
+      - alert: MarksAreLeft
+        expr: |
+          max by (namespace, job) (
+            last_over_time(unresolved_marks[7d]) and (
+              last_over_time(unresolved_marks_timestamp_seconds[7d])
+              == on (namespace, job) group_left max by (namespace, job) (last_over_time(unresolved_marks_timestamp_seconds[7d]))
+            )
+          ) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The reconciling job of {{ $labels.job }} has left {{ $value }} marks
+          description: "Their outcomes are unknown, and once a mark expires, a retry pays again. Run lockctl ls --interrupted, and follow operating.md#a-payment-with-an-unknown-outcome. This alert ends after a run that leaves no marks."
       # This also fires if all instances have resigned, and for the followers' job if two Prometheus jobs share an election. In that case,
       # remove `job` from this rule.
       - alert: NoLeader
