@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lockruntime::Resolution;
 use serde_json::json;
+use tests::lockctl::lockctl;
 
 use crate::process::{BOTH_DIRECTIONS, Peer};
 use crate::storage::Storage;
@@ -259,6 +260,35 @@ async fn the_release_refuses_a_key_that_an_effect_has_marked_until_today_resolve
             let resolves = today.resolve(entry, async { Ok::<_, ()>(answer) });
             resolves.await.unwrap().unwrap();
             assert_eq!(released.ask(&retry), retried);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn the_release_never_runs_beside_a_replacement_and_then_replays_the_new_value() {
+    for start in Storage::BOTH {
+        let storage = start();
+        let mut released = Peer::released(&storage);
+        for api in ["function", "method", "guard"] {
+            let retry = format!("once {api} {api} 100");
+            let first = released.ask(&retry);
+            let mut corrected = first.clone();
+            corrected["value"]["note"] = "corrected".into();
+            let url = storage.url();
+            let key = format!("order:{api}");
+            let json = corrected["value"].to_string();
+            let operator = std::thread::spawn(move || {
+                lockctl(&url, &["resolve", &key, "--done", &json, "--replace"])
+            });
+            while !operator.is_finished() {
+                let answer = released.ask(&retry);
+                assert_eq!(answer["ran"], false, "{answer}");
+                assert!([&first["value"], &corrected["value"]].contains(&&answer["value"]));
+            }
+            let output = operator.join().unwrap();
+            assert_eq!(output.code, 0, "{output:?}");
+            released.assert_replays(&retry, &corrected);
         }
     }
 }

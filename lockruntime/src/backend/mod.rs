@@ -165,6 +165,7 @@ pub(crate) mod patience;
 pub mod postgres;
 #[cfg(feature = "redis")]
 pub mod redis;
+mod replacement;
 mod reply;
 mod request;
 mod shared;
@@ -182,6 +183,7 @@ pub use interrupted::{InterruptedKey, InterruptedList};
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
 pub use notifier::{Handoff, Notification, Notifier};
 pub(crate) use patience::Patience;
+pub(crate) use replacement::{Replaced, Replacement};
 pub use reply::{AcquireReply, Acquired, HeartbeatReply, Released, Renewed, Withdrawn};
 pub use request::{
     AcquireRequest, HeartbeatRequest, ReleaseRequest, RenewRequest, Replies, WithdrawRequest,
@@ -325,6 +327,18 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let _ = record;
         Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Replaces a stored result atomically and keeps its TTL, or only reads it if there is no
+    /// `replacement`. Only for backends of this crate.
+    #[doc(hidden)]
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Option<Replacement>,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        drop((record, replacement));
+        Box::pin(std::future::ready(Err(unsupported("replacing results"))))
     }
 
     /// The connections of the callers' own runtimes. Only for backends of this crate.

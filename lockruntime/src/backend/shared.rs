@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnections,
     Capabilities, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
-    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
-    WithdrawRequest, Withdrawn,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement, Replies, ServerInfo,
+    Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::health::Health;
 
@@ -86,6 +86,14 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
         forget: bool,
     ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         B::result(self, record, forget)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Option<Replacement>,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        B::replace_result(self, record, replacement)
     }
 
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {

@@ -118,7 +118,7 @@ Example:
         #[arg(long)]
         owner: String,
     },
-    /// Record whether an interrupted attempt has done its work, and clear its mark
+    /// Record whether an interrupted attempt has done its work, and clear its mark; or correct a stored value
     #[command(
         override_usage = "lockctl resolve [OPTIONS] <KEY> <--done [JSON]|--not-done --expires <TIME>>",
         after_help = "\
@@ -135,13 +135,20 @@ The JSON must have the type that the function stores, which is the T of its Resu
 can't check that, and retries get an error if it doesn't fit. Keys of the Idempotency-Key layer take
 no value. For a key of `transaction`, repair the rows yourself and resolve it as not done.
 
+--replace corrects a value in one step, so no retry can run in between. The result keeps its TTL,
+its function's name and its fingerprint, so never use it for another function's result. Don't use it
+for `within` or `transaction` either, which keep their results in your database: with copy_results,
+it would only change the copy. With --json, the old value goes to standard error.
+
 Exit code 3: nothing was changed, because the key is locked, has a result, has no mark, or has
-another mark than --expires names. After exit code 1 the answer may have been recorded, so check
-with `show`.
+another mark than --expires names. With --replace: it is locked, or its result is missing or has
+just changed. After exit code 1 the answer may have been recorded, so check with `show`, or repeat
+--replace.
 
 Examples:
   lockctl ls --interrupted
   lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1500}'
+  lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1050}' --replace
   lockctl resolve boleto:43 --not-done --expires 2027-01-07T14:03:09Z"
     )]
     Resolve {
@@ -152,11 +159,15 @@ Examples:
         /// Only resolve a mark that expires within two seconds of this time, as `ls --interrupted` printed it
         #[arg(long, value_name = "TIME", value_parser = expiry)]
         expires: Option<SystemTime>,
+        /// Correct the value of a key that has a result already, after printing the old one
+        #[arg(long, conflicts_with_all = ["not_done", "expires"])]
+        replace: bool,
     },
     /// Delete a stored `once` result, and any mark, so that the next call runs again
     #[command(after_help = "\
 To clear the mark of an interrupted attempt, use `resolve` instead, because `forget` would also
-delete the result of a retry that has succeeded since you looked.
+delete the result of a retry that has succeeded since you looked. To correct a value, use
+`resolve --replace`, because after `forget` the next retry repeats the work.
 
 Exit code 3: there is no stored result, and no mark of an interrupted attempt.")]
     Forget {

@@ -11,6 +11,7 @@ mod interrupted;
 mod locks;
 mod release;
 mod render;
+mod replace;
 mod resolve;
 mod schema;
 mod serve;
@@ -47,8 +48,8 @@ const NO_STORAGE: &str = "none:// has no backend, because `within` keeps its loc
     only ls, watch, show, forget, doctor and sweep are available, with --database URL";
 
 /// What a command for marks says on `none://`.
-const NO_MARKS: &str = "none:// has no backend, so it has no marks of interrupted attempts; to see \
-    a claim of `within`, use lockctl show KEY --database URL";
+const NO_MARKS: &str = "none:// has no backend, so it has no marks or results; to see \
+    a claim or a result of `within`, use lockctl show KEY --database URL";
 
 /// The program's output.
 pub struct Screen<'a> {
@@ -223,7 +224,14 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             Command::Resolve {
                 key,
                 answer,
+                replace: true,
+                ..
+            } => replace::replace(&locks, &key, &answer, screen).await,
+            Command::Resolve {
+                key,
+                answer,
                 expires,
+                ..
             } => resolve::resolve(&locks, &key, &answer, expires, screen).await,
             Command::Doctor { .. } => doctor::doctor(&locks, database, screen).await,
             Command::Bench { count } => {

@@ -130,7 +130,7 @@ fn options(answer: &Answer, expires: Option<SystemTime>) -> String {
 
 /// The bytes to store for the argument of `--done`. They aren't parsed and written again, because
 /// that would round long numbers.
-fn check_value(json: &str) -> Result<Vec<u8>, Stop> {
+pub(super) fn check_value(json: &str) -> Result<Vec<u8>, Stop> {
     let refuse = |why: String| Stop::Failed(format!("nothing was changed: {why}"), USAGE_ERROR);
     if let Err(error) = serde_json::from_str::<serde_json::Value>(json) {
         return Err(refuse(format!(
@@ -142,8 +142,8 @@ fn check_value(json: &str) -> Result<Vec<u8>, Stop> {
     let line = json.trim().replace(['\n', '\r'], " ");
     if line.len() > LARGEST_VALUE {
         return Err(refuse(format!(
-            "the value of --done has {} bytes, and the limit is {LARGEST_VALUE}. Use --done \
-             without a value instead",
+            "the value of --done has {} bytes, and the limit is {LARGEST_VALUE}. Shorten it, \
+             or resolve a mark with --done alone",
             line.len()
         )));
     }

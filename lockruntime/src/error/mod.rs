@@ -213,10 +213,10 @@ pub enum LockError {
     /// A `once` call found a stored result or claim, so its function didn't run, but there is no
     /// value to return.
     ///
-    /// If you delete what is stored, the next call repeats the work, so check first what was done.
-    /// Then use `lockctl forget KEY` or [`forget_result`](crate::LockManager::forget_result). With
-    /// `within` or `transaction`, the result is in your database: add `--database URL`, or use
-    /// `LockManager::forget_result_in`.
+    /// If the function's own value in the backend is wrong or missing, correct it with
+    /// `lockctl resolve KEY --done JSON --replace`. **Don't delete a result**, because the next
+    /// call would repeat the work. [The runbook](crate::guide::operating#retries-are-refused) has
+    /// the other cases.
     #[error("lock {key:?}: {}", no_result(.reason, *.claimed))]
     #[non_exhaustive]
     NoResult {
@@ -581,14 +581,13 @@ fn no_result(reason: &str, claimed: bool) -> String {
     match claimed {
         true => format!(
             "the function didn't run because the key is already claimed: {reason}. Check the rows \
-             that it writes. To let the function run again, delete the claim: lockctl forget KEY \
-             --database URL, with this service's --app and --env"
+             that it writes. Only if it is safe to run again, delete the claim: \
+             lockctl forget KEY --database URL, with this service's --app and --env"
         ),
         false => format!(
             "the function didn't run because a result is already stored, but that result can't be \
-             returned: {reason}. Only if the work is safe to repeat, delete the result: lockctl \
-             forget KEY, with this service's --app and --env, and with --database URL for \
-             `within` or `transaction`"
+             returned: {reason}. Don't delete the result, because the next call would repeat the \
+             work"
         ),
     }
 }

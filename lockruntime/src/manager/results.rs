@@ -1,7 +1,9 @@
-//! Reads and deletes the results and marks that `once` keeps in the backend.
+//! Reads, replaces and deletes the results and marks that `once` keeps in the backend.
 
 use std::time::Duration;
 
+#[cfg(feature = "cli")]
+use crate::backend::{Replaced, Replacement};
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::LockManager;
@@ -46,7 +48,8 @@ impl LockManager {
     /// call runs as if it were the first. Returns whether there was a result or a mark.
     ///
     /// To clear only a mark, use [`resolve`](Self::resolve), because this method would also delete
-    /// the result of a retry that has paid since you looked.
+    /// the result of a retry that has paid since you looked. To correct a value, use
+    /// `lockctl resolve --replace`, which lets no retry run.
     ///
     /// A function that is currently running will still store its result, and so will one whose
     /// [result is late](crate::guide::failures#a-result-that-is-late).
@@ -82,6 +85,20 @@ impl LockManager {
     #[cfg(feature = "cli")]
     pub(crate) async fn listed_mark(&self, key: &str) -> Result<Option<Duration>, LockError> {
         self.mark(self.key_as_listed(key)?).await
+    }
+
+    /// Without a `replacement`, this only reads the result.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn replace_result(
+        &self,
+        key: &LockKey,
+        replacement: Option<Replacement>,
+    ) -> Result<Replaced, LockError> {
+        let record = self.inner.naming.record(key);
+        self.watchdog()
+            .call(move |backend| backend.replace_result(&record, replacement))
+            .await
+            .map_err(|source| LockError::from_backend(key.clone(), Mode::Queue, source))
     }
 
     pub(crate) async fn mark(&self, key: LockKey) -> Result<Option<Duration>, LockError> {

@@ -295,7 +295,12 @@ impl OnceCall {
             return Err(Mismatch::Claim);
         }
         let json = at + 1..at + 1 + json.len();
-        Ok(StoredValue { text, json })
+        let is_own = name.is_empty() || name == self.options.function.name;
+        Ok(StoredValue {
+            is_replaceable: is_own && self.options.stores_with_lock && !self.options.is_middleware,
+            text,
+            json,
+        })
     }
 }
 
@@ -314,6 +319,28 @@ pub(crate) enum Mismatch {
 pub struct StoredValue {
     text: Arc<[u8]>,
     json: Range<usize>,
+    /// Whether an error may advise `--replace`: the value is in the backend, and neither the layer
+    /// nor a function with another name has stored it.
+    pub(crate) is_replaceable: bool,
+}
+
+#[cfg(feature = "cli")]
+impl StoredValue {
+    /// Reads any function's result. `None` if the text is a claim or foreign data.
+    pub(crate) fn parse(text: Arc<[u8]>) -> Option<Self> {
+        if !text.contains(&b'\n') {
+            return None;
+        }
+        let nameless = OnceCall::new(OnceOptions::new(Duration::ZERO));
+        nameless.value_of(text).ok()
+    }
+
+    /// The result with another value, but the same function and fingerprint.
+    pub(crate) fn with_json(&self, json: &[u8]) -> Arc<[u8]> {
+        let mut text = self.text.to_vec();
+        text.splice(self.json.clone(), json.iter().copied());
+        text.into()
+    }
 }
 
 impl StoredValue {

@@ -5,6 +5,7 @@ use lockruntime::backend::{
     RenewRequest, Replies, StoredResult,
 };
 use lockruntime::{BackendErrorKind, OwnerToken};
+use tests::lockctl::lockctl;
 use tests::postgres::{DATABASE, PostgresServer, url};
 use tests::timing;
 
@@ -187,4 +188,20 @@ async fn a_lock_that_the_synchronous_replica_lacks_is_not_granted() {
         error.to_string().contains("synchronous replica") && reply.last > 0,
         "{error}"
     );
+}
+
+#[test]
+fn a_replaced_value_survives_a_crash() {
+    let mut server = PostgresServer::start(&["wal_writer_delay=10s", "synchronous_commit=off"]);
+    server.sql(DATABASE).run(
+        r"INSERT INTO lockruntime.results VALUES (9e18, 9e18, 0, sha256('lib_lock:a:b:k'), E' \n1')",
+    );
+    server.sql(DATABASE).run("CHECKPOINT");
+    let url = format!("{}&app=a&env=b", url(&server.address(), DATABASE));
+    let output = lockctl(&url, &["resolve", "k", "--done", "2", "--replace"]);
+    assert_eq!(output.code, 0, "{output:?}");
+    server.crash();
+    server.restart();
+    let read = "SELECT encode(result, 'escape') FROM lockruntime.results";
+    assert_eq!(server.sql(DATABASE).run(read), [" \n2"]);
 }

@@ -12,6 +12,7 @@ mod interrupted;
 mod lists;
 mod program;
 mod releasing;
+mod replacing;
 mod resolving;
 mod servers;
 mod topologies;

@@ -83,6 +83,9 @@ async fn a_wrong_answer_is_refused_before_anything_changes() {
         (&["--done", ""], "isn't JSON"),
         (&["--done", "1 2"], "isn't JSON"),
         (&["--done", &large], "the limit is"),
+        (&["--done", "--replace"], "needs a value"),
+        (&["--done", "r-7", "--replace"], "isn't JSON"),
+        (&["--not-done", "--replace"], "cannot be used with"),
         (&["--not-done", "--expires", ""], "in UTC"),
         (
             &["--not-done", "--expires", "2027-01-07T14:03:09"],

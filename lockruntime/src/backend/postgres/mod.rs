@@ -64,6 +64,7 @@ mod migrate;
 mod parameters;
 mod pool;
 mod queue;
+mod replace;
 mod requests;
 mod server_clock;
 mod sweep;
@@ -80,8 +81,8 @@ use futures_util::future::{join_all, join4};
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, Capabilities,
     HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
-    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
-    WithdrawRequest, Withdrawn,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement, Replies, ServerInfo,
+    Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
@@ -253,6 +254,15 @@ impl Backend for PostgresBackend {
     ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let id = value::id(record);
         self.with(async move |parts| inspect::result(&parts.pool, id, forget).await)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Option<Replacement>,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        let id = value::id(record);
+        self.with(async move |parts| replace::replace_result(&parts.pool, id, replacement).await)
     }
 
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {

@@ -44,8 +44,8 @@ use super::patience::Patience;
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture,
     CallerConnections, Capabilities, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory,
-    Listing, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo,
-    Snapshot, WithdrawRequest, Withdrawn,
+    Listing, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement,
+    Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, Moment, millis_up};
 use crate::health::Health;
@@ -534,6 +534,16 @@ impl Backend for RedisBackend {
     ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let (shared, record) = (Arc::clone(&self.shared), record.to_owned());
         Box::pin(async move { Ok(shared.left(&record, forget).await?.result) })
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Option<Replacement>,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        let record = record.to_owned();
+        Box::pin(async move { shared.replace_result(&record, replacement).await })
     }
 
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {

@@ -6,10 +6,13 @@ use std::time::Duration;
 use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::Connection;
-use super::{NoReply, RedisShared, arguments, keys, reply};
-use crate::backend::{AcquireRequest, AttemptEnd, BackendError, ReleaseRequest};
+use super::script::Script;
+use super::{NoReply, RedisShared, arguments, keys, reply, script_texts};
+use crate::backend::{
+    AcquireRequest, AttemptEnd, BackendError, ReleaseRequest, Replaced, Replacement,
+};
 use crate::clock::millis_up;
-use crate::stored::LARGE_RESULT;
+use crate::stored::{LARGE_RESULT, LARGEST_VALUE};
 
 /// How many bytes of large results may be on their way at once; a larger one goes alone. Redis closes a connection with a subscription if
 /// 8 MB wait in its output buffer for a minute, or 32 MB at any time, and that connection renews the leases too. The largest window of small
@@ -109,6 +112,35 @@ impl RedisShared {
                 }
                 _ => return Ok((connection, value)),
             }
+        }
+    }
+
+    pub(super) async fn replace_result(
+        &self,
+        record: &str,
+        replacement: Option<Replacement>,
+    ) -> Result<Replaced, BackendError> {
+        let mut route = self.query_route(record);
+        route.large_result = LARGEST_VALUE as u64;
+        let write = |_: &Connection, command: &mut Cmd| {
+            keys::write_with(record, keys::ALONE, true, command);
+            if let Some(Replacement { old, new }) = &replacement {
+                command.arg(&**old).arg(&**new);
+            }
+        };
+        // Only `lockctl` needs this script, so managers don't hash it when they start.
+        let script = Script::new(script_texts::REPLACE);
+        let called = self.call(&mut route, &script, keys::ALONE + keys::ONCE, write);
+        let (connection, value) = called.await.map_err(|no| no.error)?;
+        let parts = reply::sequence(&value).unwrap_or_default();
+        match (parts.first().and_then(reply::text), parts.get(1)) {
+            (Some("DONE"), None) => Ok(Replaced::Done),
+            (Some("KEPT"), Some(Value::BulkString(text))) => {
+                Ok(Replaced::Kept(text.as_slice().into()))
+            }
+            (Some("HELD"), None) => Ok(Replaced::Held),
+            (Some("MISSING"), None) => Ok(Replaced::Missing),
+            _ => Err(connection.unreadable_reply()),
         }
     }
 

@@ -123,6 +123,7 @@ pub(crate) const WITHDRAW_ONCE: [&str; 2] = [
     shared!(["once/marks", "once/unmark"] "shared/withdraw"),
 ];
 pub(crate) const RESULT: &str = script!("once/marks", "prelude", "once/result");
+pub(crate) const REPLACE: &str = parts!("once/replace");
 
 pub(crate) const RENEW_MANY: &str = parts!("renew_many");
 pub(crate) const SNAPSHOT: &str = script!("prelude", "snapshot");

@@ -44,17 +44,28 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
     let LockError::AlreadyDone { key, mode, value } = error else {
         return Err(error);
     };
-    let reason = match value.json().map(format.read) {
+    let cause = match value.json().map(format.read) {
         Some(Ok(output)) => return Ok(output),
         // without the parser's message, which may contain personal data
         Some(Err(_)) => format!(
-            "the stored value can't be deserialized as {}",
+            "the stored value can't be deserialized as {} (if you added a field, give it \
+             `#[serde(default)]`)",
             std::any::type_name::<R>()
         ),
-        None => "the value was too large to store, or JSON can't represent it, or the function's \
-                 writes were committed before it finished, in which case its work may be \
-                 incomplete"
+        None => "the value was too large to store, or JSON can't represent it, or the key was \
+                 resolved without one, or the function's writes were committed before it \
+                 finished, in which case its work may be incomplete"
             .to_owned(),
+    };
+    // With `copy_results`, a call can't tell the backend's copy from a value that is only there.
+    let reason = if value.is_replaceable {
+        format!(
+            "{cause}. Unless another function shares this key, or this one has `transaction`, you \
+             can correct the value: lockctl resolve KEY --done JSON --replace, with this \
+             service's --app and --env"
+        )
+    } else {
+        cause
     };
     Err(LockError::NoResult {
         key,

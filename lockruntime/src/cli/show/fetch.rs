@@ -65,7 +65,7 @@ impl KeyState {
 #[derive(Default)]
 pub(super) struct InDatabase {
     /// Its result or claim.
-    committed: Option<StoredResult>,
+    pub(super) committed: Option<StoredResult>,
     pub(super) transactions: Vec<Transaction>,
     /// Why the transactions can't be seen.
     pub(super) gap: Option<String>,

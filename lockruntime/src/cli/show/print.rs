@@ -7,6 +7,7 @@ use crate::backend::{Held, RECORD_VERSION, RenewalState, WaitingTicket};
 use crate::cli::render::{
     self, Tone, caller, cell, clean, function, painted, process, table, toned,
 };
+use crate::cli::replace::is_layer_key;
 use crate::cli::transactions::Transaction;
 use crate::cli::{NO_REPLY, NOT_HELD, Screen, advice, transaction_table};
 use crate::error::BackendError;
@@ -123,8 +124,18 @@ pub(super) fn write_summary(
         writeln!(
             screen.out,
             "\nThe function has succeeded. Calls with `once` get the stored result for another \
-             {}.\nIf its work is safe to repeat, let it run again: {forget}",
+             {}.",
             time(left),
+        )?;
+        if state.database.committed.is_none() && !is_layer_key(key) {
+            let replace = screen
+                .advice
+                .command("resolve", key, " --done JSON --replace");
+            writeln!(screen.out, "To correct that function's value: {replace}")?;
+        }
+        writeln!(
+            screen.out,
+            "If its work is safe to repeat, which a payment isn't, let it run again: {forget}"
         )?;
     } else if let Some(mark) = &state.mark {
         let expires = report::expiry(mark.ends);

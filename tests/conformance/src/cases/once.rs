@@ -196,7 +196,7 @@ pub async fn a_result_that_does_not_fit_is_an_error_and_no_second_run(scene: Sce
         .await;
     let text = again.unwrap_err().to_string();
     assert!(
-        text.contains("too large") && text.contains("lockctl forget"),
+        text.contains("too large") && text.contains("--replace"),
         "{text}"
     );
     assert_eq!(runs.load(Ordering::SeqCst), 1);
