@@ -65,6 +65,9 @@ install_firewall() {
 }
 
 install_for_long_run() {
+  local package=luacheck
+  if command -v apt-get > /dev/null; then package=lua-check; fi
+  command -v luacheck > /dev/null || install "$package" || fail "the long run needs luacheck, which could not be installed"
   command -v chromium > /dev/null || install chromium || fail "the long run shows the page in chromium, which could not be installed"
   command -v promtool > /dev/null || install prometheus ||
     fail "the long run needs promtool, which comes with prometheus and could not be installed"
