@@ -7,6 +7,7 @@ use crate::backend::{Held, RECORD_VERSION, RenewalState, WaitingTicket};
 use crate::cli::render::{
     self, Tone, caller, cell, clean, function, painted, process, table, toned,
 };
+use crate::cli::replace::is_layer_key;
 use crate::cli::transactions::Transaction;
 use crate::cli::{NO_REPLY, NOT_HELD, Screen, advice, transaction_table};
 use crate::error::BackendError;
@@ -48,11 +49,17 @@ pub(super) fn write_json(
     }
     for (name, left) in [
         ("resultKeptMs", state.result),
-        ("interruptedMarkMs", state.mark),
+        (
+            "interruptedMarkMs",
+            state.mark.as_ref().map(|it| it.remaining),
+        ),
     ] {
         if let (Some(left), Some(fields)) = (left, value.as_object_mut()) {
             fields.insert(name.to_owned(), report::millis(left).into());
         }
+    }
+    if let (Some(mark), Some(fields)) = (&state.mark, value.as_object_mut()) {
+        fields.insert("expires_at".to_owned(), report::expiry(mark.ends).into());
     }
     if let Some(fields) = value.as_object_mut().filter(|_| database.is_some()) {
         let all = state
@@ -117,19 +124,34 @@ pub(super) fn write_summary(
         writeln!(
             screen.out,
             "\nThe function has succeeded. Calls with `once` get the stored result for another \
-             {}.\nIf its work is safe to repeat, let it run again: {forget}",
+             {}.",
             time(left),
         )?;
-    } else if let Some(left) = state.mark {
+        if state.database.committed.is_none() && !is_layer_key(key) {
+            let replace = screen
+                .advice
+                .command("resolve", key, " --done JSON --replace");
+            writeln!(screen.out, "To correct that function's value: {replace}")?;
+        }
+        writeln!(
+            screen.out,
+            "If its work is safe to repeat, which a payment isn't, let it run again: {forget}"
+        )?;
+    } else if let Some(mark) = &state.mark {
+        let expires = report::expiry(mark.ends);
+        let not_done = format!(" --not-done --expires {expires}");
         writeln!(
             screen.out,
             "\nAn earlier attempt was interrupted, and may have done its work. For another {}, \
              calls with `once` are notified of this or refused, depending on \
-             `on_interrupted`.\nCheck what that attempt did.\nIf it did its work, give retries \
-             the function's value: {}\nIf it didn't, and its request can't arrive any more: {}",
-            time(left),
+             `on_interrupted`.\nIts mark expires at {expires}, and it started at that time less \
+             the TTL of `once`.\nWait until its request can't arrive any more, and then ask your \
+             bank what it did. An empty lookup is no proof, and an answer from before this output \
+             may be about an older attempt.\nIf it did its work, give retries the function's \
+             value: {}\nIf it didn't and never will: {}",
+            time(mark.remaining),
             screen.advice.command("resolve", key, " --done JSON"),
-            screen.advice.command("resolve", key, " --not-done"),
+            screen.advice.command("resolve", key, &not_done),
         )?;
     } else if state.database.is_unreadable() {
         writeln!(
