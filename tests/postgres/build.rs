@@ -61,6 +61,7 @@ fn main() -> io::Result<()> {
     // The README's last step replaces the function.
     let (imports, _) = split_before(handler, "#[distributed_lock")?;
     let handler_with_once = &(imports.to_owned() + &snippet(README, "once =")?);
+    write("readme_first", &service)?;
     write("readme", &format!("{handler_with_once}{main}"))?;
     let routed = replace(main, ROUTER, "routes(&locks)")?;
     write("readme_main", &routed)?;

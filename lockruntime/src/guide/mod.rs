@@ -1,9 +1,9 @@
-//! The manual. Start with [`payments`], which builds a payment service, and look the other pages
-//! up when you need them.
+//! The manual. Start with [`service`], which puts the lock on a handler. To pay once, continue with
+//! [`payments`], or with [`pending`] if your bank answers later.
 //!
 //! | For | Pages |
 //! |---|---|
-//! | Tasks | [`payments`], [`pending`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
+//! | Tasks | [`service`], [`payments`], [`pending`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
 //! | Reference | [`choosing`], [`settings`], [`time_limits`], [`once`], [`outcomes`], [`cancellation`], [`guarantees`], [`comparison`] |
 //! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
 //! | Operations | [`operating`], [`failures`], [`errors`], [`database`] |

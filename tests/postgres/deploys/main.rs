@@ -6,6 +6,7 @@
 mod boletos;
 mod consumer_example;
 mod elections;
+mod first_hour;
 mod flags;
 mod fleet;
 mod handlers;

@@ -28,6 +28,12 @@ mod without_serve;
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
+mod readme_first {
+    snippet!("readme_first");
+
+    pub(super) const MAIN: fn() -> super::Outcome = main;
+}
+
 mod on_axum {
     use crate::routes::{for_axum as routes, readme::handle as pay};
 
@@ -92,6 +98,7 @@ fn main() -> Outcome {
         Some("scaled_actix") => scaled_actix::MAIN(),
         Some("scaled_worker") => background::WORKER().map_err(|error| error as _),
         Some("without_serve") => without_serve::main(),
+        Some("readme_first") => readme_first::MAIN(),
         Some("axum") => on_axum::MAIN(),
         Some("actix") => on_actix::MAIN(),
         Some("within") => within::MAIN(),

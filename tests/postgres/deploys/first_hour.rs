@@ -1,0 +1,90 @@
+//! Follows the README and then the first guide on one Redis, with the pages' own code and URLs.
+
+use std::io::read_to_string;
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use examples::{Call, FakeBank};
+use futures_util::future::join_all;
+use tests::server::Port;
+use tests::{Child, RedisServer, timing};
+
+const README: &str = include_str!("../../../README.md");
+const GUIDE: &str = include_str!("../../../lockruntime/src/docs/guide/payments.md");
+
+struct Machine {
+    redis: RedisServer,
+    bank: FakeBank,
+}
+
+impl Machine {
+    /// Starts the page's two instances, and sends boleto 42 to both. Returns how long that took,
+    /// and how often they printed that they charge.
+    async fn follow(&self, page: &str, program: &str, argument: &str) -> (Duration, usize) {
+        let mut instances = Vec::new();
+        for line in page.lines().filter(|line| line.starts_with("$ LOCK_URL=")) {
+            let url = line.split('\'').nth(1).unwrap();
+            let port = Port::claim();
+            let address = SocketAddr::from(([127, 0, 0, 1], port.number()));
+            let mut command = Command::new(program);
+            command
+                .arg(argument)
+                .env(
+                    "LOCK_URL",
+                    url.replace("127.0.0.1:6379", &self.redis.address()),
+                )
+                .env("ADDRESS", address.to_string())
+                .env("BANK_URL", self.bank.url())
+                .env("NO_PROXY", "127.0.0.1")
+                .stdout(Stdio::piped());
+            instances.push((Child::start(command).unwrap(), address));
+            let listens = || TcpStream::connect(address).is_ok();
+            timing::until("it listens", timing::timeout(), listens).await;
+        }
+        assert_eq!(instances.len(), 2);
+
+        let started = Instant::now();
+        join_all(instances.iter().map(async |(_, address)| {
+            let call = Call::post(*address, "/boletos/42/pay", r#"{"cents": 990}"#).await;
+            let response = timing::soon("it responds", call.unwrap().response())
+                .await
+                .unwrap();
+            assert_eq!(response.status, 200, "{response:?}");
+        }))
+        .await;
+        let elapsed = started.elapsed();
+
+        let mut charges = 0;
+        for (mut process, _) in instances {
+            process.terminate();
+            let output = read_to_string(process.pipes().stdout.take().unwrap()).unwrap();
+            charges += output.matches("charging boleto 42").count();
+        }
+        (elapsed, charges)
+    }
+}
+
+#[tokio::test]
+async fn the_readme_takes_turns_then_pays_once_and_leaves_the_guide_its_own_keys() {
+    let machine = Machine {
+        redis: RedisServer::start(),
+        bank: FakeBank::start("127.0.0.1:0", Duration::ZERO)
+            .await
+            .unwrap(),
+    };
+    let program = env!("CARGO_BIN_EXE_page_services");
+    let (elapsed, charges) = machine.follow(README, program, "readme_first").await;
+    assert!(elapsed >= Duration::from_secs(4), "the calls overlap");
+    assert_eq!(charges, 2);
+
+    let (_, charges) = machine
+        .follow(README, env!("CARGO_BIN_EXE_readme_service"), "")
+        .await;
+    assert_eq!(charges, 1);
+
+    machine
+        .follow(GUIDE, env!("CARGO_BIN_EXE_boleto_service"), "axum")
+        .await;
+    assert_eq!(machine.bank.charges_of(42).len(), 1);
+}
