@@ -126,8 +126,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// If the handler can't check, set [`on_interrupted`](Self::on_interrupted) to
 /// [`OnInterrupted::Refuse`]. The retry then gets status 409 with the type `lock-interrupted` and
 /// without `Retry-After`, until the TTL expires or you run `lockctl resolve`. This layer's keys are
-/// hashes, so give a charge [its own key](crate::guide::outcomes#resolving-a-mark), by which you can
-/// look it up.
+/// hashes, so give a charge [its own key](crate::guide::idempotency#the-layer), by which you can
+/// look it up. Then drop `Refuse`, or this layer still answers 409 after the payment is settled.
 ///
 /// # Responses that let the handler run again
 ///
