@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use tests::RedisServer;
 use tests::fault::Proxy;
-use tests::server::Raw;
+use tests::server::{Raw, Settings};
 use tokio::task::JoinSet;
 
 use crate::bench::Bench;
@@ -39,6 +39,14 @@ pub(crate) fn run(bench: &mut Bench) {
     let payers = connect(bench, &proxy.address());
     let load = ("one task through a slow proxy", 1, [0.84, 0.81]);
     compare_speed(bench, &raw, &payers, load);
+
+    // With a fast disk, the ratios approach those above, so they have the same gates.
+    let server = RedisServer::with(Settings::default().append_only());
+    let payers = connect(bench, &server.address());
+    for (name, tasks, published) in LOADS {
+        let name = format!("{name}, appendfsync always");
+        compare_speed(bench, &server.raw(), &payers, (&name, tasks, published));
+    }
 }
 
 fn connect(bench: &Bench, address: &str) -> [Payer; 2] {
