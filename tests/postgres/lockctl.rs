@@ -126,6 +126,47 @@ async fn show_and_forget_reach_a_result_of_within_without_a_storage() {
     assert_ne!(request().await, first);
 }
 
+#[tokio::test]
+async fn replace_is_neither_advised_nor_done_for_a_result_in_the_database() {
+    #[distributed_lock(key = "boleto:<id>", once = "24h", within = tx, manager = locks, result_name = "pay_within")]
+    async fn with_another_type(
+        locks: &LockManager,
+        tx: &mut PgConnection,
+        id: &str,
+    ) -> Result<String, LockError> {
+        Ok(book(tx, id).await.unwrap().to_string())
+    }
+
+    let bank = Bank::new();
+    let redis = RedisServer::start();
+    let locks = redis.manager();
+    let database = SERVERS.postgres.url(ROLE, bank.database);
+    let mut connection = connect(&database).await;
+    let mut tx = connection.begin().await.unwrap();
+    pay_within(&locks, &mut tx, &bank.key).await.unwrap();
+    tx.commit().await.unwrap();
+
+    let mut tx = connection.begin().await.unwrap();
+    let retry = with_another_type(&locks, &mut tx, &bank.key).await;
+    tx.rollback().await.unwrap();
+    let error = retry.unwrap_err().to_string();
+    assert!(
+        error.contains("deserialized") && !error.contains("lockctl"),
+        "{error}"
+    );
+    let key = format!("boleto:{}", bank.key);
+    let shown = lockctl(&redis.url(), &["show", &key, "--database", &database]).out;
+    assert!(
+        shown.contains("has succeeded") && !shown.contains("--replace"),
+        "{shown}"
+    );
+    let output = lockctl(&redis.url(), &["resolve", &key, "--done=1", "--replace"]);
+    assert!(
+        output.code == 3 && output.complaints.contains("`within`"),
+        "{output:?}"
+    );
+}
+
 #[test]
 fn without_a_storage_the_other_commands_say_what_works() {
     for words in [

@@ -7,6 +7,7 @@ use humantime::{format_rfc3339_seconds, parse_rfc3339};
 use lockruntime::cli::{NOT_HELD, SUCCESS};
 use lockruntime::testing::TestLocks;
 use lockruntime::{Resolution, Resolved};
+use tests::fault::Proxy;
 use tests::lockctl::lockctl;
 use tests::{RedisServer, wire};
 
@@ -62,6 +63,31 @@ async fn ls_and_show_print_the_second_at_which_a_mark_expires() {
                 "{out}"
             );
         }
+    }
+}
+
+#[test]
+fn a_slow_scan_does_not_shift_the_expiries() {
+    let server = RedisServer::start();
+    let ends = server.raw().time() + DAY;
+    let fill = "for n = 1, 1500 do
+                    redis.call('ZADD', 'lib_mutex_queue:{' .. ARGV[1] .. n .. '}:m', ARGV[2], 'a!')
+                end";
+    let score = ends.as_millis().to_string();
+    server
+        .raw()
+        .run::<()>(&["EVAL", fill, "0", &wire::record("boleto:"), &score]);
+    // The list reads 32 keys at a time, so this takes over four seconds.
+    let proxy = Proxy::before(&server.address());
+    proxy.delay(SECOND / 20);
+    let url = server.url_at(&proxy.address());
+    let json = lockctl(&url, &["ls", "--interrupted", "--json"]).json();
+    let entries = json["keys"].as_array().unwrap();
+    assert_eq!(entries.len(), 1_500);
+    for entry in entries {
+        let printed = parse_rfc3339(entry["expires_at"].as_str().unwrap()).unwrap();
+        let printed = printed.duration_since(SystemTime::UNIX_EPOCH).unwrap();
+        assert!(printed.abs_diff(ends) <= SECOND * 2, "{entry}");
     }
 }
 
