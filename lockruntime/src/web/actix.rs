@@ -57,7 +57,7 @@ impl From<LockError> for HttpResponse {
     }
 }
 
-// so that the compiler's error about a wrong return type is the same with and without this feature
+// A list of implementations would bury the advice in the error about a wrong return type.
 #[diagnostic::do_not_recommend]
 impl FromLockError for HttpResponse {
     fn from_lock_error(error: LockError) -> Self {

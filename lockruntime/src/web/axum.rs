@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use axum::Json;
 use axum_core::body::Body;
 use axum_core::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
@@ -11,7 +12,7 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::{PROBLEM_JSON, Refusal, ScopedService, WithManager, retry_after};
-use crate::__private::FromLockError;
+use crate::__private::{FromLockError, FromRefusal};
 use crate::error::LockError;
 use crate::manager::{self, LockManager};
 use crate::token::FencingToken;
@@ -69,7 +70,17 @@ impl From<LockError> for (StatusCode, String) {
     }
 }
 
-// so that the compiler's error about a wrong return type is the same with and without this feature
+/// The status with the problem as its body, without `Retry-After`.
+// A second `From` for a pair would make `let (status, text) = error.into()` ambiguous.
+#[diagnostic::do_not_recommend]
+impl FromRefusal for (StatusCode, Json<serde_json::Value>) {
+    fn from_refusal(error: LockError) -> Self {
+        let refusal = Refusal::of(&error);
+        (status(&refusal), Json(refusal.problem_value(Some(&error))))
+    }
+}
+
+// A list of implementations would bury the advice in the error about a wrong return type.
 #[diagnostic::do_not_recommend]
 impl FromLockError for Response {
     fn from_lock_error(error: LockError) -> Self {

@@ -9,7 +9,7 @@
 //! | Return type | axum | actix-web |
 //! |---|---|---|
 //! | `Result<T, LockError>`, even if `T` is an `impl Trait` | yes | yes |
-//! | `Result<T, E>`, `E: From<LockError>` | yes, for example `StatusCode`, `(StatusCode, String)`, `Response` and `ErrorResponse` | yes, for example `actix_web::Error` |
+//! | `Result<T, E>`, `E: From<LockError>` | yes, for example `StatusCode`, `(StatusCode, String)`, `Response` and `ErrorResponse`; also `(StatusCode, Json<serde_json::Value>)` | yes, for example `actix_web::Error` |
 //! | a response | `Response`, `StatusCode`, `(StatusCode, String)` | `HttpResponse` |
 //! | `impl` of the framework's trait | `impl IntoResponse` | `impl Responder` |
 //! | anything else | with `or_else` | with `or_else` |

@@ -169,6 +169,10 @@ impl Refusal {
 
     /// The content of the response.
     pub(super) fn problem(&self, error: Option<&LockError>) -> String {
+        self.problem_value(error).to_string()
+    }
+
+    pub(super) fn problem_value(&self, error: Option<&LockError>) -> serde_json::Value {
         let mut problem = serde_json::json!({
             "type": format!("urn:problem-type:{}", self.name),
             "title": self.title,
@@ -181,7 +185,7 @@ impl Refusal {
         {
             fields.insert("lock".to_owned(), key.into());
         }
-        problem.to_string()
+        problem
     }
 }
 
