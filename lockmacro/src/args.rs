@@ -259,13 +259,25 @@ impl Args {
 
     /// Reports the arguments that need a storage, which a function with `within` doesn't use. Returns whether there are any.
     fn check_within(&self, errors: &mut Vec<Error>) -> bool {
+        let before = errors.len();
+        for (name, why) in self.conflicts_with_within() {
+            let is_reported = name == "pool" && self.has("transaction");
+            let message =
+                format!("`{name}` can't be combined with `within`: {why}; remove `{name}`");
+            let span = self.span(name).filter(|_| !is_reported);
+            errors.extend(span.map(|span| Error::new(span, message)));
+        }
+        errors.len() > before
+    }
+
+    /// The given arguments that `within` excludes, each with the reason.
+    pub(crate) fn conflicts_with_within(&self) -> Vec<(&'static str, &'static str)> {
         let ends = "the lock lasts exactly as long as your transaction";
         let has_no_lease = "the lock has no lease: it can't be lost while your transaction is open";
         let is_alone = "only one transaction can hold a key at a time";
         let opens = "`within` uses a transaction that you have opened, while `transaction` opens \
                      one from a `pool`";
-        let before = errors.len();
-        for (name, why) in [
+        [
             ("lease", has_no_lease),
             ("watchdog", has_no_lease),
             ("on_lost", has_no_lease),
@@ -295,14 +307,10 @@ impl Args {
             ),
             ("transaction", opens),
             ("pool", opens),
-        ] {
-            let is_reported = name == "pool" && self.has("transaction");
-            let message =
-                format!("`{name}` can't be combined with `within`: {why}; remove `{name}`");
-            let span = self.span(name).filter(|_| !is_reported);
-            errors.extend(span.map(|span| Error::new(span, message)));
-        }
-        errors.len() > before
+        ]
+        .into_iter()
+        .filter(|(name, _)| self.has(name))
+        .collect()
     }
 
     /// Reports what a function with `transaction` needs, and what it can't have.

@@ -14,6 +14,7 @@ use crate::output::erased;
 use crate::response::OpaqueResponse;
 use crate::signature::{Body, Function};
 use crate::value::Mode;
+use crate::web_feature;
 use crate::within::Within;
 
 pub(crate) fn locked_function(
@@ -146,13 +147,17 @@ pub(crate) fn locked_function(
     } else if let (true, false, Some(call)) =
         (function.returns_opaque_response(), once, &transaction)
     {
-        quote_spanned!(mixed=> #[allow(clippy::implicit_return)] #call.await)
+        let outcome = quote_spanned!(mixed=> #call.await);
+        let outcome = web_feature::add_check(function, &outcome).unwrap_or(outcome);
+        quote_spanned!(mixed=> #[allow(clippy::implicit_return)] #outcome)
     } else if function.returns_opaque_response() && !once {
         let run_opaque = named("run_opaque", mixed);
+        let outcome = quote_spanned!(mixed=> __lockruntime_private::#run_opaque(__lockruntime_call, __lockruntime_body).await);
+        let outcome = web_feature::add_check(function, &outcome).unwrap_or(outcome);
         quote_spanned! {mixed=>
             let __lockruntime_body = #boxed;
             #[allow(clippy::implicit_return)]
-            __lockruntime_private::#run_opaque(__lockruntime_call, __lockruntime_body).await
+            #outcome
         }
     } else {
         let refused = match args.mode {

@@ -41,6 +41,7 @@ mod template;
 mod validate;
 mod value;
 mod warnings;
+mod web_feature;
 mod within;
 mod words;
 

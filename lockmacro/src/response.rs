@@ -4,7 +4,7 @@ use proc_macro2::{Span, TokenStream};
 use quote::quote_spanned;
 use syn::spanned::Spanned;
 use syn::{
-    FnArg, GenericArgument, Pat, PathArguments, ReturnType, Signature, Type, TypeParamBound,
+    FnArg, GenericArgument, Pat, Path, PathArguments, ReturnType, Signature, Type, TypeParamBound,
 };
 
 /// A return type with such an `impl Trait`.
@@ -27,7 +27,7 @@ impl OpaqueResponse {
             Span::mixed_site(),
             ty.span().resolved_at(Span::mixed_site()),
         );
-        let framework = match (response_trait(ty)?, request(signature)) {
+        let framework = match (response_trait(ty)?.0, request(signature)) {
             ("IntoResponse", _) => quote_spanned!(span=> __lockruntime_private::Axum),
             (_, Some(request)) => {
                 quote_spanned!(mixed=> __lockruntime_private::Clone::clone(&#request))
@@ -68,8 +68,8 @@ impl OpaqueResponse {
     }
 }
 
-/// The name of the trait, if the type is `impl IntoResponse` or `impl Responder`.
-pub(crate) fn response_trait(ty: &Type) -> Option<&'static str> {
+/// The name and the path of the trait, if the type is `impl IntoResponse` or `impl Responder`.
+pub(crate) fn response_trait(ty: &Type) -> Option<(&'static str, &Path)> {
     let Type::ImplTrait(opaque) = ty else {
         return None;
     };
@@ -81,6 +81,7 @@ pub(crate) fn response_trait(ty: &Type) -> Option<&'static str> {
         ["IntoResponse", "Responder"]
             .into_iter()
             .find(|name| last == name)
+            .map(|name| (name, &bound.path))
     })
 }
 

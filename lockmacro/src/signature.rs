@@ -66,8 +66,14 @@ const BUILT_IN: [&str; 21] = [
 const TOOLS: [&str; 4] = ["clippy", "diagnostic", "rust_analyzer", "rustfmt"];
 
 impl Function {
-    /// Adds an error for each reason why it can't be locked.
-    pub(crate) fn check(&self, error_return: ErrorReturn, errors: &mut Vec<Error>) {
+    /// Adds an error for each reason why it can't be locked. `needs_result` says that a stored
+    /// result or a commit depends on whether the function fails.
+    pub(crate) fn check(
+        &self,
+        error_return: ErrorReturn,
+        needs_result: bool,
+        errors: &mut Vec<Error>,
+    ) {
         let name = &self.signature.ident;
         if let Some(constness) = self.signature.constness {
             errors.push(Error::new(
@@ -77,7 +83,11 @@ impl Function {
         } else if self.signature.asyncness.is_none() && self.boxed.is_none() {
             errors.push(not_async(&self.signature, self.body.as_ref()));
         } else {
-            errors.extend(no_room_for_a_refusal(&self.signature, error_return));
+            errors.extend(no_room_for_a_refusal(
+                &self.signature,
+                error_return,
+                needs_result,
+            ));
         }
         if self.body.is_none() {
             errors.push(Error::new(
@@ -301,9 +311,22 @@ fn not_async(signature: &Signature, body: Option<&Body>) -> Error {
 }
 
 /// The error for return types that clearly have no room for a `LockError`. The compiler checks all others by trait.
-fn no_room_for_a_refusal(signature: &Signature, error_return: ErrorReturn) -> Option<Error> {
+fn no_room_for_a_refusal(
+    signature: &Signature,
+    error_return: ErrorReturn,
+    needs_result: bool,
+) -> Option<Error> {
     let name = &signature.ident;
-    let fix = "write `-> Result<(), E>` where `E: From<lockruntime::LockError>`, or handle the error with `or_else`";
+    let handler = if needs_result {
+        "A web handler also needs lockruntime's feature `axum` or `actix`"
+    } else {
+        "In a web handler, just write `-> impl IntoResponse` (with lockruntime's feature `axum`) \
+         or `-> impl Responder` (with `actix`)"
+    };
+    let fix = format!(
+        "write `-> Result<(), E>` where `E: From<lockruntime::LockError>`, or handle the error \
+         with `or_else`. {handler}"
+    );
     match &signature.output {
         ReturnType::Default if error_return == ErrorReturn::Refused => Some(Error::new(
             name.span(),
@@ -332,7 +355,7 @@ fn no_room_for_a_refusal(signature: &Signature, error_return: ErrorReturn) -> Op
             Type::ImplTrait(_) if error_return == ErrorReturn::Skipped => Some(Error::new_spanned(
                 ty,
                 "an `impl Trait` can't represent a skipped call; write `-> Option<impl …>`, or \
-                 convert the error with `or_else`",
+                 convert the error with `or_else`. In a web handler, write `mode = \"reject\"`",
             )),
             _ => None,
         },
@@ -384,7 +407,7 @@ mod tests {
         let mut errors = Vec::new();
         let function = match Function::read(item.parse().unwrap()) {
             Ok(function) => {
-                function.check(ErrorReturn::Refused, &mut errors);
+                function.check(ErrorReturn::Refused, false, &mut errors);
                 Some(function)
             }
             Err(error) => {
@@ -453,7 +476,7 @@ mod tests {
             let item = format!("async fn f() {returns} {{}}");
             let function = Function::read(item.parse().unwrap()).unwrap();
             let mut errors = Vec::new();
-            function.check(ErrorReturn::OrElse, &mut errors);
+            function.check(ErrorReturn::OrElse, false, &mut errors);
             assert!(errors.is_empty(), "{item}");
         }
     }

@@ -28,7 +28,8 @@ pub(crate) fn signature_and_key(
         errors.push(Error::new_spanned(&function.signature.output, message));
         return None;
     }
-    function.check(error_return, errors);
+    let needs_result = args.has("once") || args.has("within") || args.has("transaction");
+    function.check(error_return, needs_result, errors);
     if args.keys.is_empty() || args.keys_are_unknown {
         if !args.has("key") {
             errors.push(Error::new(

@@ -11,7 +11,13 @@ use syn::{FnArg, GenericArgument, Pat, PatType, PathArguments, Signature, Type};
 use crate::args::Args;
 use crate::parameter::mentions;
 use crate::signature::{Function, ungrouped};
+use crate::spelling::listed;
 use crate::value::Mode;
+use crate::within::is_owned_transaction;
+
+/// The advice for a function that can't have `within`.
+const MOVE_THE_LOCK: &str =
+    "Move this attribute to the function that begins and commits the transaction";
 
 /// Statements that cause the warnings for this function. Must see the signature as the user has written it.
 pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenStream {
@@ -20,17 +26,7 @@ pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenSt
         .next()
         .filter(|_| args.within.is_none())
     {
-        let name = match &*parameter.pat {
-            Pat::Ident(pattern) => pattern.ident.clone(),
-            other => Ident::new("tx", other.span()),
-        };
-        let note = format!(
-            "this function takes its caller's transaction, but its lock is released before the \
-             caller commits: the next holder reads stale rows, and a `once` result survives a \
-             rollback. Write `within = {name}` to hold the lock until the transaction ends. If \
-             the lock is unrelated to this transaction, add `#[allow(deprecated)]`"
-        );
-        warnings.extend(warning("LOCK_ENDS_BEFORE_THE_COMMIT", &note, name.span()));
+        warnings.extend(warn_of_parameter(args, parameter, body.clone()));
     }
     if let Some(name) = &args.transaction
         && !mentions(body, &|word| word == name)
@@ -48,9 +44,70 @@ pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenSt
     warnings
 }
 
+/// The warning for a function that takes a transaction without `within`.
+fn warn_of_parameter(args: &Args, parameter: &PatType, body: TokenStream) -> TokenStream {
+    let name = match &*parameter.pat {
+        Pat::Ident(pattern) => pattern.ident.clone(),
+        other => Ident::new("tx", other.span()),
+    };
+    let ty = ungrouped(&parameter.ty);
+    let is_optional = mentions(quote::ToTokens::to_token_stream(ty), &|word| {
+        word == "Option"
+    });
+    let commits = matches!(ty, Type::Path(_)) && mentions(body, &|word| word == "commit");
+    let advise = |edit: String| {
+        if is_optional {
+            MOVE_THE_LOCK.to_owned()
+        } else {
+            advise_within(args, &edit)
+        }
+    };
+    let note = if is_owned_transaction(ty) || commits {
+        let advice = advise(format!(
+            "Take `{name}` by `&mut` reference, commit it in the caller, and write `within = {name}`"
+        ));
+        format!(
+            "this function owns a transaction that began before its lock, so the lock doesn't \
+             cover earlier reads or a later commit. {advice}. If this function runs all of the \
+             transaction's statements and commits it, just add `#[allow(deprecated)]`"
+        )
+    } else {
+        let advice = advise(format!(
+            "Write `within = {name}` to hold the lock until the transaction ends"
+        ));
+        format!(
+            "this function takes its caller's transaction, but its lock is released before the \
+             caller commits: the next holder reads stale rows, and a `once` result survives a \
+             rollback. {advice}. If the lock is unrelated to this transaction, add \
+             `#[allow(deprecated)]`"
+        )
+    };
+    warning("LOCK_ENDS_BEFORE_THE_COMMIT", &note, name.span())
+}
+
+/// Completes an edit that adds `within` with the other steps that it needs to compile.
+fn advise_within(args: &Args, edit: &str) -> String {
+    let mut obsolete = Vec::new();
+    for (name, _) in args.conflicts_with_within() {
+        // Removing any other argument would drop a limit or a protection.
+        if !["lease", "release"].contains(&name) {
+            return MOVE_THE_LOCK.to_owned();
+        }
+        obsolete.push(name);
+    }
+    let mut steps = vec![edit.to_owned()];
+    if !obsolete.is_empty() {
+        steps.push(format!("remove {}", listed(&obsolete, "and")));
+    }
+    if !cfg!(feature = "transaction") {
+        steps.push("enable lockruntime's feature for your client, such as `sqlx-0_9`".to_owned());
+    }
+    steps.join("; ")
+}
+
 /// The other locks of the function. They are recognized by their arguments, because an import can
 /// rename the attribute.
-fn locks_below(function: &Function) -> impl Iterator<Item = Args> {
+pub(crate) fn locks_below(function: &Function) -> impl Iterator<Item = Args> {
     function.macros_below().filter_map(|attribute| {
         let tokens = &attribute.meta.require_list().ok()?.tokens;
         if !mentions(tokens.clone(), &|word| word == "key") {
@@ -69,11 +126,16 @@ fn check_order(upper: &Args, lower: &Args) -> Option<TokenStream> {
         && has_transaction(lower)
         && !has_transaction(upper)
     {
-        let note = "this result is stored before the lower attribute's transaction commits, so after \
-                    a rollback, a retry returns `Ok` and writes nothing. Give both attributes the \
-                    same `within`; with `transaction`, move `once` to an inner function with \
-                    `within = tx`. If that is intended, add `#[allow(deprecated)]`";
-        return Some(warning("RESULT_IS_STORED_BEFORE_THE_COMMIT", note, once));
+        let advice = match &lower.transaction {
+            Some(tx) => format!("Move `once` to an inner function with `within = {tx}`"),
+            None => advise_within(upper, "Give both attributes the same `within`"),
+        };
+        let note = format!(
+            "this result is stored before the lower attribute's transaction commits, so after a \
+             rollback, a retry returns `Ok` and writes nothing. {advice}. If that is intended, \
+             add `#[allow(deprecated)]`"
+        );
+        return Some(warning("RESULT_IS_STORED_BEFORE_THE_COMMIT", &note, once));
     }
     let once = lower.span("once")?;
     let harm = if upper.mode == Mode::Skip {
@@ -105,12 +167,15 @@ fn check_kinds(upper: &Args, lower: &Args) -> Option<TokenStream> {
     if plain.has("permits") || plain.has("transaction") {
         return None;
     }
-    let note = "the other attribute has `within`, but this lock is released before the caller \
-                commits, so the next holder reads stale rows. Give both attributes the same \
-                `within`. If this lock protects no rows, add `#[allow(deprecated)]`";
+    let advice = advise_within(plain, "Give both attributes the same `within`");
+    let note = format!(
+        "the other attribute has `within`, but this lock is released before the caller commits, \
+         so the next holder reads stale rows. {advice}. If this lock protects no rows, add \
+         `#[allow(deprecated)]`"
+    );
     Some(warning(
         "LOCK_ENDS_BEFORE_THE_COMMIT",
-        note,
+        &note,
         plain.span("key")?,
     ))
 }

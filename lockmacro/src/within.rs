@@ -15,8 +15,17 @@ use crate::parameter::{Parameters, mentions};
 use crate::signature::{Function, ungrouped};
 use crate::value::Mode;
 
-/// The transactions that roll back when their owner drops them.
-const OWNED: [&str; 3] = ["Transaction", "PgTransaction", "DatabaseTransaction"];
+/// Whether it is a transaction that rolls back when its owner drops it.
+pub(crate) fn is_owned_transaction(ty: &Type) -> bool {
+    let Type::Path(ty) = ungrouped(ty) else {
+        return false;
+    };
+    let owned = ["Transaction", "PgTransaction", "DatabaseTransaction"];
+    ty.path
+        .segments
+        .last()
+        .is_some_and(|last| owned.iter().any(|name| last.ident == name))
+}
 
 /// The argument `within`, and what the body has to leave outside for it.
 pub(crate) struct Within {
@@ -71,7 +80,7 @@ impl Within {
     pub(crate) fn misuse(&self, function: &Function) -> Option<Error> {
         let is_owned = |typed: &&PatType| {
             matches!(&*typed.pat, Pat::Ident(pattern) if self.names(&pattern.ident))
-                && matches!(ungrouped(&typed.ty), Type::Path(ty) if ty.path.segments.last().is_some_and(|last| OWNED.iter().any(|name| last.ident == name)))
+                && is_owned_transaction(&typed.ty)
         };
         let mut typed = function
             .signature
@@ -88,7 +97,7 @@ impl Within {
             Some(Error::new_spanned(&self.expression, message))
         } else if let Some(owned) = typed.find(is_owned) {
             let message = "this function owns the transaction, but the caller must commit it \
-                after the call; take it by `&mut` reference";
+                after the call; take it by `&mut` reference, and move any `commit` to the caller";
             Some(Error::new_spanned(&owned.ty, message))
         } else if !cfg!(feature = "transaction") {
             let message = "`within` needs a client; in Cargo.toml, add lockruntime's feature \

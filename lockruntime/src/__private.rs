@@ -22,6 +22,7 @@ pub use crate::attribute::probe::{Pointer, TypeOf, probes, statement_cache};
 pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
 #[cfg(feature = "transaction")]
 pub use crate::attribute::transaction::transact;
+pub use crate::attribute::web_feature::Outcome;
 #[cfg(feature = "transaction")]
 pub use crate::attribute::within::{Lend, ending, replay_within, run_within};
 pub use crate::call::once::{

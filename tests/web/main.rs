@@ -13,6 +13,7 @@ mod actix_app;
 mod axum_app;
 
 mod actix;
+mod advice;
 mod axum;
 mod bank;
 mod browser;

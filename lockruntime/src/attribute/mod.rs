@@ -10,6 +10,7 @@ pub(crate) mod refusal;
 mod templates;
 #[cfg(feature = "transaction")]
 pub(crate) mod transaction;
+pub(crate) mod web_feature;
 #[cfg(feature = "transaction")]
 pub(crate) mod within;
 

@@ -5,10 +5,26 @@ use crate::telemetry;
 
 /// A return type of an annotated function that can represent a [`LockError`], such as
 /// `Result<T, E>` where `E: From<LockError>`.
+#[cfg_attr(
+    not(feature = "axum"),
+    diagnostic::on_unimplemented(
+        note = "if you use axum, first enable lockruntime's feature `axum` in Cargo.toml"
+    )
+)]
+#[cfg_attr(
+    not(feature = "actix"),
+    diagnostic::on_unimplemented(
+        note = "if you use actix-web, first enable lockruntime's feature `actix` in Cargo.toml"
+    )
+)]
 #[diagnostic::on_unimplemented(
     message = "a locked function must be able to return a `LockError`, but `{Self}` can't hold one",
     label = "can't hold a `LockError`",
-    note = "return `Result<T, E>` where `E: From<lockruntime::LockError>`, or convert the error with `or_else`"
+    note = "in a web handler without `once`, `within` or `transaction`, keep the body, and write \
+            `-> impl IntoResponse` (axum) or `-> impl Responder` (actix-web)",
+    note = "otherwise, return `Result<T, E>` where `E: From<lockruntime::LockError>`, or convert \
+            the error with `or_else`. With `once`, return failures as `Err`, because a response \
+            such as a declined card's 402 is stored"
 )]
 pub trait FromLockError {
     /// Converts the error to a return value.
@@ -23,13 +39,44 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
 
 /// The error type of an annotated function, which must implement `From<LockError>`.
 ///
-/// This trait only exists so that the compiler can show a helpful error.
+/// With the `axum` feature, it can also be `(StatusCode, Json<serde_json::Value>)`.
+#[cfg_attr(
+    not(feature = "axum"),
+    diagnostic::on_unimplemented(
+        note = "if you use axum, first enable lockruntime's feature `axum` in Cargo.toml"
+    )
+)]
+#[cfg_attr(
+    not(feature = "actix"),
+    diagnostic::on_unimplemented(
+        note = "if you use actix-web, first enable lockruntime's feature `actix` in Cargo.toml"
+    )
+)]
 #[diagnostic::on_unimplemented(
     message = "the error type of a locked function must implement `From<LockError>`, but `{Self}` \
                doesn't",
     label = "`{Self}` doesn't implement `From<LockError>`",
-    note = "add `impl From<lockruntime::LockError> for {Self}` if you own that type; otherwise \
-            return your own error type, or convert the error with `or_else`"
+    note = "if the type is yours, add `impl From<lockruntime::LockError>` for it; otherwise, add \
+            `or_else = |error| Err(…)` to the attribute",
+    note = "don't send the error's `Display` text to a client, because it can contain the key and \
+            the backend's address"
+)]
+#[cfg_attr(
+    feature = "axum",
+    diagnostic::on_unimplemented(
+        note = "in axum, keep the lock's status: store the error and respond with \
+                `error.into_response()`, or use `let (status, text) = error.into();`, whose text \
+                is safe to send. If a foreign type has no status, return \
+                `axum::response::Result<T>` instead"
+    )
+)]
+#[cfg_attr(
+    feature = "actix",
+    diagnostic::on_unimplemented(
+        note = "in actix-web, keep the lock's status: store the error, and forward both \
+                `status_code()` and `error_response()` to it in your `ResponseError`. If a \
+                foreign type has no status, return `actix_web::Result<T>` instead"
+    )
 )]
 pub trait FromRefusal {
     /// Converts the error to the function's error type.
@@ -56,7 +103,8 @@ impl<E: From<LockError>> FromRefusal for E {
     message = "`mode = \"skip\"` requires a return type that can represent a skipped call, found \
                `{Self}`",
     label = "can't represent a skipped call",
-    note = "return `()`, `Option<T>`, `Result<(), E>` or `Result<Option<T>, E>`, or convert the error with `or_else`"
+    note = "return `()`, `Option<T>`, `Result<(), E>` or `Result<Option<T>, E>`, or convert the error with `or_else`",
+    note = "in a web handler, write `mode = \"reject\"` instead, which answers 409"
 )]
 pub trait FromSkipped {
     /// Whether the type is unable to hold an error.
@@ -96,7 +144,8 @@ impl<T: Unrun, E: FromRefusal> FromSkipped for Result<T, E> {
     message = "`mode = \"skip\"` requires a return type that can represent a skipped call, found \
                a `Result` of `{Self}`",
     label = "a skipped call has no `{Self}` to return",
-    note = "return `Result<Option<{Self}>, E>`, or `Result<(), E>`, or convert the error with `or_else`"
+    note = "return `Result<Option<{Self}>, E>`, or `Result<(), E>`, or convert the error with `or_else`",
+    note = "in a web handler, write `mode = \"reject\"` instead, which answers 409"
 )]
 pub trait Unrun {
     /// The value of a call that didn't run.

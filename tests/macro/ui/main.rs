@@ -7,6 +7,7 @@
 //! Those files have the wording of the compiler that `compiler.rs` names, so both commands need
 //! that version. With any other, `other_compilers.rs` checks only our own words.
 
+mod cases;
 mod compiler;
 mod messages;
 mod other_compilers;
@@ -21,7 +22,11 @@ fn ui() {
             "write the expected messages with Rust {}",
             compiler::PINNED
         );
-        other_compilers::check_all_cases();
+        other_compilers::check_all_cases(
+            &["macros"],
+            r#"async-trait = "0.1"
+            tokio = { version = "1", features = ["macros", "rt-multi-thread"] }"#,
+        );
     }
 }
 

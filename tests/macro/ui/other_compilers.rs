@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use crate::messages::{cases, errors};
+use crate::cases::{cases, errors};
 
 /// The beginnings of rustc's own messages that have no code, or that share E0277 with ours.
 const FROM_RUSTC: [&str; 5] = [
@@ -16,9 +16,14 @@ const FROM_RUSTC: [&str; 5] = [
     "unexpected token",
 ];
 
-pub(crate) fn check_all_cases() {
+/// `features` are lockruntime's, and `dependencies` are the manifest's lines for other crates.
+pub(crate) fn check_all_cases(features: &[&str], dependencies: &str) {
     let cases = cases();
-    let printed = compile(cases.iter().map(|(file, ..)| file.as_path()));
+    let printed = compile(
+        cases.iter().map(|(file, ..)| file.as_path()),
+        features,
+        dependencies,
+    );
     for (file, _, expected) in &cases {
         let prefix = format!("{}:", file.display());
         let actual: Vec<_> = printed
@@ -66,22 +71,28 @@ fn our_words(headline: &str) -> Vec<&str> {
 }
 
 /// Checks each file as a program, and returns what cargo prints, with one line for each error.
-fn compile<'a>(files: impl Iterator<Item = &'a Path>) -> String {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+fn compile<'a>(
+    files: impl Iterator<Item = &'a Path>,
+    features: &[&str],
+    dependencies: &str,
+) -> String {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .find(|folder| folder.join("Cargo.lock").exists())
+        .expect("a workspace");
     let runtime = root.join("lockruntime");
     let mut manifest = format!(
         r#"package = {{ name = "cases", edition = "2024" }}
         [workspace]
         [dependencies]
-        async-trait = "0.1"
-        lockruntime = {{ path = {runtime:?}, default-features = false, features = ["macros"] }}
-        tokio = {{ version = "1", features = ["macros", "rt-multi-thread"] }}
+        lockruntime = {{ path = {runtime:?}, default-features = false, features = {features:?} }}
+        {dependencies}
         "#
     );
     for (number, file) in files.enumerate() {
         manifest += &format!("[[bin]]\nname = \"case{number}\"\npath = {file:?}\n");
     }
-    let project = Path::new(env!("CARGO_TARGET_TMPDIR")).join("macro_ui");
+    let project = Path::new(env!("CARGO_TARGET_TMPDIR")).join(env!("CARGO_CRATE_NAME"));
     fs::create_dir_all(&project).expect("a folder");
     fs::write(project.join("Cargo.toml"), manifest).expect("a manifest");
     fs::copy(root.join("Cargo.lock"), project.join("Cargo.lock")).expect("a copy");

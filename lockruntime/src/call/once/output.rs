@@ -18,12 +18,24 @@ use crate::stored::LARGEST_VALUE;
 /// The return type of a function with `once`: `Result<T, E>`, or `()` with `mode = "skip"`. The
 /// value `T` is stored as JSON. With the `axum` and `actix` features, it can also be a response;
 /// see [`guide::once`](crate::guide::once#handlers).
+#[cfg_attr(
+    not(feature = "axum"),
+    diagnostic::on_unimplemented(
+        note = "if you use axum, first enable lockruntime's feature `axum` in Cargo.toml"
+    )
+)]
+#[cfg_attr(
+    not(feature = "actix"),
+    diagnostic::on_unimplemented(
+        note = "if you use actix-web, first enable lockruntime's feature `actix` in Cargo.toml"
+    )
+)]
 #[diagnostic::on_unimplemented(
     message = "`once` requires the function to return a `Result`, found `{Self}`",
     label = "expected a `Result` with a value to store",
     note = "return `Result<T, E>`: `T` is stored, while an `E` lets the next call run again. With \
-            `mode = \"skip\"`, you can also return `()`. A handler can also return a response, \
-            `impl IntoResponse` (feature `axum`) or `impl Responder` (feature `actix`)"
+            `mode = \"skip\"`, you can also return `()`. In a web handler, `T` can be \
+            `impl IntoResponse` (axum) or `impl Responder` (actix-web)"
 )]
 pub trait OnceOutput<Kind = Value<Plain>>: Sized {
     #[doc(hidden)]
@@ -33,6 +45,18 @@ pub trait OnceOutput<Kind = Value<Plain>>: Sized {
 /// A value that `once` can store. Its type must implement `serde::Serialize` and
 /// `serde::Deserialize`, and must not borrow data. With the `axum` and `actix` features, you can
 /// also store such a value in `Json`, a status, or a status with a value.
+#[cfg_attr(
+    not(feature = "axum"),
+    diagnostic::on_unimplemented(
+        note = "if you use axum, first enable lockruntime's feature `axum` in Cargo.toml"
+    )
+)]
+#[cfg_attr(
+    not(feature = "actix"),
+    diagnostic::on_unimplemented(
+        note = "if you use actix-web, first enable lockruntime's feature `actix` in Cargo.toml"
+    )
+)]
 #[diagnostic::on_unimplemented(
     message = "`once` can't store `{Self}`: it must implement `serde::Serialize` and \
                `serde::Deserialize`",
@@ -171,7 +195,7 @@ pub fn complete<K: Complete<F>, F: Future>(
 /// Turns a `T` into the response of a web framework, whose type can be stored.
 #[diagnostic::on_unimplemented(
     message = "`once` can't convert `{T}` into a response",
-    label = "not a response",
+    label = "not a response, or its framework's feature is off",
     note = "`impl IntoResponse` requires lockruntime's feature `axum`, and `impl Responder` \
             requires `actix`"
 )]

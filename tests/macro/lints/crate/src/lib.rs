@@ -377,3 +377,26 @@ pub async fn lead_infallibly() -> Infallible {
 pub async fn lead_forever() -> ! {
     abort()
 }
+
+/// A program's own trait, which needs no feature.
+pub trait Responder {}
+
+impl Responder for Result<u64, LockError> {}
+
+/// The check for a missing feature draws no lint.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "respond:<id>")]
+pub async fn respond(id: u64) -> impl Responder {
+    return id;
+}
+
+/// Nor does it with `within`.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "respond:<id>", within = tx)]
+pub async fn respond_within(tx: &mut Transaction<'_>, id: u64) -> impl Responder {
+    return id;
+}

@@ -120,3 +120,26 @@ async fn plain_lock_below(tx: &mut Open) -> Result<(), LockError> {
 async fn plain_lock_above(tx: &mut Open) -> Result<(), LockError> {
     Ok(())
 }
+
+type PgTransaction = Open;
+
+impl Open {
+    fn commit(self) {}
+}
+
+#[distributed_lock(key = "a", lease = "30s", mode = "queue")]
+async fn commits(tx: PgTransaction) -> Result<(), LockError> { //~ Take `tx` by `&mut` reference, commit it in the caller, and write `within = tx`; remove `lease`.
+    tx.commit();
+    Ok(())
+}
+
+#[distributed_lock(key = "a", mode = "queue", within = tx)]
+async fn borrows_as_advised(tx: &mut PgTransaction) -> Result<(), LockError> {
+    Ok(())
+}
+
+async fn commits_as_advised(mut tx: PgTransaction) -> Result<(), LockError> {
+    borrows_as_advised(&mut tx).await?;
+    tx.commit();
+    Ok(())
+}

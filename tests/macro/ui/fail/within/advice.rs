@@ -1,0 +1,31 @@
+//! The warning lists every step to `within`, and doesn't advise it where it can't work.
+
+#![deny(deprecated)]
+
+use lockruntime::{LockError, distributed_lock};
+
+struct PgTransaction;
+
+impl PgTransaction {
+    fn commit(self) {}
+}
+
+#[distributed_lock(key = "a", lease = "30s", mode = "queue")]
+async fn commits(tx: PgTransaction) -> Result<(), LockError> {
+    tx.commit();
+    Ok(())
+}
+
+#[distributed_lock(key = "a")]
+async fn optional(_tx: Option<&mut PgTransaction>) -> Result<(), LockError> {
+    Ok(())
+}
+
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "refuse")]
+async fn refuses(_tx: &mut PgTransaction) -> Result<(), LockError> {
+    Ok(())
+}
+
+fn main() {
+    drop((commits(PgTransaction), optional(None), refuses(&mut PgTransaction)));
+}
