@@ -4,14 +4,15 @@ use proc_macro2::{Ident, TokenStream};
 use quote::ToTokens;
 use syn::Error;
 
-use crate::args::Args;
-use crate::boxed::with_uses;
-use crate::key::{Key, Names, values};
-use crate::parameter::{Parameters, mentions};
-use crate::signature::Function;
-use crate::value::Fingerprint;
-use crate::within::Within;
-use crate::{call, generate, validate, warnings};
+use crate::decide::key::{Key, Names, values};
+use crate::decide::{validate, warnings};
+use crate::generate::parameter::{Parameters, mentions};
+use crate::generate::within::Within;
+use crate::generate::{self, call};
+use crate::parse::args::Args;
+use crate::parse::boxed::with_uses;
+use crate::parse::signature::Function;
+use crate::parse::value::Fingerprint;
 
 /// Returns the locked function. If something is wrong, returns the unchanged item and one error for each mistake.
 pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {

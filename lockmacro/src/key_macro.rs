@@ -5,8 +5,8 @@ use quote::quote_spanned;
 use syn::parse::{ParseStream, Parser};
 use syn::{Error, LitStr, Token};
 
-use crate::computed::Computed;
-use crate::key::{Key, KeyPart, Names};
+use crate::decide::key::{Key, KeyPart, Names};
+use crate::parse::computed::Computed;
 
 /// The input is the path of the runtime, the template, and the computed values.
 pub(crate) fn expand(input: TokenStream) -> TokenStream {

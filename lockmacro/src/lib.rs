@@ -21,29 +21,11 @@
     reason = "syntax trees have dozens of variants, and new ones are added"
 )]
 
-mod args;
-mod boxed;
-mod call;
-mod computed;
-mod duration;
+mod decide;
 mod expand;
 mod generate;
-mod key;
 mod key_macro;
-mod lending;
-mod output;
-mod parameter;
-mod pattern;
-mod response;
-mod signature;
-mod spelling;
-mod template;
-mod validate;
-mod value;
-mod warnings;
-mod web_feature;
-mod within;
-mod words;
+mod parse;
 
 use proc_macro::TokenStream;
 

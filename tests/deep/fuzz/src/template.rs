@@ -2,10 +2,10 @@
 #![no_main]
 
 #[allow(dead_code, reason = "only a part of the macro's files is used here")]
-#[path = "../../../../lockmacro/src/duration.rs"]
+#[path = "../../../../lockmacro/src/parse/duration.rs"]
 mod duration;
 #[allow(dead_code, reason = "only a part of the macro's files is used here")]
-#[path = "../../../../lockmacro/src/template.rs"]
+#[path = "../../../../lockmacro/src/parse/template.rs"]
 mod template;
 
 use libfuzzer_sys::fuzz_target;

@@ -5,8 +5,8 @@ use quote::{ToTokens, quote_spanned};
 use syn::ext::IdentExt;
 use syn::{Error, LitStr};
 
-use crate::spelling::{listed, nearest};
-use crate::template::{self, Field, Piece, Placeholder};
+use crate::parse::spelling::{listed, nearest};
+use crate::parse::template::{self, Field, Piece, Placeholder};
 
 /// The key of one function.
 pub(crate) struct Key {

@@ -6,12 +6,12 @@ use proc_macro2::{Ident, Span};
 use quote::ToTokens;
 use syn::{Error, FnArg, Pat};
 
-use crate::args::Args;
-use crate::key::Names;
-use crate::parameter::{Parameters, mentions};
-use crate::signature::{ErrorReturn, Function};
-use crate::value::{Fingerprint, Mode};
-use crate::words;
+use crate::decide::key::Names;
+use crate::generate::parameter::{Parameters, mentions};
+use crate::parse::args::Args;
+use crate::parse::signature::{ErrorReturn, Function};
+use crate::parse::value::{Fingerprint, Mode};
+use crate::parse::words;
 
 pub(crate) fn signature_and_key(
     args: &Args,

@@ -9,7 +9,7 @@ use quote::{ToTokens, format_ident, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Attribute, FnArg, Pat, PatIdent, PatType, Signature};
 
-use crate::pattern;
+use crate::parse::pattern;
 
 /// The parameters of one function.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! The names of the arguments, and suggestions for wrong ones.
 
-use crate::spelling::{listed, nearest};
+use crate::parse::spelling::{listed, nearest};
 
 /// Whether a name is known.
 #[derive(Debug, PartialEq, Eq)]

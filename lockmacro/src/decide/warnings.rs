@@ -8,12 +8,12 @@ use quote::quote_spanned;
 use syn::spanned::Spanned;
 use syn::{FnArg, GenericArgument, Pat, PatType, PathArguments, Signature, Type};
 
-use crate::args::Args;
-use crate::parameter::mentions;
-use crate::signature::{Function, ungrouped};
-use crate::spelling::listed;
-use crate::value::Mode;
-use crate::within::is_owned_transaction;
+use crate::generate::parameter::mentions;
+use crate::generate::within::is_owned_transaction;
+use crate::parse::args::Args;
+use crate::parse::signature::{Function, ungrouped};
+use crate::parse::spelling::listed;
+use crate::parse::value::Mode;
 
 /// The advice for a function that can't have `within`.
 const MOVE_THE_LOCK: &str =

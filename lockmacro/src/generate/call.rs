@@ -5,10 +5,10 @@ use quote::{ToTokens, quote_spanned};
 use syn::Expr;
 use syn::spanned::Spanned;
 
-use crate::args::Args;
-use crate::key::{Key, KeyPart, Value, values};
-use crate::parameter::{Parameters, quiet};
-use crate::value::{Access, Fingerprint, Length, Mode};
+use crate::decide::key::{Key, KeyPart, Value, values};
+use crate::generate::parameter::{Parameters, quiet};
+use crate::parse::args::Args;
+use crate::parse::value::{Access, Fingerprint, Length, Mode};
 
 /// The statements that create `__lockruntime_call` from the attribute's arguments and the filled key. They only borrow the function's arguments.
 pub(crate) fn build(

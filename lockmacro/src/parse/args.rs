@@ -6,10 +6,10 @@ use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
 use syn::{Error, Expr, Ident, Lit, LitStr, Path, Token};
 
-use crate::computed::Computed;
-use crate::duration::Use;
-use crate::value::{self, Access, Fingerprint, Length, Mode};
-use crate::words::{self, Word};
+use crate::parse::computed::Computed;
+use crate::parse::duration::Use;
+use crate::parse::value::{self, Access, Fingerprint, Length, Mode};
+use crate::parse::words::{self, Word};
 
 /// The arguments of the attribute.
 #[derive(Default)]

@@ -7,9 +7,9 @@ use syn::parse::discouraged::Speculative;
 use syn::parse::{Parse, ParseStream};
 use syn::{Attribute, Error, Ident, ReturnType, Signature, Type, Visibility};
 
-use crate::boxed::Boxed;
-use crate::parameter::mentions;
-use crate::response::response_trait;
+use crate::generate::parameter::mentions;
+use crate::generate::response::response_trait;
+use crate::parse::boxed::Boxed;
 
 /// A function. Its body stays a token stream that isn't parsed here, so the compiler itself reports syntax errors in it.
 pub(crate) struct Function {

@@ -8,12 +8,12 @@ use quote::{ToTokens, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Error, Expr, FnArg, Pat, PatType, Signature, Type};
 
-use crate::args::Args;
-use crate::boxed::regrouped;
-use crate::lending;
-use crate::parameter::{Parameters, mentions};
-use crate::signature::{Function, ungrouped};
-use crate::value::Mode;
+use crate::generate::lending;
+use crate::generate::parameter::{Parameters, mentions};
+use crate::parse::args::Args;
+use crate::parse::boxed::regrouped;
+use crate::parse::signature::{Function, ungrouped};
+use crate::parse::value::Mode;
 
 /// Whether it is a transaction that rolls back when its owner drops it.
 pub(crate) fn is_owned_transaction(ty: &Type) -> bool {

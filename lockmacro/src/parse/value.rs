@@ -2,9 +2,9 @@
 
 use syn::{Error, Expr, ExprLit, Ident, Lit, LitStr, Path};
 
-use crate::duration::{self, Use};
-use crate::spelling::nearest;
-use crate::words::{self, MODES, Word};
+use crate::parse::duration::{self, Use};
+use crate::parse::spelling::nearest;
+use crate::parse::words::{self, MODES, Word};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {

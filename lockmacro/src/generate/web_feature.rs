@@ -6,9 +6,9 @@ use quote::quote_spanned;
 use syn::ReturnType;
 use syn::spanned::Spanned;
 
-use crate::response::response_trait;
-use crate::signature::Function;
-use crate::warnings::locks_below;
+use crate::decide::warnings::locks_below;
+use crate::generate::response::response_trait;
+use crate::parse::signature::Function;
 
 /// Adds the check to `outcome`, the expression that the function returns, if the feature is off.
 pub(crate) fn add_check(function: &Function, outcome: &TokenStream) -> Option<TokenStream> {

@@ -3,19 +3,26 @@
 //! Generated code has mixed-site hygiene and unusual names, and only uses the runtime's `__private` module. So the user's names and
 //! traits can't change its meaning, and it causes no lints. The user's code keeps its tokens, braces and spans.
 
+pub(crate) mod call;
+pub(crate) mod lending;
+pub(crate) mod output;
+pub(crate) mod parameter;
+pub(crate) mod response;
+pub(crate) mod web_feature;
+pub(crate) mod within;
+
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Expr, ReturnType};
 
-use crate::args::Args;
-use crate::boxed::regrouped;
-use crate::output::erased;
-use crate::response::OpaqueResponse;
-use crate::signature::{Body, Function};
-use crate::value::Mode;
-use crate::web_feature;
-use crate::within::Within;
+use crate::generate::output::erased;
+use crate::generate::response::OpaqueResponse;
+use crate::generate::within::Within;
+use crate::parse::args::Args;
+use crate::parse::boxed::regrouped;
+use crate::parse::signature::{Body, Function};
+use crate::parse::value::Mode;
 
 pub(crate) fn locked_function(
     function: &Function,
