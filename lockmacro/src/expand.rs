@@ -1,115 +1,28 @@
-//! Runs the attribute's steps in order: parse, validate, resolve the keys, and generate.
+//! Runs the attribute's three stages in order.
 
-use proc_macro2::{Ident, TokenStream};
-use quote::ToTokens;
+use proc_macro2::TokenStream;
 use syn::Error;
 
-use crate::decide::key::{Key, Names, values};
-use crate::decide::{validate, warnings};
-use crate::generate::parameter::{Parameters, mentions};
-use crate::generate::within::Within;
-use crate::generate::{self, call};
 use crate::parse::args::Args;
-use crate::parse::boxed::with_uses;
 use crate::parse::signature::Function;
-use crate::parse::value::Fingerprint;
+use crate::{decide, generate};
 
 /// Returns the locked function. If something is wrong, returns the unchanged item and one error for each mistake.
-pub(crate) fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
+pub(crate) fn expand(attribute: TokenStream, mut item: TokenStream) -> TokenStream {
     let mut errors = Vec::new();
     let args = Args::parse(attribute, &mut errors);
-    let locked = match Function::read(item.clone()) {
-        Ok(function) => lock(args, function, &mut errors),
-        Err(error) => {
-            errors.push(error);
-            None
-        }
-    };
-    match locked {
-        Some(locked) if errors.is_empty() => locked,
-        _ => {
-            let mut tokens = item;
-            for error in &errors {
-                tokens.extend(error.to_compile_error());
+    let function = Function::read(item.clone());
+    decide::combinations::check(&args, &mut errors);
+    match function {
+        Ok(function) => {
+            if let Some(plan) = decide::plan(&args, &function, &mut errors) {
+                return generate::locked_function(function, &plan);
             }
-            tokens
         }
+        Err(error) => errors.push(error),
     }
-}
-
-fn lock(mut args: Args, mut function: Function, errors: &mut Vec<Error>) -> Option<TokenStream> {
-    validate::signature_and_key(&args, &function, errors)?;
-    let mut computed = TokenStream::new();
-    for expression in args.computed() {
-        expression.to_tokens(&mut computed);
-    }
-    let in_expression = |name: &Ident| mentions(computed.clone(), &|word| word == name);
-    let body = function.body.as_ref().map(|body| body.block.stream());
-    let warnings = warnings::of(&args, &function, body.unwrap_or_default());
-    let mut within = (args.within.as_ref()).map(|expression| Within::read(expression, &function));
-    if let Some(within) = within.as_ref().filter(|_| errors.is_empty()) {
-        errors.extend(within.misuse(&function));
-    }
-    let macros_below = function.has_macros_below();
-    let parameters = match &function.boxed {
-        Some(_) => Parameters::read(&function.signature),
-        None => Parameters::take(&mut function.signature, |names| {
-            !names.is_empty() && (macros_below || names.iter().any(in_expression))
-        }),
-    };
-    validate::guard_and_transaction(&args, &function, &parameters, errors);
-    let constants = function.signature.generics.const_params();
-    let mut readable = Names::default();
-    readable.bound.extend(parameters.bound.iter().cloned());
-    readable
-        .bound
-        .extend(constants.map(|constant| constant.ident.clone()));
-    readable.bound.extend(args.with.names().cloned());
-    let types = function.signature.generics.type_params();
-    readable
-        .types
-        .extend(types.map(|parameter| parameter.ident.clone()));
-    args.endless = args.endless.or(function.is_endless().then_some(true));
-    validate::once(&args, &function, &readable, errors)?;
-    let mut keys = std::mem::take(&mut args.keys);
-    if let Some(Fingerprint::Template(template)) = &args.fingerprint {
-        keys.push(template.clone());
-    }
-    let keys: Vec<Option<Key>> = keys
-        .into_iter()
-        .map(|literal| Key::new(literal, &readable, errors))
-        .collect();
-    let keys = keys.into_iter().collect::<Option<Vec<Key>>>()?;
-    let in_key = |name: &Ident| values(&keys).any(|value| value.root == *name);
-    let in_fingerprint = |name: &Ident| matches!(&args.fingerprint, Some(Fingerprint::Value(value)) if mentions(value.to_token_stream(), &|word| word == name));
-    errors.extend(
-        args.with
-            .unused(|name| in_key(name) || in_fingerprint(name)),
-    );
-    let mut used_below = parameters.bound.clone();
-    used_below.retain(|name| function.is_used_below(name));
-    let used = |name: &Ident| in_expression(name) || in_key(name) || used_below.contains(name);
-    let moved = match &mut within {
-        Some(within) => within.moved(&parameters, &used),
-        None => parameters.moved(used),
-    };
-    if let Some(boxed) = &mut function.boxed {
-        boxed.block = with_uses(&boxed.block, &used);
-        if let Some(within) = &mut within {
-            boxed.block = within.hoist(&boxed.block);
-        }
-    }
-    let call = call::build(&args, &keys, &parameters, &function.signature.ident);
-    let mut body = function.body.take()?;
-    body.attributes.extend(warnings);
-    Some(generate::locked_function(
-        &function,
-        &body,
-        &args,
-        &call,
-        &moved,
-        within.as_ref(),
-    ))
+    item.extend(errors.iter().map(Error::to_compile_error));
+    item
 }
 
 #[cfg(test)]
@@ -125,29 +38,19 @@ mod tests {
         expand(attribute.parse().unwrap(), item.parse().unwrap()).to_string()
     }
 
-    /// The code for the README's example. At most 25 lines, and one call into the runtime.
     #[test]
-    fn golden() {
-        let golden = include_str!("golden.rs");
-        let item = "async fn pay(id: u64) -> Result<Receipt, PayError> { charge(id).await }";
-        let tokens = expanded(
-            "key = \"boleto:<id>\", lease = \"30s\", mode = \"queue\"",
-            item,
-        );
-        let golden_tokens = golden.parse::<TokenStream>().unwrap().to_string();
-        assert_eq!(packed(&tokens), packed(&golden_tokens));
-        assert!(
-            golden
-                .lines()
-                .filter(|line| !line.starts_with("//"))
-                .count()
-                <= 25
-        );
-        assert_eq!(
-            golden_tokens.matches("await").count(),
-            2,
-            "the body's and ours"
-        );
+    fn the_front_page_shows_the_real_expansion() {
+        let page = include_str!("lib.rs").replace("//!", "");
+        let blocks: Vec<_> = page
+            .split("```")
+            .filter_map(|part| part.strip_prefix("text"))
+            .collect();
+        let (attribute, item) = blocks[0].split_once(")]").unwrap();
+        let (_, arguments) = attribute.split_once("#[distributed_lock(").unwrap();
+        let real = expanded(arguments, item).replace("__lockruntime_", "");
+        let shown = blocks[1].parse::<TokenStream>().unwrap().to_string();
+        assert_eq!(packed(&real), packed(&shown));
+        assert_eq!(real.matches("await").count(), 2, "the body's and ours");
     }
 
     #[test]

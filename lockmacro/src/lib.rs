@@ -1,20 +1,59 @@
 //! The attribute macro of [`lockruntime`](https://docs.rs/lockruntime). Don't depend on this crate
 //! directly: `lockruntime` exports and documents the macro.
 //!
-//! | module | what it does |
-//! |---|---|
-//! | `expand` | runs the steps below |
-//! | `args` | parses the attribute's arguments |
-//! | `value`, `duration`, `template` | parse the values of the attribute's arguments |
-//! | `words`, `spelling` | suggest the right name for a wrong one |
-//! | `signature`, `boxed` | parse the function |
-//! | `parameter`, `pattern` | move the function's arguments into its new body |
-//! | `key`, `computed` | connect the key's placeholders with the function's arguments, and with expressions |
-//! | `key_macro` | fills a template outside the attribute |
-//! | `validate` | checks that the arguments fit the function |
-//! | `generate`, `call`, `output`, `response` | generate the new function |
-//! | `within`, `lending` | generate a call with `within`, and its check after the body |
-//! | `warnings` | warns about arguments that are probably a mistake |
+//! # What the attribute generates
+//!
+//! ```text
+//! #[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
+//! async fn pay(id: u64) -> Result<Receipt, PayError> {
+//!     charge(id).await
+//! }
+//! ```
+//!
+//! That becomes the function below, except that our names start with `__lockruntime_`.
+//!
+//! ```text
+//! async fn pay(id: u64) -> Result<Receipt, PayError> {
+//!     use ::lockruntime::__private as private;
+//!     let call = private::Call::new(
+//!         private::concat!(private::module_path!(), "::pay"),
+//!         "boleto:<id>",
+//!     );
+//!     let call = private::Call::text(call, "boleto:");
+//!     let call = private::KeyValue::fill(&id, call, "id");
+//!     let call = private::Call::mode(call, private::Mode::Queue);
+//!     let length = private::Duration::from_millis(30000u64);
+//!     let call = private::Call::lease(call, length);
+//!     let body = private::Box::pin(async move {
+//!         // This never runs, but it gives the block the function's return type.
+//!         if let private::Some(never) = private::None::<Result<Receipt, PayError>> {
+//!             return never;
+//!         }
+//!         // The arguments move in, so that they are dropped before the release.
+//!         #[allow(clippy::shadow_reuse, clippy::shadow_same, clippy::shadow_unrelated)]
+//!         let id = id;
+//!         let _ = &id;
+//!         match () { () => { charge(id).await } }
+//!     });
+//!     // This acquires the lock, polls the body, and releases the lock.
+//!     #[allow(clippy::implicit_return)]
+//!     private::run(
+//!         call,
+//!         body,
+//!         <Result<Receipt, PayError> as private::FromLockError>::from_lock_error
+//!     ).await
+//! }
+//! ```
+//!
+//! # The stages
+//!
+//! `expand.rs` runs three stages, each of which has a folder and only uses the earlier ones.
+//!
+//! | stage | what it does | result |
+//! |---|---|---|
+//! | `parse` | reads the attribute's arguments and the function | `Args`, `Function` |
+//! | `decide` | checks that they fit together, and resolves the key's placeholders | a `Plan` with the call's `Kind` |
+//! | `generate` | writes the new function, and can't fail | tokens |
 #![forbid(unsafe_code)]
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -26,6 +65,7 @@ mod expand;
 mod generate;
 mod key_macro;
 mod parse;
+mod tokens;
 
 use proc_macro::TokenStream;
 

@@ -1,5 +1,87 @@
-//! The second stage: checks that the arguments fit each other and the function.
+//! The second stage: checks that the arguments fit each other and the function, and plans the call.
 
+pub(crate) mod combinations;
 pub(crate) mod key;
-pub(crate) mod validate;
+pub(crate) mod kind;
+mod lockable;
+mod validate;
 pub(crate) mod warnings;
+
+use proc_macro2::{Ident, TokenStream};
+use quote::ToTokens;
+use syn::Error;
+
+use self::key::{Key, Names, values};
+use self::kind::Kind;
+use crate::parse::args::Args;
+use crate::parse::signature::Function;
+use crate::parse::value::Fingerprint;
+use crate::tokens::mentions;
+
+/// A call without mistakes.
+pub(crate) struct Plan<'a> {
+    pub(crate) kind: Kind<'a>,
+    pub(crate) args: &'a Args,
+    /// The keys, and then the fingerprint if it is a template.
+    pub(crate) keys: Vec<Key>,
+    /// The argument `endless`, or else what the return type implies.
+    pub(crate) endless: Option<bool>,
+    pub(crate) warnings: TokenStream,
+}
+
+/// Adds an error for each mistake, and only returns a plan if `errors` is still empty.
+pub(crate) fn plan<'a>(
+    args: &'a Args,
+    function: &Function,
+    errors: &mut Vec<Error>,
+) -> Option<Plan<'a>> {
+    let kind = Kind::of(args, function);
+    validate::signature_and_key(args, function, kind.refusal, errors)?;
+    if let Some(expression) = args.within.as_ref().filter(|_| errors.is_empty()) {
+        errors.extend(validate::within(expression, function));
+    }
+    validate::guard_and_transaction(args, function, errors);
+    let names = collect_names(args, function);
+    validate::once(args, function, &names, errors)?;
+    let keys = resolve_keys(args, &names, errors)?;
+    let body = function.body.as_ref()?;
+    errors.is_empty().then(|| Plan {
+        kind,
+        args,
+        keys,
+        endless: args.endless.or(function.is_endless().then_some(true)),
+        warnings: warnings::of(args, function, body.block.stream()),
+    })
+}
+
+/// The names that a placeholder can use.
+fn collect_names(args: &Args, function: &Function) -> Names {
+    let generics = &function.signature.generics;
+    let mut bound = function.parameter_names();
+    bound.extend(generics.const_params().map(|it| it.ident.clone()));
+    bound.extend(args.with.names().cloned());
+    Names {
+        bound,
+        types: generics.type_params().map(|it| it.ident.clone()).collect(),
+        captures: false,
+    }
+}
+
+fn resolve_keys(args: &Args, names: &Names, errors: &mut Vec<Error>) -> Option<Vec<Key>> {
+    let mut templates = args.keys.clone();
+    if let Some(Fingerprint::Template(template)) = &args.fingerprint {
+        templates.push(template.clone());
+    }
+    // Collecting straight into an `Option` would hide the mistakes after the first wrong key.
+    let keys: Vec<_> = templates
+        .into_iter()
+        .map(|literal| Key::new(literal, names, errors))
+        .collect();
+    let keys: Vec<_> = keys.into_iter().collect::<Option<_>>()?;
+    let fingerprint = args.fingerprint_value().to_token_stream();
+    errors.extend(args.with.unused(|name: &Ident| {
+        values(&keys).any(|value| value.root == *name)
+            || mentions(fingerprint.clone(), &|word| word == name)
+    }));
+    Some(keys)
+}

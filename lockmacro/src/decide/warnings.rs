@@ -8,18 +8,20 @@ use quote::quote_spanned;
 use syn::spanned::Spanned;
 use syn::{FnArg, GenericArgument, Pat, PatType, PathArguments, Signature, Type};
 
-use crate::generate::parameter::mentions;
-use crate::generate::within::is_owned_transaction;
+use crate::decide::combinations;
+use crate::decide::validate::is_owned_transaction;
 use crate::parse::args::Args;
+use crate::parse::argument::Argument;
 use crate::parse::signature::{Function, ungrouped};
 use crate::parse::spelling::listed;
 use crate::parse::value::Mode;
+use crate::tokens::mentions;
 
 /// The advice for a function that can't have `within`.
 const MOVE_THE_LOCK: &str =
     "Move this attribute to the function that begins and commits the transaction";
 
-/// Statements that cause the warnings for this function. Must see the signature as the user has written it.
+/// Statements that cause the warnings for this function.
 pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenStream {
     let mut warnings = TokenStream::new();
     if let Some(parameter) = transactions(&function.signature)
@@ -88,12 +90,12 @@ fn warn_of_parameter(args: &Args, parameter: &PatType, body: TokenStream) -> Tok
 /// Completes an edit that adds `within` with the other steps that it needs to compile.
 fn advise_within(args: &Args, edit: &str) -> String {
     let mut obsolete = Vec::new();
-    for (name, _) in args.conflicts_with_within() {
+    for (name, _) in combinations::conflicts_with_within(args) {
         // Removing any other argument would drop a limit or a protection.
-        if !["lease", "release"].contains(&name) {
+        if ![Argument::Lease, Argument::Release].contains(&name) {
             return MOVE_THE_LOCK.to_owned();
         }
-        obsolete.push(name);
+        obsolete.push(name.name());
     }
     let mut steps = vec![edit.to_owned()];
     if !obsolete.is_empty() {
@@ -115,14 +117,16 @@ pub(crate) fn locks_below(function: &Function) -> impl Iterator<Item = Args> {
         }
         let mut errors = Vec::new();
         let args = Args::parse(tokens.clone(), &mut errors);
+        combinations::check(&args, &mut errors);
         errors.is_empty().then_some(args)
     })
 }
 
 /// The lower attribute expands last, so the upper one's call is a part of its function.
 fn check_order(upper: &Args, lower: &Args) -> Option<TokenStream> {
-    let has_transaction = |args: &Args| args.has("within") || args.has("transaction");
-    if let Some(once) = upper.span("once")
+    let has_transaction =
+        |args: &Args| args.has(Argument::Within) || args.has(Argument::Transaction);
+    if let Some(once) = upper.span(Argument::Once)
         && has_transaction(lower)
         && !has_transaction(upper)
     {
@@ -137,12 +141,12 @@ fn check_order(upper: &Args, lower: &Args) -> Option<TokenStream> {
         );
         return Some(warning("RESULT_IS_STORED_BEFORE_THE_COMMIT", &note, once));
     }
-    let once = lower.span("once")?;
+    let once = lower.span(Argument::Once)?;
     let harm = if upper.mode == Mode::Skip {
         "a skipped call is stored as completed"
-    } else if upper.has("or_else") {
+    } else if upper.has(Argument::OrElse) {
         "the value of its `or_else` can be stored as the result"
-    } else if lower.has("within") || upper.has("once") {
+    } else if lower.has(Argument::Within) || upper.has(Argument::Once) {
         // `within` leaves no mark, and of two attributes with `once`, one has to be the lower
         return None;
     } else {
@@ -159,12 +163,12 @@ fn check_order(upper: &Args, lower: &Args) -> Option<TokenStream> {
 /// A `&mut PgConnection` may be in no transaction, but the other attribute's `within` shows that it
 /// is. Permits only limit concurrency, so they needn't last until the commit.
 fn check_kinds(upper: &Args, lower: &Args) -> Option<TokenStream> {
-    let plain = match (upper.has("within"), lower.has("within")) {
+    let plain = match (upper.has(Argument::Within), lower.has(Argument::Within)) {
         (true, false) => lower,
         (false, true) => upper,
         _ => return None,
     };
-    if plain.has("permits") || plain.has("transaction") {
+    if plain.has(Argument::Permits) || plain.has(Argument::Transaction) {
         return None;
     }
     let advice = advise_within(plain, "Give both attributes the same `within`");
@@ -176,7 +180,7 @@ fn check_kinds(upper: &Args, lower: &Args) -> Option<TokenStream> {
     Some(warning(
         "LOCK_ENDS_BEFORE_THE_COMMIT",
         &note,
-        plain.span("key")?,
+        plain.span(Argument::Key)?,
     ))
 }
 

@@ -10,9 +10,9 @@ use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote_spanned};
 use syn::{Expr, FnArg, Lifetime, Pat, ReceiverKind, Type, UnOp};
 
-use crate::generate::parameter::mentions;
 use crate::parse::pattern;
 use crate::parse::signature::{Function, ungrouped};
+use crate::tokens::mentions;
 
 /// Whether the syntax allows evaluating the expression again after the body.
 pub(crate) fn outlasts_body(expression: &Expr, function: &Function) -> bool {

@@ -2,7 +2,7 @@
 
 use proc_macro2::{Delimiter, Group, Ident, Spacing, TokenStream, TokenTree};
 
-use crate::parse::boxed::regrouped;
+use crate::tokens::regrouped;
 
 /// Replaces each `impl Trait` in the type by `_`. It can't be named inside a function, but the compiler can infer it.
 pub(crate) fn erased(ty: TokenStream) -> TokenStream {

@@ -4,12 +4,13 @@
 //! unused. For any other pattern, the parameter gets a hidden name in the signature, and the pattern is matched inside the block. Otherwise,
 //! parts that the pattern doesn't bind (`Order { id, .. }`, `_`) would stay outside and be dropped after the release.
 
-use proc_macro2::{Ident, Span, TokenStream, TokenTree};
+use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Attribute, FnArg, Pat, PatIdent, PatType, Signature};
 
 use crate::parse::pattern;
+use crate::tokens::mentions;
 
 /// The parameters of one function.
 #[derive(Default)]
@@ -233,20 +234,6 @@ fn inner_attributes(attributes: &mut Vec<Attribute>) -> Vec<Attribute> {
         .collect();
     attributes.retain(|attribute| !inner(attribute) || both(attribute));
     copies
-}
-
-/// Whether the tokens contain an identifier for which `predicate` returns true.
-pub(crate) fn mentions(tokens: TokenStream, predicate: &dyn Fn(&Ident) -> bool) -> bool {
-    tokens.into_iter().any(|token| match token {
-        TokenTree::Ident(word) => predicate(&word),
-        TokenTree::Group(group) => mentions(group.stream(), predicate),
-        // as `format!` reads it
-        TokenTree::Literal(text) => text.to_string().split('{').skip(1).any(|rest| {
-            let name = rest.split([':', '}']).next().unwrap_or_default();
-            syn::parse_str::<Ident>(name).is_ok_and(|word| predicate(&word))
-        }),
-        TokenTree::Punct(_) => false,
-    })
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use proc_macro2::{Span, TokenStream};
 use quote::quote_spanned;
 use syn::spanned::Spanned;
-use syn::{
-    FnArg, GenericArgument, Pat, Path, PathArguments, ReturnType, Signature, Type, TypeParamBound,
-};
+use syn::{FnArg, GenericArgument, Pat, PathArguments, ReturnType, Signature, Type};
+
+use crate::parse::signature::response_trait;
 
 /// A return type with such an `impl Trait`.
 pub(crate) struct OpaqueResponse {
@@ -66,23 +66,6 @@ impl OpaqueResponse {
         }
         quote_spanned!(self.span=> __lockruntime_private::responding_or(&__lockruntime_framework, #or_else))
     }
-}
-
-/// The name and the path of the trait, if the type is `impl IntoResponse` or `impl Responder`.
-pub(crate) fn response_trait(ty: &Type) -> Option<(&'static str, &Path)> {
-    let Type::ImplTrait(opaque) = ty else {
-        return None;
-    };
-    opaque.bounds.iter().find_map(|bound| {
-        let TypeParamBound::Trait(bound) = bound else {
-            return None;
-        };
-        let last = &bound.path.segments.last()?.ident;
-        ["IntoResponse", "Responder"]
-            .into_iter()
-            .find(|name| last == name)
-            .map(|name| (name, &bound.path))
-    })
 }
 
 fn first_argument(ty: &Type) -> Option<&Type> {

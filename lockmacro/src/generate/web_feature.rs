@@ -7,8 +7,7 @@ use syn::ReturnType;
 use syn::spanned::Spanned;
 
 use crate::decide::warnings::locks_below;
-use crate::generate::response::response_trait;
-use crate::parse::signature::Function;
+use crate::parse::signature::{Function, response_trait};
 
 /// Adds the check to `outcome`, the expression that the function returns, if the feature is off.
 pub(crate) fn add_check(function: &Function, outcome: &TokenStream) -> Option<TokenStream> {

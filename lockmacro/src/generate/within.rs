@@ -6,26 +6,15 @@
 use proc_macro2::{Group, Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote_spanned};
 use syn::spanned::Spanned;
-use syn::{Error, Expr, FnArg, Pat, PatType, Signature, Type};
+use syn::{Expr, FnArg, Pat, Type};
 
+use crate::decide::Plan;
+use crate::decide::kind::Refusal;
 use crate::generate::lending;
-use crate::generate::parameter::{Parameters, mentions};
-use crate::parse::args::Args;
-use crate::parse::boxed::regrouped;
+use crate::generate::parameter::Parameters;
 use crate::parse::signature::{Function, ungrouped};
 use crate::parse::value::Mode;
-
-/// Whether it is a transaction that rolls back when its owner drops it.
-pub(crate) fn is_owned_transaction(ty: &Type) -> bool {
-    let Type::Path(ty) = ungrouped(ty) else {
-        return false;
-    };
-    let owned = ["Transaction", "PgTransaction", "DatabaseTransaction"];
-    ty.path
-        .segments
-        .last()
-        .is_some_and(|last| owned.iter().any(|name| last.ident == name))
-}
+use crate::tokens::{mentions, regrouped};
 
 /// The argument `within`, and what the body has to leave outside for it.
 pub(crate) struct Within {
@@ -74,47 +63,6 @@ impl Within {
             }
         }
         within
-    }
-
-    /// The error for a function whose transaction nobody could commit, or for a build without a client.
-    pub(crate) fn misuse(&self, function: &Function) -> Option<Error> {
-        let is_owned = |typed: &&PatType| {
-            matches!(&*typed.pat, Pat::Ident(pattern) if self.names(&pattern.ident))
-                && is_owned_transaction(&typed.ty)
-        };
-        let mut typed = function
-            .signature
-            .inputs
-            .iter()
-            .filter_map(|input| match input {
-                FnArg::Typed(typed) => Some(typed),
-                FnArg::Receiver(_) => None,
-            });
-        if !self.has_argument(&function.signature) {
-            let message = "`within` must name the argument that holds the caller's transaction: \
-                `within = tx`. If this function begins the transaction itself, move the locked \
-                part into a separate function";
-            Some(Error::new_spanned(&self.expression, message))
-        } else if let Some(owned) = typed.find(is_owned) {
-            let message = "this function owns the transaction, but the caller must commit it \
-                after the call; take it by `&mut` reference, and move any `commit` to the caller";
-            Some(Error::new_spanned(&owned.ty, message))
-        } else if !cfg!(feature = "transaction") {
-            let message = "`within` needs a client; in Cargo.toml, add lockruntime's feature \
-                `sqlx-0_9`, `sqlx-0_8` or `tokio-postgres-0_7`, or the crate \
-                `lockruntime-diesel-async`. For a custom client, add the feature `transaction`";
-            Some(Error::new_spanned(&self.expression, message))
-        } else {
-            None
-        }
-    }
-
-    /// A call, such as `current_transaction()`, may find the transaction elsewhere. A bare name must be an argument.
-    fn has_argument(&self, signature: &Signature) -> bool {
-        let name = syn::parse2::<Ident>(self.expression.clone());
-        name.map_or(true, |name| {
-            Parameters::read(signature).bound.contains(&name)
-        })
     }
 
     fn names(&self, name: &Ident) -> bool {
@@ -172,14 +120,14 @@ impl Within {
     pub(crate) fn call(
         &self,
         body: &TokenStream,
-        args: &Args,
+        plan: &Plan<'_>,
         function: &Function,
         output: &TokenStream,
     ) -> TokenStream {
         let mixed = Span::mixed_site();
         let outside = &self.outside;
-        let once = args.once.is_some();
-        let error_route = error_route(args, function, output);
+        let once = plan.kind.stores_result;
+        let error_route = error_route(plan, function, output);
         let before = self.before_body(once);
         let after = self.after_body(once, output);
         quote_spanned! {mixed=>
@@ -307,18 +255,19 @@ fn failure() -> TokenStream {
 }
 
 /// An expression for the call's `ErrorRoute`, which decides whether it uses a savepoint.
-fn error_route(args: &Args, function: &Function, output: &TokenStream) -> TokenStream {
+fn error_route(plan: &Plan<'_>, function: &Function, output: &TokenStream) -> TokenStream {
     let span = output.span().resolved_at(Span::mixed_site());
-    let is_optional = match args.mode {
+    let has_or_else = matches!(plan.kind.refusal, Refusal::OrElse(_));
+    let is_optional = match plan.args.mode {
         Mode::Skip => true,
-        Mode::Reject => args.or_else.is_some() && args.once.is_none(),
+        Mode::Reject => has_or_else && !plan.kind.stores_result,
         Mode::Queue => false,
     };
     // The compiler can't pick a probe for a bare `impl`, whose type it only learns from the body.
-    let is_unknown = args.or_else.is_some() && output.to_string() == "_";
+    let is_unknown = has_or_else && output.to_string() == "_";
     if !is_optional || is_unknown || function.returns_opaque_response() {
         quote_spanned!(span=> __lockruntime_private::ErrorRoute::Returned)
-    } else if args.or_else.is_some() {
+    } else if has_or_else {
         quote_spanned!(Span::mixed_site()=> { use __lockruntime_private::probes::*; __lockruntime_type.ask().or_else_route() })
     } else {
         let route = quote_spanned!(span=> __lockruntime_private::TypeOf::<#output>::skip_route);

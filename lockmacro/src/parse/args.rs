@@ -1,11 +1,11 @@
 //! Parses `key = "boleto:<id>", lease = "30s", …` into [`Args`]. Goes on after a mistake, to report all at once.
 
 use proc_macro2::{Span, TokenStream, TokenTree};
-use quote::ToTokens;
 use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
 use syn::{Error, Expr, Ident, Lit, LitStr, Path, Token};
 
+use crate::parse::argument::Argument;
 use crate::parse::computed::Computed;
 use crate::parse::duration::Use;
 use crate::parse::value::{self, Access, Fingerprint, Length, Mode};
@@ -59,7 +59,7 @@ pub(crate) struct Args {
     /// `with` has a mistake, so placeholders can't be checked.
     pub(crate) keys_are_unknown: bool,
     /// The arguments that were given, by their right names.
-    given: Vec<(&'static str, Span)>,
+    given: Vec<(Argument, Span)>,
 }
 
 impl Args {
@@ -67,7 +67,7 @@ impl Args {
         let mut args = Self::default();
         let parsed = (|input: ParseStream<'_>| {
             while !input.is_empty() {
-                if let Err(error) = args.argument(input) {
+                if let Err(error) = args.parse_argument(input) {
                     errors.push(error);
                     skip_to_comma(input);
                 }
@@ -77,109 +77,106 @@ impl Args {
         })
         .parse2(attribute);
         errors.extend(parsed.err());
-        args.check(errors);
         args
     }
 
     /// Whether the argument was given, also by a wrong name that we recognise.
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: Argument) -> bool {
         self.given.iter().any(|(given, _)| *given == name)
     }
 
-    /// The expressions that are evaluated at each call.
+    /// The expressions that are evaluated at each call. They can name the function's parameters.
     pub(crate) fn computed(&self) -> Vec<&Expr> {
-        let mut computed: Vec<_> = self.with.expressions().collect();
-        if let Some(Fingerprint::Value(expression)) = &self.fingerprint {
-            computed.push(expression);
-        }
-        for (_, length) in self.lengths() {
-            if let Some(Length::Computed(expression)) = length {
-                computed.push(&**expression);
+        let mut all = Vec::new();
+        for (argument, _) in &self.given {
+            match argument {
+                Argument::With => all.extend(self.with.expressions()),
+                Argument::Fingerprint => all.extend(self.fingerprint_value()),
+                Argument::Lease => all.extend(self.lease.as_ref().and_then(Length::computed)),
+                Argument::Wait => all.extend(self.wait.as_ref().and_then(Length::computed)),
+                Argument::MaxHold => all.extend(self.max_hold.as_ref().and_then(Length::computed)),
+                Argument::MinHold => all.extend(self.min_hold.as_ref().and_then(Length::computed)),
+                Argument::Once => all.extend(self.once.as_ref().and_then(Length::computed)),
+                Argument::Manager => all.extend(&self.manager),
+                Argument::Pool => all.extend(&self.pool),
+                Argument::Within => all.extend(&self.within),
+                Argument::When => all.extend(&self.when),
+                Argument::OrElse => all.extend(&self.or_else),
+                Argument::MaxWaiters => all.extend(&self.max_waiters),
+                Argument::Permits => all.extend(&self.permits),
+                Argument::Key
+                | Argument::Mode
+                | Argument::OnInterrupted
+                | Argument::ResultName
+                | Argument::Transaction
+                | Argument::Access
+                | Argument::Watchdog
+                | Argument::OnLost
+                | Argument::Reentrant
+                | Argument::Endless
+                | Argument::Release
+                | Argument::Guard
+                | Argument::Crate => {}
             }
         }
-        for other in [
-            &self.manager,
-            &self.pool,
-            &self.within,
-            &self.when,
-            &self.or_else,
-            &self.max_waiters,
-            &self.permits,
-        ] {
-            computed.extend(other);
+        all
+    }
+
+    /// The fingerprint, if it is an expression.
+    pub(crate) fn fingerprint_value(&self) -> Option<&Expr> {
+        match self.fingerprint.as_ref()? {
+            Fingerprint::Value(expression) => Some(expression),
+            Fingerprint::Template(_) => None,
         }
-        computed
     }
 
-    /// The durations by their argument's name.
-    pub(crate) fn lengths(&self) -> [(&'static str, Option<&Length>); 5] {
-        [
-            ("lease", self.lease.as_ref()),
-            ("wait", self.wait.as_ref()),
-            ("max_hold", self.max_hold.as_ref()),
-            ("min_hold", self.min_hold.as_ref()),
-            ("once", self.once.as_ref()),
-        ]
-    }
-
-    fn argument(&mut self, input: ParseStream<'_>) -> Result<(), Error> {
+    fn parse_argument(&mut self, input: ParseStream<'_>) -> Result<(), Error> {
         if !input.peek(Ident::peek_any) {
             return Err(self.nameless(input));
         }
         let name = Ident::parse_any(input)?;
         let known = self.known(&name)?;
-        let wrong =
-            |what: &str| Error::new(name.span(), format!("{what}: `{}`", words::example(known)));
-        if known == "with" {
-            self.keys_are_unknown = true;
-            if !input.peek(syn::token::Paren) {
-                return Err(wrong("`with` takes its values in parentheses"));
-            }
-            // from a copy, so that a mistake inside is reported once
-            let values: proc_macro2::Group = input.parse()?;
-            self.with = Computed::parse.parse2(values.stream())?;
-            self.keys_are_unknown = false;
-            return Ok(());
-        }
-        let needs_value = || wrong(&format!("`{known}` needs a value"));
-        if !input.peek(Token![=]) || input.peek(Token![==]) {
-            return Err(needs_value());
-        }
-        input.parse::<Token![=]>()?;
-        if input.is_empty() || input.peek(Token![,]) {
-            return Err(needs_value());
-        }
-        let value = input.parse().map_err(|_unreadable| {
-            wrong(&format!("failed to parse the value of `{known}`; write"))
-        })?;
-        let value = value::without_group(value);
+        let wrong = |what: &str| Error::new(name.span(), format!("{what}: `{}`", known.example()));
+        let value = || parse_value(input, known).map_err(|what| wrong(&what));
         match known {
-            "key" => self.keys = value::keys(&value)?,
-            "lease" => self.lease = Some(value::length(value, Use::Lease)?),
-            "wait" => self.wait = Some(value::length(value, Use::Wait)?),
-            "max_hold" => self.max_hold = Some(value::length(value, Use::MaxHold)?),
-            "min_hold" => self.min_hold = Some(value::length(value, Use::MinHold)?),
-            "once" => self.once = Some(value::length(value, Use::Once)?),
-            "fingerprint" => self.fingerprint = Some(value::fingerprint(value)?),
-            "on_interrupted" => self.refuses_if_interrupted = value::on_interrupted(&value)?,
-            "result_name" => self.result_name = Some(value::result_name(&value)?),
-            "within" => self.within = Some(value::within(value)?),
-            "transaction" => self.transaction = Some(value::transaction(&value)?),
-            "pool" => self.pool = Some(value::pool(value)?),
-            "max_waiters" => self.max_waiters = Some(value::count(known, value)?),
-            "permits" => self.permits = Some(value::permits(value)?),
-            "access" => self.access = Some(value::access(&value)?),
-            "watchdog" => self.watchdog = Some(value::switch(known, &value)?),
-            "reentrant" => self.reentrant = Some(value::switch(known, &value)?),
-            "endless" => self.endless = Some(value::switch(known, &value)?),
-            "on_lost" => self.continues_if_lost = value::on_lost(&value)?,
-            "release" => self.in_background = value::release(&value)?,
-            "mode" => self.mode = value::mode(&value)?,
-            "manager" => self.manager = Some(value::manager(value)?),
-            "when" => self.when = Some(value::when(value)?),
-            "or_else" => self.or_else = Some(value::or_else(value)?),
-            "guard" => self.guard = Some(value::guard(&value)?),
-            _ => self.runtime = Some(value::runtime(value)?),
+            Argument::With => {
+                self.keys_are_unknown = true;
+                if !input.peek(syn::token::Paren) {
+                    return Err(wrong("`with` takes its values in parentheses"));
+                }
+                // from a copy, so that a mistake inside is reported once
+                let values: proc_macro2::Group = input.parse()?;
+                self.with = Computed::parse.parse2(values.stream())?;
+                self.keys_are_unknown = false;
+            }
+            Argument::Key => self.keys = value::keys(&value()?)?,
+            Argument::Lease => self.lease = Some(value::length(value()?, Use::Lease)?),
+            Argument::Wait => self.wait = Some(value::length(value()?, Use::Wait)?),
+            Argument::MaxHold => self.max_hold = Some(value::length(value()?, Use::MaxHold)?),
+            Argument::MinHold => self.min_hold = Some(value::length(value()?, Use::MinHold)?),
+            Argument::Once => self.once = Some(value::length(value()?, Use::Once)?),
+            Argument::Fingerprint => self.fingerprint = Some(value::fingerprint(value()?)?),
+            Argument::OnInterrupted => {
+                self.refuses_if_interrupted = value::on_interrupted(&value()?)?
+            }
+            Argument::ResultName => self.result_name = Some(value::result_name(&value()?)?),
+            Argument::Within => self.within = Some(value::within(value()?)?),
+            Argument::Transaction => self.transaction = Some(value::transaction(&value()?)?),
+            Argument::Pool => self.pool = Some(value::pool(value()?)?),
+            Argument::MaxWaiters => self.max_waiters = Some(value::count(known, value()?)?),
+            Argument::Permits => self.permits = Some(value::permits(value()?)?),
+            Argument::Access => self.access = Some(value::access(&value()?)?),
+            Argument::Watchdog => self.watchdog = Some(value::switch(known, &value()?)?),
+            Argument::Reentrant => self.reentrant = Some(value::switch(known, &value()?)?),
+            Argument::Endless => self.endless = Some(value::switch(known, &value()?)?),
+            Argument::OnLost => self.continues_if_lost = value::on_lost(&value()?)?,
+            Argument::Release => self.in_background = value::release(&value()?)?,
+            Argument::Mode => self.mode = value::mode(&value()?)?,
+            Argument::Manager => self.manager = Some(value::manager(value()?)?),
+            Argument::When => self.when = Some(value::when(value()?)?),
+            Argument::OrElse => self.or_else = Some(value::or_else(value()?)?),
+            Argument::Guard => self.guard = Some(value::guard(&value()?)?),
+            Argument::Crate => self.runtime = Some(value::runtime(value()?)?),
         }
         Ok(())
     }
@@ -188,7 +185,7 @@ impl Args {
     fn nameless(&mut self, input: ParseStream<'_>) -> Error {
         if input.peek(Lit) {
             // most likely the key, so don't report a missing key as well
-            self.given.push(("key", input.span()));
+            self.given.push((Argument::Key, input.span()));
             return input
                 .error("arguments must be named; for the key, write `key = \"boleto:<id>\"`");
         }
@@ -196,7 +193,7 @@ impl Args {
     }
 
     /// The argument with this name, if it wasn't given before.
-    fn known(&mut self, name: &Ident) -> Result<&'static str, Error> {
+    fn known(&mut self, name: &Ident) -> Result<Argument, Error> {
         let word = name.unraw().to_string();
         let message = match words::argument(&word) {
             Word::Right(known) if self.has(known) => {
@@ -215,225 +212,20 @@ impl Args {
         Err(Error::new(name.span(), message))
     }
 
-    pub(crate) fn span(&self, name: &str) -> Option<Span> {
+    pub(crate) fn span(&self, name: Argument) -> Option<Span> {
         let given = self.given.iter().find(|(given, _)| *given == name);
         given.map(|(_, span)| *span)
     }
+}
 
-    /// Reports arguments that exclude each other.
-    fn check(&self, errors: &mut Vec<Error>) {
-        if self.has("within") && self.check_within(errors) {
-            return;
-        }
-        let refused = match self.mode {
-            Mode::Queue => None,
-            Mode::Reject => Some(("reject", "rejected")),
-            Mode::Skip => Some(("skip", "skipped")),
-        };
-        if let Some((mode, refused)) = refused {
-            for (name, never) in [("wait", "waits"), ("max_waiters", "queues")] {
-                errors.extend(self.span(name).map(|span| {
-                    let message = format!(
-                        "`{name}` can't be combined with `mode = \"{mode}\"`: a {refused} call \
-                         never {never}; remove `{name}`, or write `mode = \"queue\"`"
-                    );
-                    Error::new(span, message)
-                }));
-            }
-        }
-        if let (Some(_), Some(span)) = (self.span("permits"), self.span("access")) {
-            let message = "`permits` can't be combined with `access`: any number of readers can \
-                share a lock; remove one of them";
-            errors.push(Error::new(span, message));
-        }
-        self.check_once(errors);
-        self.check_transaction(errors);
-        if let (Some(Length::Millis(most)), Some(Length::Millis(least)), Some(span)) =
-            (&self.max_hold, &self.min_hold, self.span("min_hold"))
-            && least > most
-        {
-            let message = "`min_hold` must not be longer than `max_hold`";
-            errors.push(Error::new(span, message));
-        }
+/// Parses `= value`.
+fn parse_value(input: ParseStream<'_>, name: Argument) -> Result<Expr, String> {
+    let has_equals = !input.peek(Token![==]) && input.parse::<Token![=]>().is_ok();
+    if !has_equals || input.is_empty() || input.peek(Token![,]) {
+        return Err(format!("`{name}` needs a value"));
     }
-
-    /// Reports the arguments that need a storage, which a function with `within` doesn't use. Returns whether there are any.
-    fn check_within(&self, errors: &mut Vec<Error>) -> bool {
-        let before = errors.len();
-        for (name, why) in self.conflicts_with_within() {
-            let is_reported = name == "pool" && self.has("transaction");
-            let message =
-                format!("`{name}` can't be combined with `within`: {why}; remove `{name}`");
-            let span = self.span(name).filter(|_| !is_reported);
-            errors.extend(span.map(|span| Error::new(span, message)));
-        }
-        errors.len() > before
-    }
-
-    /// The given arguments that `within` excludes, each with the reason.
-    pub(crate) fn conflicts_with_within(&self) -> Vec<(&'static str, &'static str)> {
-        let ends = "the lock lasts exactly as long as your transaction";
-        let has_no_lease = "the lock has no lease: it can't be lost while your transaction is open";
-        let is_alone = "only one transaction can hold a key at a time";
-        let opens = "`within` uses a transaction that you have opened, while `transaction` opens \
-                     one from a `pool`";
-        [
-            ("lease", has_no_lease),
-            ("watchdog", has_no_lease),
-            ("on_lost", has_no_lease),
-            ("guard", "the lock has neither a lease nor a fencing token"),
-            (
-                "max_hold",
-                "PostgreSQL holds the lock, so limit it with `idle_in_transaction_session_timeout`",
-            ),
-            ("min_hold", ends),
-            ("release", ends),
-            ("endless", ends),
-            ("permits", is_alone),
-            ("access", is_alone),
-            (
-                "max_waiters",
-                "calls wait in PostgreSQL's queue, which is only limited by the size of your pool",
-            ),
-            (
-                "reentrant",
-                "a transaction can always lock its own key again",
-            ),
-            (
-                "on_interrupted",
-                "an interrupted attempt rolls back with your transaction, and leaves no mark, \
-                 so a retry repeats any work outside the database. Give such work an idempotency \
-                 key, or its own function without `within`",
-            ),
-            ("transaction", opens),
-            ("pool", opens),
-        ]
-        .into_iter()
-        .filter(|(name, _)| self.has(name))
-        .collect()
-    }
-
-    /// Reports what a function with `transaction` needs, and what it can't have.
-    fn check_transaction(&self, errors: &mut Vec<Error>) {
-        let Some(transaction) = self.span("transaction") else {
-            let message = "`pool` requires `transaction`, which names the connection inside the \
-                function: `transaction = tx`";
-            errors.extend(self.span("pool").map(|span| Error::new(span, message)));
-            return;
-        };
-        if !self.has("pool") {
-            let message = "`transaction` requires a pool to take its connection from: `pool = db`";
-            errors.push(Error::new(transaction, message));
-        }
-        // `once` has reported the same
-        let is_new = !self.has("once");
-        let shared = "only one transaction can hold a key at a time";
-        for (name, forbidden, why) in [
-            ("permits", is_new, shared),
-            (
-                "access",
-                is_new && matches!(self.access, Some(Access::Read)),
-                shared,
-            ),
-            (
-                "on_lost",
-                is_new && self.continues_if_lost,
-                "a transaction that loses its lock is rolled back",
-            ),
-        ] {
-            let message = format!(
-                "`{name}` can't be combined with `transaction`: {why}; remove `{name}`, or begin \
-                 your own transaction in the function"
-            );
-            errors.extend(
-                self.span(name)
-                    .filter(|_| forbidden)
-                    .map(|span| Error::new(span, message)),
-            );
-        }
-        if let Some(guard) = self
-            .guard
-            .as_ref()
-            .filter(|_| self.guard == self.transaction)
-        {
-            let message =
-                "`guard` and `transaction` need different names: `guard = lock, transaction = tx`";
-            errors.push(Error::new(guard.span(), message));
-        }
-    }
-
-    /// Reports what a function with `once` can't have.
-    fn check_once(&self, errors: &mut Vec<Error>) {
-        let Some(once) = self.span("once") else {
-            for (name, what) in [
-                (
-                    "fingerprint",
-                    "distinguishes a retry from a different request",
-                ),
-                (
-                    "on_interrupted",
-                    "controls retries after an interrupted attempt",
-                ),
-                ("result_name", "names stored results"),
-            ] {
-                let message = format!("`{name}` {what}, so it requires `once`: `once = \"24h\"`");
-                errors.extend(self.span(name).map(|span| Error::new(span, message)));
-            }
-            return;
-        };
-        let others = "several calls would run concurrently, each with its own result";
-        for (name, forbidden, why) in [
-            ("permits", true, others),
-            ("access", matches!(self.access, Some(Access::Read)), others),
-            (
-                "on_lost",
-                self.continues_if_lost,
-                "a function that continues without its lock may run twice",
-            ),
-        ] {
-            errors.extend(self.span(name).filter(|_| forbidden).map(|span| {
-                Error::new(
-                    span,
-                    format!("`{name}` can't be combined with `once`: {why}; remove `{name}`"),
-                )
-            }));
-        }
-        if self.keys.len() > 1 {
-            errors.push(Error::new(once, self.advise_a_key_for_once()));
-        }
-    }
-
-    /// One key made of all the others would lock none of them, and would replay the first transfer
-    /// between two accounts for every later one. The result also has to commit with the writes.
-    fn advise_a_key_for_once(&self) -> String {
-        let (place, within) = if let Some(tx) = &self.transaction {
-            (
-                format!("an inner function that takes `{tx}` and does the work"),
-                format!(", within = {tx}"),
-            )
-        } else {
-            let within = self
-                .within
-                .as_ref()
-                .map(|tx| format!(", within = {}", tx.to_token_stream()));
-            (
-                "a second attribute on top of this one".to_owned(),
-                // outside of a transaction, a crash can leave a transfer half done
-                within.unwrap_or_else(|| ", on_interrupted = \"refuse\"".to_owned()),
-            )
-        };
-        let manager = if self.has("manager") {
-            ", with the same `manager`"
-        } else {
-            ""
-        };
-        format!(
-            "`once` requires a single key that identifies the user and the request; keep these \
-             keys here, and move `once` to {place}: `#[distributed_lock(key = \
-             \"transfer:<user>:<id>\", once = \"24h\", fingerprint = (&from, &to, \
-             &amount){within})]`{manager}"
-        )
-    }
+    let value = input.parse().map(value::without_group);
+    value.map_err(|_unreadable| format!("failed to parse the value of `{name}`; write"))
 }
 
 fn separator(input: ParseStream<'_>, errors: &mut Vec<Error>) {
@@ -456,11 +248,14 @@ fn skip_to_comma(input: ParseStream<'_>) {
 
 #[cfg(test)]
 mod tests {
+    use quote::ToTokens;
+
     use super::*;
 
     fn read(attribute: &str) -> (Args, Vec<String>) {
         let mut errors = Vec::new();
         let args = Args::parse(attribute.parse().unwrap(), &mut errors);
+        crate::decide::combinations::check(&args, &mut errors);
         (args, errors.iter().map(ToString::to_string).collect())
     }
 
@@ -514,7 +309,7 @@ mod tests {
         assert!(
             errors.is_empty()
                 && args.keys.is_empty()
-                && !args.has("key")
+                && !args.has(Argument::Key)
                 && args.mode == Mode::Queue
         );
     }
@@ -679,6 +474,6 @@ mod tests {
 
     #[test]
     fn a_wrong_word_counts_as_given() {
-        assert!(read("resource = \"a\"").0.has("key"));
+        assert!(read("resource = \"a\"").0.has(Argument::Key));
     }
 }

@@ -6,6 +6,8 @@ use proc_macro2::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote_spanned};
 use syn::{GenericArgument, Path, PathArguments, ReturnType, Signature, Type, TypeParamBound};
 
+use crate::tokens::regrouped;
+
 /// Such a function, in parts.
 pub(crate) struct Boxed {
     /// The `Output` of the future.
@@ -99,13 +101,6 @@ fn rebound(statement: &[TokenTree]) -> Option<&Ident> {
         ] if is(first, "let") && equals.as_char() == '=' && name == same => Some(name),
         _ => None,
     }
-}
-
-/// The same brackets with another content.
-pub(crate) fn regrouped(brackets: &Group, content: TokenStream) -> Group {
-    let mut group = Group::new(brackets.delimiter(), content);
-    group.set_span(brackets.span());
-    group
 }
 
 /// `R` of `Pin<Box<dyn Future<Output = R> + …>>`.

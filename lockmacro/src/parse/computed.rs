@@ -5,7 +5,7 @@ use quote::{ToTokens, quote_spanned};
 use syn::parse::ParseStream;
 use syn::{Error, Expr, Ident, Token};
 
-use crate::generate::parameter::mentions;
+use crate::tokens::mentions;
 
 /// Names with their expressions. Each expression can use the names before it.
 #[derive(Default)]

@@ -1,12 +1,13 @@
 //! The first stage: reads the attribute's arguments and the function, each on its own.
 
 pub(crate) mod args;
+pub(crate) mod argument;
 pub(crate) mod boxed;
 pub(crate) mod computed;
-pub(crate) mod duration;
+mod duration;
 pub(crate) mod pattern;
 pub(crate) mod signature;
 pub(crate) mod spelling;
 pub(crate) mod template;
 pub(crate) mod value;
-pub(crate) mod words;
+mod words;

@@ -1,15 +1,17 @@
-//! Parses the function, and says what to write if it can't be locked.
+//! Parses the function.
 
 use proc_macro2::{Delimiter, Group, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote_spanned};
 use syn::ext::IdentExt;
 use syn::parse::discouraged::Speculative;
 use syn::parse::{Parse, ParseStream};
-use syn::{Attribute, Error, Ident, ReturnType, Signature, Type, Visibility};
+use syn::{
+    Attribute, Error, FnArg, Ident, Path, ReturnType, Signature, Type, TypeParamBound, Visibility,
+};
 
-use crate::generate::parameter::mentions;
-use crate::generate::response::response_trait;
 use crate::parse::boxed::Boxed;
+use crate::parse::pattern;
+use crate::tokens::mentions;
 
 /// A function. Its body stays a token stream that isn't parsed here, so the compiler itself reports syntax errors in it.
 pub(crate) struct Function {
@@ -26,17 +28,6 @@ pub(crate) struct Function {
 pub(crate) struct Body {
     pub(crate) attributes: TokenStream,
     pub(crate) block: Group,
-}
-
-/// How the function returns that it didn't get the lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ErrorReturn {
-    /// As the return type's `FromLockError` says.
-    Refused,
-    /// As the return type's `FromSkipped` says.
-    Skipped,
-    /// As the argument `or_else` says.
-    OrElse,
 }
 
 /// Attributes of the compiler. Every other attribute is a macro that still has to expand.
@@ -66,35 +57,13 @@ const BUILT_IN: [&str; 21] = [
 const TOOLS: [&str; 4] = ["clippy", "diagnostic", "rust_analyzer", "rustfmt"];
 
 impl Function {
-    /// Adds an error for each reason why it can't be locked. `needs_result` says that a stored
-    /// result or a commit depends on whether the function fails.
-    pub(crate) fn check(
-        &self,
-        error_return: ErrorReturn,
-        needs_result: bool,
-        errors: &mut Vec<Error>,
-    ) {
-        let name = &self.signature.ident;
-        if let Some(constness) = self.signature.constness {
-            errors.push(Error::new(
-                constness.span,
-                format!("a const function can't wait for a lock; write `async fn {name}`"),
-            ));
-        } else if self.signature.asyncness.is_none() && self.boxed.is_none() {
-            errors.push(not_async(&self.signature, self.body.as_ref()));
-        } else {
-            errors.extend(no_room_for_a_refusal(
-                &self.signature,
-                error_return,
-                needs_result,
-            ));
-        }
-        if self.body.is_none() {
-            errors.push(Error::new(
-                name.span(),
-                format!("`{name}` has no body to lock here; put the attribute on its implementations, or give it a default body"),
-            ));
-        }
+    /// The names that the parameters bind, in order, including `self`.
+    pub(crate) fn parameter_names(&self) -> Vec<Ident> {
+        let names = self.signature.inputs.iter().flat_map(|input| match input {
+            FnArg::Receiver(receiver) => vec![Ident::new("self", receiver.self_token.span)],
+            FnArg::Typed(typed) => pattern::names(&typed.pat),
+        });
+        names.collect()
     }
 
     /// Whether another attribute macro will process the function that we generate.
@@ -281,87 +250,6 @@ impl Body {
     }
 }
 
-fn not_async(signature: &Signature, body: Option<&Body>) -> Error {
-    let name = &signature.ident;
-    // this is what `#[tokio::main]` and similar attributes generate
-    if body.is_some_and(|body| mentions(body.block.stream(), &|word| word == "block_on")) {
-        return Error::new(
-            signature.fn_token.span,
-            "an attribute above this one, such as `#[tokio::main]` or `#[tokio::test]`, has \
-             removed the `async`; put `#[distributed_lock]` above it",
-        );
-    }
-    if let ReturnType::Type(_, ty) = &signature.output
-        && mentions(ty.to_token_stream(), &|word| {
-            ["Future", "BoxFuture", "LocalBoxFuture", "IntoFuture"]
-                .iter()
-                .any(|future| word == future)
-        })
-    {
-        let message = format!(
-            "the lock would be released when `{name}` returns this future, before its work \
-             begins; write an `async fn {name}` that returns the future's output"
-        );
-        return Error::new_spanned(ty, message);
-    }
-    Error::new(
-        signature.fn_token.span,
-        format!("only an async function can wait for a lock; write `async fn {name}`"),
-    )
-}
-
-/// The error for return types that clearly have no room for a `LockError`. The compiler checks all others by trait.
-fn no_room_for_a_refusal(
-    signature: &Signature,
-    error_return: ErrorReturn,
-    needs_result: bool,
-) -> Option<Error> {
-    let name = &signature.ident;
-    let handler = if needs_result {
-        "A web handler also needs lockruntime's feature `axum` or `actix`"
-    } else {
-        "In a web handler, just write `-> impl IntoResponse` (with lockruntime's feature `axum`) \
-         or `-> impl Responder` (with `actix`)"
-    };
-    let fix = format!(
-        "write `-> Result<(), E>` where `E: From<lockruntime::LockError>`, or handle the error \
-         with `or_else`. {handler}"
-    );
-    match &signature.output {
-        ReturnType::Default if error_return == ErrorReturn::Refused => Some(Error::new(
-            name.span(),
-            format!("`{name}` returns nothing, so it can't return a `LockError`; {fix}"),
-        )),
-        ReturnType::Default => None,
-        ReturnType::Type(_, ty) => match &**ty {
-            Type::Tuple(unit) if unit.elems.is_empty() && error_return == ErrorReturn::Refused => {
-                Some(Error::new_spanned(
-                    ty,
-                    format!("`()` can't hold a `LockError`; {fix}"),
-                ))
-            }
-            Type::Never(_) if error_return == ErrorReturn::Skipped => Some(Error::new_spanned(
-                ty,
-                "a function that never returns can't report a skipped call; write `-> \
-                 Result<Option<std::convert::Infallible>, E>` where `E: \
-                 From<lockruntime::LockError>`, or add an `or_else` that never returns either",
-            )),
-            Type::Never(_) if error_return == ErrorReturn::Refused => Some(Error::new_spanned(
-                ty,
-                "a function that never returns can't report a `LockError`; write `-> \
-                 Result<std::convert::Infallible, E>` where `E: From<lockruntime::LockError>`, or \
-                 add an `or_else` that never returns either",
-            )),
-            Type::ImplTrait(_) if error_return == ErrorReturn::Skipped => Some(Error::new_spanned(
-                ty,
-                "an `impl Trait` can't represent a skipped call; write `-> Option<impl …>`, or \
-                 convert the error with `or_else`. In a web handler, write `mode = \"reject\"`",
-            )),
-            _ => None,
-        },
-    }
-}
-
 fn not_a_function(input: ParseStream<'_>) -> Error {
     let (word, span) = match input.cursor().ident() {
         Some((word, _)) => (word.to_string(), word.span()),
@@ -399,32 +287,36 @@ pub(crate) fn ungrouped(ty: &Type) -> &Type {
     }
 }
 
+/// The name and the path of the trait, if the type is `impl IntoResponse` or `impl Responder`.
+pub(crate) fn response_trait(ty: &Type) -> Option<(&'static str, &Path)> {
+    let Type::ImplTrait(opaque) = ty else {
+        return None;
+    };
+    opaque.bounds.iter().find_map(|bound| {
+        let TypeParamBound::Trait(bound) = bound else {
+            return None;
+        };
+        let last = &bound.path.segments.last()?.ident;
+        ["IntoResponse", "Responder"]
+            .into_iter()
+            .find(|name| last == name)
+            .map(|name| (name, &bound.path))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(item: &str) -> (Option<Function>, Vec<String>) {
-        let mut errors = Vec::new();
-        let function = match Function::read(item.parse().unwrap()) {
-            Ok(function) => {
-                function.check(ErrorReturn::Refused, false, &mut errors);
-                Some(function)
-            }
-            Err(error) => {
-                errors.push(error);
-                None
-            }
-        };
-        (function, errors.iter().map(ToString::to_string).collect())
+    fn read(item: &str) -> Function {
+        Function::read(item.parse().unwrap()).unwrap()
     }
 
     #[test]
     fn bodies_are_tokens() {
         let function = read(
             "#[inline] pub(crate) async unsafe fn f<T>(a: T) -> R where T: X { let x = ; foo. }",
-        )
-        .0
-        .unwrap();
+        );
         assert_eq!(
             function.body.as_ref().unwrap().block.to_string(),
             "{ let x = ; foo . }"
@@ -435,8 +327,6 @@ mod tests {
     #[test]
     fn attributes_at_the_top_of_the_body_go_apart() {
         let body = read("async fn f() -> R { #![allow(x)] #![doc = \"y\"] #[cfg(z)] g(); }")
-            .0
-            .unwrap()
             .body
             .unwrap();
         assert_eq!(
@@ -449,10 +339,7 @@ mod tests {
     #[test]
     fn macros_below_are_seen() {
         let has = |attribute: &str| {
-            read(&format!("{attribute}\n async fn f() -> R {{}}"))
-                .0
-                .unwrap()
-                .has_macros_below()
+            read(&format!("{attribute}\n async fn f() -> R {{}}")).has_macros_below()
         };
         assert!(has("#[instrument]") && has("#[tracing::instrument(skip_all)]"));
         assert!(!has("/// docs") && !has("#[clippy::msrv = \"1\"]") && !has("#[allow(x)]"));
@@ -461,61 +348,11 @@ mod tests {
     #[test]
     fn opaque_responses_are_known_by_their_last_name() {
         let opaque = |returns: &str| {
-            let function = read(&format!("async fn f() -> {returns} {{}}")).0;
-            function.unwrap().returns_opaque_response()
+            read(&format!("async fn f() -> {returns} {{}}")).returns_opaque_response()
         };
         assert!(opaque("impl IntoResponse") && opaque("impl axum::response::IntoResponse + use<>"));
         assert!(opaque("impl actix_web::Responder<Body = BoxBody>"));
         assert!(!opaque("impl Display") && !opaque("Result<impl IntoResponse, E>"));
         assert!(!opaque("Response") && !opaque("IntoResponse"));
-    }
-
-    #[test]
-    fn with_or_else_any_return_type_will_do() {
-        for returns in ["", "-> ()", "-> R"] {
-            let item = format!("async fn f() {returns} {{}}");
-            let function = Function::read(item.parse().unwrap()).unwrap();
-            let mut errors = Vec::new();
-            function.check(ErrorReturn::OrElse, false, &mut errors);
-            assert!(errors.is_empty(), "{item}");
-        }
-    }
-
-    #[test]
-    fn each_refusal_is_one_sentence() {
-        for (item, part) in [
-            ("fn f() -> R {}", "write `async fn f`"),
-            (
-                "fn f() -> R { Runtime::new().block_on(async { g() }) }",
-                "put `#[distributed_lock]` above it",
-            ),
-            ("const fn f() -> R {}", "a const function can't wait"),
-            (
-                "fn f() -> impl Future<Output = R> {}",
-                "before its work begins",
-            ),
-            (
-                "fn f() -> BoxFuture<'static, R> {}",
-                "before its work begins",
-            ),
-            (
-                "fn f() -> Pin<Box<dyn Future<Output = R>>> { Box::pin(g()) }",
-                "before its work begins",
-            ),
-            ("async fn f() -> R;", "`f` has no body to lock here"),
-            ("async fn f() {}", "`f` returns nothing"),
-            ("async fn f() -> () {}", "`()` can't hold"),
-            ("async fn f() -> ! {}", "never returns"),
-            ("struct S;", "not to a `struct`"),
-            ("pub enum E {}", "not to a `enum`"),
-            ("impl S { async fn f() {} }", "each method of this impl"),
-            ("trait T {}", "each method of this trait"),
-            ("static X: u8 = 1;", "not to a `static`"),
-            ("", "only applies to async functions"),
-        ] {
-            let (_, errors) = read(item);
-            assert_eq!(errors.len(), 1, "{item}: {errors:?}");
-            assert!(errors[0].contains(part), "{item}: {}", errors[0]);
-        }
     }
 }

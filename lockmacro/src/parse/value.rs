@@ -2,6 +2,7 @@
 
 use syn::{Error, Expr, ExprLit, Ident, Lit, LitStr, Path};
 
+use crate::parse::argument::Argument;
 use crate::parse::duration::{self, Use};
 use crate::parse::spelling::nearest;
 use crate::parse::words::{self, MODES, Word};
@@ -26,6 +27,15 @@ pub(crate) enum Access {
 pub(crate) enum Length {
     Millis(u64),
     Computed(Box<Expr>),
+}
+
+impl Length {
+    pub(crate) fn computed(&self) -> Option<&Expr> {
+        match self {
+            Self::Computed(expression) => Some(expression),
+            Self::Millis(_) => None,
+        }
+    }
 }
 
 /// A value from a `macro_rules` fragment is in an invisible group.
@@ -273,7 +283,7 @@ fn variable(value: &Expr, argument: &str, what: &str, example: &str) -> Result<I
 }
 
 /// `true` or `false`. Other expressions aren't allowed, because this must be the same for all calls.
-pub(crate) fn switch(name: &str, value: &Expr) -> Result<bool, Error> {
+pub(crate) fn switch(name: Argument, value: &Expr) -> Result<bool, Error> {
     if let Expr::Lit(ExprLit {
         lit: Lit::Bool(switch),
         ..
@@ -365,14 +375,14 @@ pub(crate) fn permits(value: Expr) -> Result<Expr, Error> {
         let message = "`permits` must be at least 1, or no call could ever hold the lock";
         return Err(Error::new_spanned(&value, message));
     }
-    count("permits", value)
+    count(Argument::Permits, value)
 }
 
 /// A number, or an expression of type `u32`.
-pub(crate) fn count(name: &str, value: Expr) -> Result<Expr, Error> {
+pub(crate) fn count(name: Argument, value: Expr) -> Result<Expr, Error> {
     let negative = matches!(&value, Expr::Unary(unary) if matches!(unary.op, syn::UnOp::Neg(_)));
     let message = |_: Option<String>| {
-        let example = words::example(name);
+        let example = name.example();
         format!("`{name}` must be a number, or an expression of type `u32`: `{example}`")
     };
     if negative {

@@ -1,55 +1,27 @@
-//! The names of the arguments, and suggestions for wrong ones.
+//! Looks up the names of arguments and modes, and suggests the right name for a wrong one.
 
+use crate::parse::argument::Argument;
 use crate::parse::spelling::{listed, nearest};
 
 /// Whether a name is known.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Word {
-    Right(&'static str),
+pub(crate) enum Word<T> {
+    Right(T),
     /// Unknown, but probably this one was meant. With the error message.
-    Meant(&'static str, String),
+    Meant(T, String),
     /// With the error message.
     Wrong(String),
 }
 
-const KNOWN: &[&str] = &[
-    "key",
-    "with",
-    "lease",
-    "mode",
-    "wait",
-    "max_hold",
-    "min_hold",
-    "once",
-    "fingerprint",
-    "on_interrupted",
-    "result_name",
-    "within",
-    "transaction",
-    "pool",
-    "max_waiters",
-    "permits",
-    "access",
-    "watchdog",
-    "on_lost",
-    "reentrant",
-    "endless",
-    "release",
-    "manager",
-    "or_else",
-    "when",
-    "guard",
-    "crate",
-];
 pub(crate) const ACCESS: &[&str] = &["read", "write"];
 pub(crate) const ON_LOST: &[&str] = &["cancel", "continue"];
 pub(crate) const ON_INTERRUPTED: &[&str] = &["run", "refuse"];
 pub(crate) const MODES: &[&str] = &["queue", "reject", "skip"];
 
 /// Our names, and what other libraries call the same thing.
-const OTHERS: [(&str, &[&str]); 19] = [
+const OTHERS: &[(Argument, &[&str])] = &[
     (
-        "key",
+        Argument::Key,
         &[
             "name",
             "resource",
@@ -61,7 +33,7 @@ const OTHERS: [(&str, &[&str]); 19] = [
         ],
     ),
     (
-        "lease",
+        Argument::Lease,
         &[
             "ttl",
             "expire",
@@ -72,7 +44,7 @@ const OTHERS: [(&str, &[&str]); 19] = [
         ],
     ),
     (
-        "wait",
+        Argument::Wait,
         &[
             "timeout",
             "wait_timeout",
@@ -82,16 +54,22 @@ const OTHERS: [(&str, &[&str]); 19] = [
             "wait_for",
         ],
     ),
-    ("mode", &["strategy", "policy", "kind"]),
-    ("manager", &["client", "locks", "backend", "connection"]),
+    (Argument::Mode, &["strategy", "policy", "kind"]),
     (
-        "or_else",
+        Argument::Manager,
+        &["client", "locks", "backend", "connection"],
+    ),
+    (
+        Argument::OrElse,
         &["on_busy", "on_error", "error", "fallback", "otherwise"],
     ),
-    ("when", &["condition", "enabled", "predicate", "only_if"]),
-    ("guard", &["token", "hold", "binding"]),
     (
-        "max_hold",
+        Argument::When,
+        &["condition", "enabled", "predicate", "only_if"],
+    ),
+    (Argument::Guard, &["token", "hold", "binding"]),
+    (
+        Argument::MaxHold,
         &[
             "lock_at_most_for",
             "max_duration",
@@ -99,26 +77,26 @@ const OTHERS: [(&str, &[&str]); 19] = [
             "deadline",
         ],
     ),
-    ("min_hold", &["lock_at_least_for", "min_duration"]),
+    (Argument::MinHold, &["lock_at_least_for", "min_duration"]),
     (
-        "once",
+        Argument::Once,
         &["idempotent", "idempotency", "cache", "result_ttl"],
     ),
-    ("transaction", &["tx", "transactional", "atomic"]),
-    ("within", &["inside", "in_transaction", "in_tx"]),
-    ("pool", &["db", "database"]),
-    ("fingerprint", &["payload", "content", "body"]),
+    (Argument::Transaction, &["tx", "transactional", "atomic"]),
+    (Argument::Within, &["inside", "in_transaction", "in_tx"]),
+    (Argument::Pool, &["db", "database"]),
+    (Argument::Fingerprint, &["payload", "content", "body"]),
     (
-        "max_waiters",
+        Argument::MaxWaiters,
         &["max_queue", "queue_limit", "limit", "capacity"],
     ),
     (
-        "permits",
+        Argument::Permits,
         &["count", "concurrency", "max_concurrency", "slots", "leases"],
     ),
-    ("access", &["rw", "shared", "lock_type"]),
+    (Argument::Access, &["rw", "shared", "lock_type"]),
     (
-        "watchdog",
+        Argument::Watchdog,
         &[
             "renew",
             "renewal",
@@ -137,30 +115,30 @@ const OTHER_MODES: [(&str, &[&str]); 3] = [
     ("skip", &["ignore", "once", "scheduled", "job", "cron"]),
 ];
 
-pub(crate) fn argument(word: &str) -> Word {
-    let known = listed(KNOWN, "and");
-    if let Some(right) = own(KNOWN, word) {
+pub(crate) fn argument(word: &str) -> Word<Argument> {
+    if let Some(right) = Argument::from_name(word) {
         Word::Right(right)
-    } else if let Some(ours) = in_our_words(&OTHERS, word) {
-        let example = example(ours);
+    } else if let Some(ours) = in_our_words(OTHERS, word) {
+        let example = ours.example();
         Word::Meant(
             ours,
             format!("unknown argument `{word}`; use `{ours}` instead: `{example}`"),
         )
-    } else if let Some(near) = nearest(word, KNOWN) {
+    } else if let Some(near) = nearest(word, Argument::NAMES).and_then(Argument::from_name) {
         Word::Meant(
             near,
             format!("unknown argument `{word}`; did you mean `{near}`?"),
         )
     } else {
+        let known = listed(Argument::NAMES, "and");
         Word::Wrong(format!(
             "unknown argument `{word}`; the supported arguments are {known}"
         ))
     }
 }
 
-pub(crate) fn mode(word: &str) -> Word {
-    if let Some(right) = own(MODES, word) {
+pub(crate) fn mode(word: &str) -> Word<&'static str> {
+    if let Some(right) = MODES.iter().find(|mode| **mode == word) {
         Word::Right(right)
     } else if let Some(meant) =
         in_our_words(&OTHER_MODES, &word.to_lowercase()).or_else(|| nearest(word, MODES))
@@ -179,44 +157,7 @@ pub(crate) fn modes() -> String {
     listed(MODES, "or").replace('`', "\"")
 }
 
-/// How an argument is written.
-pub(crate) fn example(name: &str) -> &'static str {
-    match name {
-        "key" => "key = \"boleto:<id>\"",
-        "with" => "with(id = order.id())",
-        "within" => "within = tx",
-        "endless" => "endless = true",
-        "lease" => "lease = \"30s\"",
-        "wait" => "wait = \"5s\"",
-        "max_hold" => "max_hold = \"5m\"",
-        "min_hold" => "min_hold = \"1s\"",
-        "once" => "once = \"24h\"",
-        "fingerprint" => "fingerprint = \"<amount>:<payee>\"",
-        "on_interrupted" => "on_interrupted = \"refuse\"",
-        "result_name" => "result_name = \"pay\"",
-        "transaction" => "transaction = tx",
-        "pool" => "pool = db",
-        "max_waiters" => "max_waiters = 100",
-        "permits" => "permits = 3",
-        "access" => "access = \"read\"",
-        "watchdog" => "watchdog = false",
-        "on_lost" => "on_lost = \"continue\"",
-        "reentrant" => "reentrant = false",
-        "release" => "release = \"background\"",
-        "mode" => "mode = \"queue\"",
-        "manager" => "manager = self.locks",
-        "or_else" => "or_else = busy",
-        "when" => "when = !dry_run",
-        "guard" => "guard = lock",
-        _ => "crate = path::to::lockruntime",
-    }
-}
-
-fn own(words: &[&'static str], word: &str) -> Option<&'static str> {
-    words.iter().find(|known| **known == word).copied()
-}
-
-fn in_our_words(table: &[(&'static str, &[&str])], word: &str) -> Option<&'static str> {
+fn in_our_words<T: Copy>(table: &[(T, &[&str])], word: &str) -> Option<T> {
     table
         .iter()
         .find(|(_, words)| words.contains(&word))
