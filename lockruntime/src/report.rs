@@ -104,7 +104,7 @@ pub(crate) fn interrupted(list: &InterruptedList) -> Value {
             json!({
                 "key": entry.key,
                 "remainingMs": millis(entry.remaining),
-                "expires_at": expiry(entry.ends),
+                "expiresAt": expiry(entry.ends),
             })
         })
         .collect();

@@ -57,6 +57,7 @@ pub(super) async fn list_marks(url: &str) -> Vec<(String, String)> {
     #[derive(serde::Deserialize)]
     struct Entry {
         key: String,
+        #[serde(rename = "expiresAt")]
         expires_at: String,
     }
 

@@ -20,7 +20,7 @@ async fn an_answer_with_expires_only_resolves_the_mark_that_was_listed() {
     on_each_backend(async |url, locks| {
         let list = || {
             let json = lockctl(url, &["ls", "--interrupted", "--json"]).json();
-            json["keys"][0]["expires_at"].as_str().unwrap().to_owned()
+            json["keys"][0]["expiresAt"].as_str().unwrap().to_owned()
         };
         let resolve = |answer: &str, time: &str| {
             lockctl(url, &["--json", "resolve", "k", answer, "--expires", time])
@@ -85,7 +85,7 @@ fn a_slow_scan_does_not_shift_the_expiries() {
     let entries = json["keys"].as_array().unwrap();
     assert_eq!(entries.len(), 1_500);
     for entry in entries {
-        let printed = parse_rfc3339(entry["expires_at"].as_str().unwrap()).unwrap();
+        let printed = parse_rfc3339(entry["expiresAt"].as_str().unwrap()).unwrap();
         let printed = printed.duration_since(SystemTime::UNIX_EPOCH).unwrap();
         assert!(printed.abs_diff(ends) <= SECOND * 2, "{entry}");
     }

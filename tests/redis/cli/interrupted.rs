@@ -31,10 +31,10 @@ async fn marked_keys_are_listed_as_a_table_and_as_json() {
     let json = lockctl(&server.url(), &["ls", "--interrupted", "--json"]).json();
     let remaining = json["keys"][2]["remainingMs"].as_u64().unwrap();
     assert!((DAY.as_millis() / 2..=DAY.as_millis()).contains(&remaining.into()));
-    let expires = json["keys"][2]["expires_at"].as_str().unwrap();
+    let expires = json["keys"][2]["expiresAt"].as_str().unwrap();
     assert_eq!(
         json["keys"][2],
-        json!({ "key": "pix:1", "remainingMs": remaining, "expires_at": expires })
+        json!({ "key": "pix:1", "remainingMs": remaining, "expiresAt": expires })
     );
     assert_eq!(json["gaps"], json!([]));
 }

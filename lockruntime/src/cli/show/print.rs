@@ -59,7 +59,7 @@ pub(super) fn write_json(
         }
     }
     if let (Some(mark), Some(fields)) = (&state.mark, value.as_object_mut()) {
-        fields.insert("expires_at".to_owned(), report::expiry(mark.ends).into());
+        fields.insert("expiresAt".to_owned(), report::expiry(mark.ends).into());
     }
     if let Some(fields) = value.as_object_mut().filter(|_| database.is_some()) {
         let all = state
