@@ -24,6 +24,9 @@ async fn reconcile(locks: LockManager, bank: Bank, run: JobRun) -> Result<(), Ba
     let mut marked = locks.list_interrupted("boleto:*").await?;
     // In a fixed order, the same unanswered keys would use up every run.
     marked.keys.shuffle(&mut rand::rng());
+    for gap in &marked.gaps {
+        tracing::warn!(gap, "the list of marked boletos is incomplete");
+    }
     // A gap may hide marks, so it counts as one.
     let mut left = marked.keys.len() + marked.gaps.len();
     for entry in marked.keys.iter().take(LOOKUPS_PER_RUN) {

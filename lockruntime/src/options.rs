@@ -36,7 +36,7 @@ impl fmt::Display for Mode {
 pub enum OnInterrupted {
     /// Run the function. It can call
     /// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted), and check what the earlier
-    /// attempt did.
+    /// attempt did. If it finds nothing, that work may still be on its way, so don't charge again.
     #[default]
     Run,
     /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for work that

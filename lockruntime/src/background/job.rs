@@ -263,7 +263,8 @@ impl JobRequest {
         let exclusive = async {
             let request = self.locks.lock(self.key).template(self.key).lease(lease);
             // Waiting for this release could outlast the period's lease, and lose a finished run.
-            let request = request.release_in_background().without_mistake_log();
+            let request = request.release_in_background();
+            let request = request.without_mistake_log();
             match request.endless().max_hold(max_hold).run_or_skip(work).await {
                 Ok(result) => result.unwrap_or(Err(Outcome::Skipped)),
                 Err(error) => Err(Outcome::NotLocked(error)),

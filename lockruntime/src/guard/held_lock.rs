@@ -158,7 +158,8 @@ impl HeldLock {
     }
 
     /// Whether an earlier `once` attempt started but didn't finish. It may have done some or all of
-    /// its work, so check before you repeat it. See
+    /// its work, and a lookup that finds nothing doesn't prove otherwise. So only repeat work that
+    /// is idempotent, and otherwise return what you find, or an error. See
     /// [`guide::once`](crate::guide::once#after-an-interrupted-attempt).
     ///
     /// An attempt that returned `Err` only counts if it had called

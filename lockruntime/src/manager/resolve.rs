@@ -22,7 +22,7 @@ use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::{AcquireOptions, Mode};
 use crate::stored::{LARGEST_VALUE, OnceCall, OnceOptions, StoredResult};
-use crate::telemetry::{self, NO_TEMPLATE};
+use crate::telemetry::{self, CallSite, NO_TEMPLATE};
 
 /// The TTL of the call's own mark, which is the shortest possible one (invariant 3).
 const OWN_MARK_TTL: Duration = Duration::from_millis(1);
@@ -179,7 +179,8 @@ impl LockManager {
         let is_expected = |asked_at, ttl| entry.is_none_or(|it| it.is_same_mark(asked_at, ttl));
         let resolved = self
             .resolve_mark(key.clone(), is_expected, ask_for_json)
-            .await?;
+            .await
+            .map_err(|error| CallSite::caller().report(error))?;
         if drops_value && matches!(resolved, Ok(Resolved::Done)) {
             telemetry::advise(&format!(
                 "lock {} was resolved as done, but its value is too large to store, or JSON \

@@ -123,6 +123,20 @@ async fn calls_without_the_attribute_log_their_mistakes_too() {
 }
 
 #[tokio::test]
+async fn resolving_a_key_under_its_own_lock_is_logged() {
+    logs::listen();
+    let locks = LockManager::memory();
+    let resolve = locks.resolve::<(), ()>("own-resolve", async { Err(()) });
+    locks
+        .lock("own-resolve")
+        .run(resolve)
+        .await
+        .unwrap()
+        .unwrap_err();
+    assert_eq!(logs::mistakes_about("own-resolve").len(), 1);
+}
+
+#[tokio::test]
 async fn a_missing_permission_is_logged() {
     let server = RedisServer::start();
     server

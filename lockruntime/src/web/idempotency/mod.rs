@@ -113,7 +113,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// A crash, a panic, a lost lock or a shutdown deadline can interrupt a handler, which leaves a
 /// mark on its key. When the client retries, the layer logs a warning and the handler runs again.
 /// It can call [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) to find out whether
-/// it must check for earlier work. The handler gets the key's lock in one of two ways:
+/// it must check for earlier work. A lookup that finds nothing is no proof, so return an error
+/// then, instead of charging. The handler gets the key's lock in one of two ways:
 ///
 /// * From the request's extensions: `Option<Extension<HeldLock>>` in axum,
 ///   `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a request without a key.
