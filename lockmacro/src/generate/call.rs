@@ -98,6 +98,7 @@ fn fill_keys(args: &Args, keys: &[Key]) -> TokenStream {
     let mut computes = !statements.is_empty() || values(keys).any(Value::calls);
     for (index, key) in keys.iter().enumerate() {
         if index > 0 {
+            // `once` allows one key, so a second one is its fingerprint.
             let begin = match args.fingerprint {
                 Some(_) => mixed!(Call::fingerprint),
                 None => mixed!(Call::and),

@@ -56,6 +56,8 @@ impl CallKey {
 
 impl Call {
     /// `name_of` is the function's path. `template` is the key as written in the attribute; with several keys, the first one.
+    ///
+    /// Stored results have the last part of that path, so changing it would make them unreadable.
     #[must_use]
     #[track_caller]
     pub fn new(name_of: &'static str, template: &'static str) -> Self {
