@@ -13,8 +13,9 @@ async fn within_and_transaction_log_each_mistake_once() {
     async fn within(bank: &Bank, tx: &mut PgConnection, id: u8) -> Result<u8, LockError> {
         Ok(id)
     }
-    #[distributed_lock(key = "mistaken:<id>", once = "1h", transaction = _tx, pool = bank.admin, manager = bank.locks)]
+    #[distributed_lock(key = "mistaken:<id>", once = "1h", transaction = tx, pool = bank.admin, manager = bank.locks)]
     async fn transaction(bank: &Bank, id: u8) -> Result<u8, LockError> {
+        sqlx::query("SELECT").execute(&mut *tx).await.unwrap();
         Ok(id)
     }
     logs::listen();

@@ -193,6 +193,7 @@ mod on_actix {
         Ok(String::new())
     }
 
+    #[expect(clippy::result_large_err, reason = "the type is actix-web's")]
     #[distributed_lock(key = "secret:foreign_error", mode = "reject", or_else = |error| {
         Err(InternalError::from_response("lock", error.error_response()))
     })]

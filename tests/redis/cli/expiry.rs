@@ -98,13 +98,13 @@ async fn an_old_entry_resolves_its_own_mark_but_no_newer_one_of_the_same_age() {
         let process = TestLocks::new();
         let locks = process.manager();
         let not_done = || ready(Ok::<_, ()>(Resolution::<u64>::NotDone));
-        interrupt(&locks, "k").await;
+        interrupt(locks, "k").await;
         let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
         tokio::time::sleep(SECOND * 600).await;
         let first = locks.resolve(&entry, not_done()).await.unwrap();
         assert_eq!(first, Ok(Resolved::NotDone));
 
-        interrupt_with_ttl(&locks, "k", newer_ttl).await;
+        interrupt_with_ttl(locks, "k", newer_ttl).await;
         tokio::time::sleep(SECOND * 600).await;
         let repeated = locks.resolve(&entry, not_done()).await.unwrap();
         assert_eq!(repeated, Ok(Resolved::Busy));

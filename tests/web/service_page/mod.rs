@@ -4,6 +4,11 @@
 
 // These bring their own unit tests.
 #[path = "../../../examples/actix_service.rs"]
+#[allow(
+    dead_code,
+    clippy::allow_attributes,
+    reason = "only its `main` uses the routes"
+)]
 mod actix_service;
 #[path = "../../../examples/axum_service.rs"]
 #[expect(dead_code, reason = "its `main` runs as a program")]
