@@ -74,7 +74,8 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
     feature = "actix",
     diagnostic::on_unimplemented(
         note = "in actix-web, keep the lock's status: store the error, and forward both \
-                `status_code()` and `error_response()` to it in your `ResponseError`. If a \
+                `status_code()` and `error_response()` to it in your `ResponseError`. \
+                Or take only `error.status_code()`, and send a text of your own. If a \
                 foreign type has no status, return `actix_web::Result<T>` instead"
     )
 )]

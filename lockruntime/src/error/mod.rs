@@ -406,13 +406,14 @@ fn how_to_configure(within: bool) -> &'static str {
          Use this manager in every function with this key"
     } else {
         "add `let locks = lockruntime::LockManager::from_env().expect(\"LOCK_URL\");` to `main`, \
-         and set LOCK_URL, such as redis://127.0.0.1:6379?app=billing. In a web service, enable \
-         lockruntime's feature `axum` or `actix`, and add \
+         and give all instances the same LOCK_URL, such as redis://127.0.0.1:6379?app=my-service. \
+         In a web service (feature `axum` or `actix`), add \
          `.layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock())` after the \
-         router's routes, or the same with `.wrap` to actix-web's `App`, so that a handler also \
-         finishes if its client disconnects. For a graceful shutdown, see \
-         `lockruntime::guide::service`. In other programs, and for tasks that you spawn, call \
-         `locks.install()` at startup, or run the call in `LockManager::scope`"
+         router's routes, or the same with `.wrap` inside `HttpServer::new(move || …)`, so that a \
+         handler also finishes if its client disconnects; `lockruntime::guide::service` adds a \
+         graceful shutdown. In other programs, and for tasks that you spawn, call \
+         `locks.install()` at startup, or run the call in `LockManager::scope`. To see outages, \
+         let your log filter show `lockruntime=warn`"
     }
 }
 
