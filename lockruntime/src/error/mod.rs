@@ -406,7 +406,7 @@ fn how_to_configure(within: bool) -> &'static str {
          Use this manager in every function with this key"
     } else {
         "add `let locks = lockruntime::LockManager::from_env().expect(\"LOCK_URL\");` to `main`, \
-         and give all instances the same LOCK_URL, such as redis://127.0.0.1:6379?app=my-service. \
+         and give all instances the same backend URL in the variable LOCK_URL. \
          In a web service (feature `axum` or `actix`), add \
          `.layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock())` after the \
          router's routes, or the same with `.wrap` inside `HttpServer::new(move || …)`, so that a \
