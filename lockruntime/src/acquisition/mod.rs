@@ -79,6 +79,7 @@ mod effects;
 mod in_doubt;
 mod lease;
 mod leaving;
+mod long_wait;
 mod renewals;
 mod spec;
 mod state;
@@ -317,6 +318,11 @@ impl Acquisition {
     /// Whether the ticket waits in the storage's queue, as far as this process knows.
     pub(crate) fn is_queued(&self) -> bool {
         lock(&self.state).is_queued()
+    }
+
+    /// Returns `true` once, when a call that may be in a deadlock has been queued for a long time.
+    pub(crate) fn take_long_wait(&self) -> bool {
+        self.spec.may_deadlock() && lock(&self.state).long_wait.take()
     }
 
     /// Whether the caller has left, and its ticket or lock is still being released.

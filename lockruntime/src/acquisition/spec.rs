@@ -49,6 +49,18 @@ impl CallSpec {
         }
     }
 
+    /// Whether running work makes this call, and nothing ends or excuses a long wait.
+    pub(crate) fn may_deadlock(&self) -> bool {
+        self.inner && self.wait.is_none() && !self.holder.endless
+    }
+
+    /// Whether this is the lock of `IdempotencyKeys`.
+    pub(crate) fn is_middleware(&self) -> bool {
+        self.once
+            .as_ref()
+            .is_some_and(|once| once.options.is_middleware)
+    }
+
     /// Whether the acquisition must know when the work under the lock starts.
     pub(crate) fn counts_work(&self) -> bool {
         self.max_hold.is_some() || !self.min_hold.is_zero() || !self.watchdog

@@ -2,6 +2,7 @@
 
 mod background_event;
 mod event;
+mod log_limit;
 #[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
 mod metrics;
 #[cfg(not(any(feature = "metrics", feature = "metrics-0_25")))]
@@ -11,6 +12,7 @@ mod metrics {
     pub(super) fn background(_: &'static str, _: &super::BackgroundEvent<'_>) {}
 }
 mod mistakes;
+mod nested_wait;
 mod observer;
 #[cfg(feature = "tracing")]
 mod span;
@@ -25,9 +27,7 @@ mod trace {
     pub(super) fn event(_: &super::Event<'_>) {}
     pub(super) fn background(_: &str, _: &super::BackgroundEvent<'_>) {}
     pub(super) fn mistake(_: &std::panic::Location<'_>, _: &crate::error::LockError) {}
-    pub(super) fn shows_mistakes() -> bool {
-        false
-    }
+    pub(super) fn possible_deadlock(_: &super::NestedWait<'_>) {}
     pub(crate) fn not_run(_: &crate::error::LockError) {}
     pub(crate) fn advise(_: &str) {}
     pub(crate) fn resolved(_: &crate::key::LockKey, _: bool) {}
@@ -40,6 +40,7 @@ use std::sync::Arc;
 pub(crate) use background_event::BackgroundEvent;
 pub use event::{Event, Subject};
 pub(crate) use mistakes::CallSite;
+pub(crate) use nested_wait::NestedWait;
 pub(crate) use observer::{Hook, Observer};
 pub(crate) use span::{CallSpan, in_current_span};
 pub(crate) use trace::{advise, not_run, resolved, started};

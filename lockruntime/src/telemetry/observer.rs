@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::{Event, metrics, trace};
+use super::log_limit::LogLimit;
+use super::{Event, NestedWait, metrics, trace};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 
@@ -31,6 +32,7 @@ pub(crate) struct Observer {
     pub(crate) warn_queue: Option<u64>,
     /// The time of the last warning about a long queue.
     warned: Mutex<Option<Moment>>,
+    deadlock_lines: LogLimit<[&'static str; 2]>,
     /// When the last large result has arrived, in nanoseconds.
     large_result: AtomicU64,
 }
@@ -48,6 +50,7 @@ impl Observer {
             warn_after: Some(warn_after),
             warn_queue,
             warned: Mutex::default(),
+            deadlock_lines: LogLimit::default(),
             large_result: AtomicU64::new(0),
         }
     }
@@ -77,6 +80,15 @@ impl Observer {
         }));
         // dropping the payload could panic again
         for payload in [logged, hooked].into_iter().filter_map(Result::err) {
+            std::mem::forget(payload);
+        }
+    }
+
+    /// Logs the wait unless the same code has just done so. A panic there doesn't affect the call.
+    pub(crate) fn warn_of_deadlock(&self, wait: &NestedWait<'_>) {
+        if self.deadlock_lines.claim_line(wait.place)
+            && let Err(payload) = catch_unwind(AssertUnwindSafe(|| trace::possible_deadlock(wait)))
+        {
             std::mem::forget(payload);
         }
     }

@@ -3,7 +3,7 @@
 
 use std::panic::Location;
 
-use super::{BackgroundEvent, Event, Subject};
+use super::{BackgroundEvent, Event, NestedWait, Subject};
 use crate::error::{BackendErrorKind, LockError};
 use crate::key::LockKey;
 use crate::token::FencingToken;
@@ -21,9 +21,21 @@ pub(super) fn mistake(at: &Location<'_>, error: &LockError) {
     tracing::error!(%at, %error, "locked call fails until this is fixed");
 }
 
-/// Whether a subscriber would show the line of [`mistake`].
-pub(super) fn shows_mistakes() -> bool {
-    tracing::event_enabled!(tracing::Level::ERROR)
+pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {
+    let held: Vec<String> = wait
+        .held
+        .iter()
+        .map(|key| key.logged().to_string())
+        .collect();
+    tracing::warn!(
+        key = %wait.key.logged(),
+        function = wait.function,
+        held = %held.join(", "),
+        held_by = wait.held_by,
+        "possible deadlock: this call has waited for 10 s while its caller holds another lock, \
+         though the key's holder may only be slow; lock both keys in one call, with `key = […]` \
+         or `lock_all`, or give this call a `wait`"
+    );
 }
 
 /// Logs an error that the caller can't return, because its return type has no room for it. The lock isn't just busy.

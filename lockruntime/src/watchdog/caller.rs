@@ -37,10 +37,12 @@ impl Watchdog {
     ///
     /// `is_inner_now` is only asked during a shutdown. A joined call may have started its handler's
     /// work since `spec` was made, and refusing this call would leave that work half done.
+    /// `on_long_wait` runs in the caller's task if the call may be in a deadlock.
     pub(crate) async fn acquire(
         &self,
         mut spec: Box<CallSpec>,
         is_inner_now: impl Fn(&Self) -> bool,
+        on_long_wait: impl Fn(&Self, &CallSpec),
     ) -> Result<(Arc<Acquisition>, FencingToken), LockError> {
         let mut now = clock::now();
         let mut since = now;
@@ -51,7 +53,7 @@ impl Watchdog {
             spec.inner |= self.is_shutting_down() && is_inner_now(self);
             let mut caller = self.start_acquisition(*spec, since, now)?;
             let polled;
-            (polled, now) = poll_fn(|context| caller.poll(context)).await?;
+            (polled, now) = poll_fn(|context| caller.poll(context, &on_long_wait)).await?;
             let (acquisition, waited) = (&caller.acquisition, now.since(since));
             let error = match polled {
                 AcquirePoll::Held(token) => {
@@ -249,6 +251,7 @@ impl WaitingCaller<'_> {
     fn poll(
         &mut self,
         context: &mut Context<'_>,
+        on_long_wait: impl Fn(&Watchdog, &CallSpec),
     ) -> Poll<Result<(AcquirePoll, Moment), LockError>> {
         let (shared, acquisition) = (&self.watchdog.0.shared, &self.acquisition);
         if self.watchdog.is_inherited() {
@@ -265,6 +268,9 @@ impl WaitingCaller<'_> {
         let (polled, mut effects) = acquisition.poll_acquire(reply, now, &timing, context.waker());
         self.watchdog.apply(acquisition, &mut effects, now);
         self.waits = polled.is_pending();
+        if self.waits && acquisition.take_long_wait() {
+            on_long_wait(self.watchdog, &acquisition.spec);
+        }
         polled.map(|polled| Ok((polled, now)))
     }
 }

@@ -40,10 +40,16 @@ async fn main() {
     match std::env::args().nth(1).as_deref() {
         Some("tracing") => tracing_subscriber::fmt().init(),
         // The examples of axum only show the program's own crate.
-        Some("filtered") => {
+        Some(logger @ ("filtered" | "exported")) => {
             let own_crate = Targets::new().with_target("first_try", tracing::Level::DEBUG);
             let layer = tracing_subscriber::fmt::layer().with_filter(own_crate);
-            tracing_subscriber::registry().with(layer).init();
+            // An exporter of traces takes every event, but nobody reads it as a log.
+            let exporter = tracing_subscriber::fmt::layer().with_writer(std::io::sink);
+            let exporter = (logger == "exported").then_some(exporter);
+            tracing_subscriber::registry()
+                .with(exporter)
+                .with(layer)
+                .init();
         }
         Some("log") => {
             log::set_logger(&Logger).expect("it is the first");

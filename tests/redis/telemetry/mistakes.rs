@@ -210,10 +210,11 @@ fn run_first_try(logger: &str, manager: &str) -> [String; 2] {
 }
 
 #[test]
-fn a_missing_manager_goes_to_stderr_once_unless_a_subscriber_shows_it() {
+fn a_missing_manager_goes_to_stderr_once_whatever_the_logger() {
     for (logger, expected) in [
         ("none", [0, 1]),
-        ("tracing", [2, 0]),
+        ("tracing", [2, 1]),
+        ("exported", [0, 1]),
         ("filtered", [0, 1]),
         ("log", [2, 1]),
     ] {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{Failures, InFlight, Phase, Step};
 use crate::acquisition::effects::PendingEvent;
 use crate::acquisition::leaving::Cleanup;
+use crate::acquisition::long_wait::LongWait;
 use crate::acquisition::{Request, times_out};
 use crate::backend::{AcquireReply, Acquired, BackendError, BackendErrorKind, Patience};
 use crate::backoff::Backoff;
@@ -165,6 +166,9 @@ impl Step<'_> {
         }
         self.state.phase = Phase::Queued { number };
         let before = self.state.rank.replace(rank);
+        if before.is_none() {
+            self.state.long_wait = LongWait::start(&self.acquisition.spec, self.now);
+        }
         if before != Some(rank) {
             let joined = before.is_none();
             self.effects.event = Some(PendingEvent::Waiting { rank, joined });

@@ -18,6 +18,7 @@ use super::leaving::{Cleanup, Leaving};
 use super::renewals::{Extensions, Renewals};
 use super::{Acquisition, CallSpec, Effects, Input, QueueChange, ReleaseOutcome, Request};
 use crate::acquisition::lease::Lease;
+use crate::acquisition::long_wait::LongWait;
 use crate::backend::{BackendError, BackendErrorKind};
 use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
@@ -116,6 +117,7 @@ pub(super) struct State {
     blocks_key: bool,
     shutting_down: bool,
     reported_stuck: (bool, bool),
+    pub(super) long_wait: LongWait,
 }
 
 impl State {
@@ -147,6 +149,7 @@ impl State {
             blocks_key: false,
             shutting_down: false,
             reported_stuck: (false, false),
+            long_wait: LongWait::Off,
         }
     }
 
@@ -515,6 +518,10 @@ impl<'a> Step<'a> {
                 if idle && self.state.acquire_again {
                     self.send_acquire(Moment::END, 0);
                 }
+                if now >= self.state.long_wait.wakes_at() {
+                    self.state.long_wait = LongWait::Due;
+                    self.wake();
+                }
             }
             Phase::Granted { claim, .. } => {
                 if now >= *claim {
@@ -594,7 +601,7 @@ impl<'a> Step<'a> {
                 };
                 next.min(self.wait_ends())
             }
-            Phase::Queued { .. } => self.wait_ends(),
+            Phase::Queued { .. } => self.wait_ends().min(self.state.long_wait.wakes_at()),
             Phase::Granted { claim, .. } => *claim,
             Phase::Held { renewals, stop } => {
                 let cap = if stop.is_none() {

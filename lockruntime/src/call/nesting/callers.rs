@@ -105,9 +105,7 @@ pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
 /// A call of this call chain ends with this error. Notes in the error whether outer functions have begun, and tells those with `once` if the
 /// call was interrupted.
 pub(crate) fn failed(mut error: LockError) -> LockError {
-    let is_middleware = |entry: Arc<ChainEntry>| {
-        (entry.key.acquisition.spec.once.as_ref()).is_some_and(|once| once.options.is_middleware)
-    };
+    let is_middleware = |entry: Arc<ChainEntry>| entry.key.acquisition.spec.is_middleware();
     let has_begun =
         run_to_end::has_begun() || WITHIN.try_with(|_| ()).is_ok() || !callers().all(is_middleware);
     // the error of a rollback says itself that the function has run

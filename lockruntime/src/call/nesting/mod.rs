@@ -25,6 +25,7 @@
 //! [`NestedPermit`] ends its turn.
 
 mod callers;
+mod deadlock;
 mod dropped_work;
 mod turns;
 
@@ -48,6 +49,7 @@ use crate::watchdog::Watchdog;
 pub(crate) use callers::{as_part, failed, interrupted, is_inner, marked_calls};
 #[cfg(feature = "transaction")]
 pub(crate) use callers::{run_within, within_chain};
+pub(crate) use deadlock::warn_of_deadlock;
 pub(crate) use dropped_work::{BRIEFLY, DroppedWork, explain, leave_behind};
 pub(crate) use turns::NestedPermit;
 use turns::{TurnGuard, Turns};
