@@ -17,6 +17,7 @@ use std::pin::Pin;
 
 pub use crate::attribute::Call;
 pub use crate::attribute::argument::{AsManager, OrElse};
+pub use crate::attribute::error_hint::ErrorHint;
 #[cfg(feature = "transaction")]
 pub use crate::attribute::probe::{Pointer, TypeOf, probes, statement_cache};
 pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
@@ -49,9 +50,10 @@ pub use lockmacro::fill_key;
     message = "`{Self}` can't be part of a lock key because it doesn't implement `Display`",
     label = "a placeholder in this key has type `{Self}`",
     note = "use one of its fields, as in `<req.id>`, implement `std::fmt::Display` for it, or \
-            compute a value: `with(id = order.id())`. For an `Option`, reject `None` before the \
-            call: with a default value, unrelated calls would share a key and its result. To lock \
-            each item of a collection, use `LockManager::lock_all`"
+            compute a value: `with(id = order.id())`. For a wrapper such as `Extension<u64>` or \
+            `ReqData<u64>`, write `with(user = *user)`. For an `Option`, reject `None` first, in \
+            an extractor or an unlocked caller: with a default value, unrelated calls would share \
+            a key and its result. To lock each item of a collection, use `LockManager::lock_all`"
 )]
 pub trait KeyValue {
     #[doc(hidden)]

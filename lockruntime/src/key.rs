@@ -198,7 +198,8 @@ impl Display for InvalidKey {
             Self::EmptyValue(name) => write!(
                 f,
                 "the value of <{name}> is empty, so unrelated callers would share a key; validate \
-                 it before the call"
+                 it first: for a web handler, in an extractor or in an unlocked handler around \
+                 this function"
             ),
             Self::Display(name) => write!(
                 f,

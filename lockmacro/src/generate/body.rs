@@ -3,8 +3,9 @@
 use proc_macro2::{Group, TokenStream};
 use quote::quote_spanned;
 
-use super::Generator;
-use crate::decide::kind::Holder;
+use super::{Generator, output};
+use crate::decide::kind::{Holder, Refusal};
+use crate::tokens::regrouped;
 
 impl Generator<'_> {
     pub(super) fn wrap_body(&self, block: &Group, moved: &TokenStream) -> TokenStream {
@@ -16,19 +17,36 @@ impl Generator<'_> {
         let guard = self.bind_guard();
         // The user's block is the arm of a match, because an arm drops the temporaries of its last
         // expression before the arguments in every edition.
-        let future = mixed! {
-            async #capture {
-                #declaration
-                #moved
-                #guard
-                match () { () => #block }
-            }
+        let statements = mixed! {
+            #declaration
+            #moved
+            #guard
+            match () { () => #block }
         };
+        // Coverage only counts code that lies between the braces of its async block.
+        let braces = regrouped(block, statements);
+        let future = self.hint_error_type(mixed!(async #capture #braces));
         if self.plan.kind.stores_result {
             self.store_output(future)
         } else {
             future
         }
+    }
+
+    /// Gives the `impl` in an error type a default, because the body may never name that type.
+    fn hint_error_type(&self, future: TokenStream) -> TokenStream {
+        let converts = matches!(
+            self.plan.kind.refusal,
+            Refusal::Converted | Refusal::Skipped
+        );
+        if !converts || !output::has_opaque_error(&self.function.signature.output) {
+            return future;
+        }
+        mixed!({
+            let __lockruntime_future = #future;
+            __lockruntime_private::ErrorHint::of(&__lockruntime_future).__lockruntime_prefer_text();
+            __lockruntime_future
+        })
     }
 
     /// An unreachable return, which makes the compiler check `?`, early returns and the last

@@ -1,8 +1,24 @@
 //! The return type, in a form that can be used inside a function.
 
 use proc_macro2::{Delimiter, Group, Ident, Spacing, TokenStream, TokenTree};
+use quote::ToTokens;
+use syn::{PathArguments, ReturnType, Type};
 
-use crate::tokens::regrouped;
+use crate::parse::signature::ungrouped;
+use crate::tokens::{mentions, regrouped};
+
+/// Whether the error type of a `Result`, or of its alias, contains `impl`.
+pub(crate) fn has_opaque_error(output: &ReturnType) -> bool {
+    if let ReturnType::Type(_, ty) = output
+        && let Type::Path(ty) = ungrouped(ty)
+        && let Some(last) = ty.path.segments.last()
+        && let PathArguments::AngleBracketed(arguments) = &last.arguments
+    {
+        let mut after_value = arguments.args.iter().skip(1);
+        return after_value.any(|error| mentions(error.to_token_stream(), &|word| word == "impl"));
+    }
+    false
+}
 
 /// Replaces each `impl Trait` in the type by `_`. It can't be named inside a function, but the compiler can infer it.
 pub(crate) fn erased(ty: TokenStream) -> TokenStream {
@@ -59,6 +75,23 @@ fn skip_bounds(tokens: &mut std::iter::Peekable<proc_macro2::token_stream::IntoI
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_impl_in_the_error_type_needs_a_hint() {
+        for (output, expected) in [
+            ("-> Result<u8, (Status, impl A)>", true),
+            ("-> api::Result<impl A, impl B>", true),
+            ("-> Result<impl A, E>", false),
+            ("-> Result<impl A>", false),
+            ("-> impl A", false),
+        ] {
+            assert_eq!(
+                has_opaque_error(&syn::parse_str(output).unwrap()),
+                expected,
+                "{output}"
+            );
+        }
+    }
 
     #[test]
     fn impl_trait_is_erased_at_any_depth() {

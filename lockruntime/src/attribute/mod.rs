@@ -2,6 +2,7 @@
 
 pub(crate) mod argument;
 mod call;
+pub(crate) mod error_hint;
 #[cfg(feature = "macros")]
 mod key_macro;
 #[cfg(feature = "transaction")]

@@ -12,7 +12,7 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::{PROBLEM_JSON, Refusal, ScopedService, WithManager, retry_after};
-use crate::__private::{FromLockError, FromRefusal};
+use crate::__private::{ErrorHint, FromLockError, FromRefusal};
 use crate::error::LockError;
 use crate::manager::{self, LockManager};
 use crate::token::FencingToken;
@@ -78,6 +78,11 @@ impl FromRefusal for (StatusCode, Json<serde_json::Value>) {
         let refusal = Refusal::of(&error);
         (status(&refusal), Json(refusal.problem_value(Some(&error))))
     }
+}
+
+impl<T> ErrorHint<Result<T, (StatusCode, String)>> {
+    /// Makes `String` the default for `(StatusCode, impl Trait)`.
+    pub fn __lockruntime_prefer_text(&self) {}
 }
 
 // A list of implementations would bury the advice in the error about a wrong return type.

@@ -400,3 +400,12 @@ pub async fn respond(id: u64) -> impl Responder {
 pub async fn respond_within(tx: &mut Transaction<'_>, id: u64) -> impl Responder {
     return id;
 }
+
+/// An error type with `impl` gets a hint for the compiler.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "opaque:<id>")]
+pub async fn opaque_error(id: u64) -> Result<u64, impl Send> {
+    return Answer::Ok(id);
+}
