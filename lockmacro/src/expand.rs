@@ -21,6 +21,9 @@ pub(crate) fn expand(attribute: TokenStream, mut item: TokenStream) -> TokenStre
         }
         Err(error) => errors.push(error),
     }
+    if let Some(cause) = decide::other_macros::explain_errors(&args, &item) {
+        errors = vec![cause];
+    }
     item.extend(errors.iter().map(Error::to_compile_error));
     item
 }

@@ -4,6 +4,8 @@ pub(crate) mod combinations;
 pub(crate) mod key;
 pub(crate) mod kind;
 mod lockable;
+pub(crate) mod other_macros;
+mod stacked_keys;
 mod validate;
 pub(crate) mod warnings;
 
@@ -36,6 +38,7 @@ pub(crate) fn plan<'a>(
     errors: &mut Vec<Error>,
 ) -> Option<Plan<'a>> {
     let kind = Kind::of(args, function);
+    errors.extend(other_macros::check_return_type(args, function));
     validate::signature_and_key(args, function, kind.refusal, errors)?;
     if let Some(expression) = args.within.as_ref().filter(|_| errors.is_empty()) {
         errors.extend(validate::within(expression, function));

@@ -8,8 +8,8 @@ use quote::quote_spanned;
 use syn::spanned::Spanned;
 use syn::{FnArg, GenericArgument, Pat, PatType, PathArguments, Signature, Type};
 
-use crate::decide::combinations;
 use crate::decide::validate::is_owned_transaction;
+use crate::decide::{combinations, other_macros, stacked_keys};
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::signature::{Function, ungrouped};
@@ -39,10 +39,14 @@ pub(crate) fn of(args: &Args, function: &Function, body: TokenStream) -> TokenSt
         );
         warnings.extend(warning("TRANSACTION_IS_NEVER_USED", &note, name.span()));
     }
+    let below: Vec<Args> = locks_below(function).collect();
     warnings.extend(
-        locks_below(function)
-            .find_map(|lower| check_order(args, &lower).or_else(|| check_kinds(args, &lower))),
+        below
+            .iter()
+            .find_map(|lower| check_order(args, lower).or_else(|| check_kinds(args, lower))),
     );
+    warnings.extend(stacked_keys::check(args, &below));
+    warnings.extend(other_macros::warn(args, function));
     warnings
 }
 
@@ -184,7 +188,7 @@ fn check_kinds(upper: &Args, lower: &Args) -> Option<TokenStream> {
     ))
 }
 
-fn warning(name: &str, note: &str, at: Span) -> TokenStream {
+pub(super) fn warning(name: &str, note: &str, at: Span) -> TokenStream {
     let name = Ident::new(name, at);
     quote_spanned! {Span::mixed_site()=>
         const _: () = {
@@ -289,6 +293,20 @@ mod tests {
             assert!(warnings.contains(words), "{upper} / {lower}: {warnings}");
             assert_eq!(warnings.is_empty(), words.is_empty(), "{upper} / {lower}");
         }
+    }
+
+    #[test]
+    fn a_permission_check_that_wraps_the_error_of_a_transaction_is_warned_of() {
+        let args = Args::parse(
+            quote::quote!(key = "a", transaction = tx, pool = db),
+            &mut Vec::new(),
+        );
+        let function = Function::read(quote::quote!(
+            async fn f(_auth_details_0: A) {}
+        ))
+        .unwrap();
+        let warnings = of(&args, &function, quote::quote!(tx)).to_string();
+        assert!(warnings.contains("which commits"), "{warnings}");
     }
 
     #[test]

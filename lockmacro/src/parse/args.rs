@@ -60,11 +60,16 @@ pub(crate) struct Args {
     pub(crate) keys_are_unknown: bool,
     /// The arguments that were given, by their right names.
     given: Vec<(Argument, Span)>,
+    /// The arguments as they were written.
+    pub(crate) tokens: TokenStream,
 }
 
 impl Args {
     pub(crate) fn parse(attribute: TokenStream, errors: &mut Vec<Error>) -> Self {
-        let mut args = Self::default();
+        let mut args = Self {
+            tokens: attribute.clone(),
+            ..Self::default()
+        };
         let parsed = (|input: ParseStream<'_>| {
             while !input.is_empty() {
                 if let Err(error) = args.parse_argument(input) {

@@ -63,7 +63,9 @@ pub trait OnceOutput<Kind = Value<Plain>>: Sized {
     label = "`{Self}` can't be stored",
     note = "add `#[derive(serde::Serialize, serde::Deserialize)]` to your type, or return a \
             serializable part of it, such as an id; a handler can return `Result<impl \
-            IntoResponse, E>` or `Result<impl Responder, E>` for any other response"
+            IntoResponse, E>` or `Result<impl Responder, E>` for any other response",
+    note = "if you didn't write this type, another attribute has wrapped yours; put \
+            `#[distributed_lock]` above that attribute"
 )]
 pub trait Storable<Kind = Plain>: Sized {
     #[doc(hidden)]
