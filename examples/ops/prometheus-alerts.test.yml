@@ -422,30 +422,30 @@ tests:
     interval: 1m
     input_series:
       - series: 'unresolved_marks{job="api", instance="a"}'
-        values: '3x19 1x9'
+        values: '3x29 1x9'
       - series: 'unresolved_marks_timestamp_seconds{job="api", instance="a"}'
-        values: '1x19 1200x9'
+        values: '1x29 1800x9'
       - series: 'unresolved_marks{job="api", instance="b"}'
-        values: '_x10 0x19'
+        values: '_x10 0x29'
       - series: 'unresolved_marks_timestamp_seconds{job="api", instance="b"}'
-        values: '_x10 600x19'
+        values: '_x10 600x29'
     promql_expr_test:
       - expr: count(ALERTS{alertname="MarksAreLeft", alertstate="firing"}) or vector(0)
         eval_time: 9m
         exp_samples: [{value: 1}]
       - expr: count(ALERTS{alertname="MarksAreLeft", alertstate="firing"}) or vector(0)
-        eval_time: 10m
+        eval_time: 20m
         exp_samples: [{value: 0}]
       - expr: count(ALERTS{alertname="MarksAreLeft", alertstate="firing"}) or vector(0)
-        eval_time: 20m
+        eval_time: 30m
         exp_samples: [{value: 1}]
   - name: marks are left through failed scrapes and a restart, until the next count
     interval: 1m
     input_series:
       - series: 'unresolved_marks{job="api", instance="a"}'
-        values: '0x119 0x9'
+        values: '0x119 0x19'
       - series: 'unresolved_marks_timestamp_seconds{job="api", instance="a"}'
-        values: '1x119 7200x9'
+        values: '1x119 7200x19'
       - series: 'unresolved_marks{job="api", instance="b"}'
         values: '_ 2x4 stale _x9 2x4 stale'
       - series: 'unresolved_marks_timestamp_seconds{job="api", instance="b"}'
@@ -453,7 +453,21 @@ tests:
     promql_expr_test:
       - expr: sum(count_over_time(ALERTS{alertname="MarksAreLeft", alertstate="firing"}[3h]))
         eval_time: 125m
-        exp_samples: [{value: 119}]
+        exp_samples: [{value: 125}]
+      - expr: count(ALERTS{alertname="MarksAreLeft", alertstate="firing"}) or vector(0)
+        eval_time: 130m
+        exp_samples: [{value: 0}]
+  - name: marks are left although some runs count none, because a retry holds the key
+    interval: 1m
+    input_series:
+      - series: 'unresolved_marks{job="api", instance="a"}'
+        values: '1 1 0 1 0 0 0 1 1 1'
+      - series: 'unresolved_marks_timestamp_seconds{job="api", instance="a"}'
+        values: '1+60x9'
+    promql_expr_test:
+      - expr: sum(count_over_time(ALERTS{alertname="MarksAreLeft", alertstate="firing"}[1h]))
+        eval_time: 9m
+        exp_samples: [{value: 10}]
   - name: an older count of marks stays void when the instance with the newest one is gone
     interval: 1m
     input_series:
@@ -466,9 +480,9 @@ tests:
       - series: 'unresolved_marks_timestamp_seconds{job="api", instance="b"}'
         values: '_ 60 stale'
     promql_expr_test:
-      - expr: sum(count_over_time(ALERTS{alertname="MarksAreLeft", alertstate="firing"}[3h]))
+      - expr: sum(count_over_time(ALERTS{alertname="MarksAreLeft", alertstate="firing"}[109m])) or vector(0)
         eval_time: 120m
-        exp_samples: [{value: 1}]
+        exp_samples: [{value: 0}]
   - name: the newer count of another service or environment hides no marks
     interval: 1m
     input_series:

@@ -120,20 +120,21 @@ groups:
           description: "No instance has finished a run in the first three quarters of a period, or a new job hasn't finished its first run. Check that the workers are up, and search their logs for the job's key."
       # The reconciling job of guide/outcomes.md sets both gauges on the instance that ran it. The other instances keep their older counts,
       # so this takes the count with the newest timestamp. It looks back a week, because that instance may have restarted or gone since.
+      # A run misses a mark while a retry holds its key, so the highest count of 10 minutes decides. Keep that above several of its periods.
       # If one service has several such jobs, give their gauges a label, and add it to each `by` and `on` here.
       - alert: MarksAreLeft
         expr: |
-          max by (namespace, job) (
+          max_over_time(max by (namespace, job) (
             last_over_time(unresolved_marks[7d]) and (
               last_over_time(unresolved_marks_timestamp_seconds[7d])
               == on (namespace, job) group_left max by (namespace, job) (last_over_time(unresolved_marks_timestamp_seconds[7d]))
             )
-          ) > 0
+          )[10m:1m]) > 0
         labels:
           severity: critical
         annotations:
-          summary: The reconciling job of {{ $labels.job }} has left {{ $value }} marks
-          description: "Their outcomes are unknown, and once a mark expires, a retry pays again. Run lockctl ls --interrupted, and follow operating.md#a-payment-with-an-unknown-outcome. This alert ends after a run that leaves no marks."
+          summary: The reconciling job of {{ $labels.job }} has left up to {{ $value }} marks
+          description: "Their outcomes are unknown, and once a mark expires, a retry pays again. Run lockctl ls --interrupted, and follow operating.md#a-payment-with-an-unknown-outcome. This alert ends when the job has counted no marks for 10 minutes, which also happens if they expire unresolved."
       # This also fires if all instances have resigned, and for the followers' job if two Prometheus jobs share an election. In that case,
       # remove `job` from this rule.
       - alert: NoLeader
