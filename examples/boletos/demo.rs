@@ -1,4 +1,4 @@
-//! The service of the first guide, against a bank that charges and then times out.
+//! The service of `guide::payments`, against a bank that charges and then times out.
 //!
 //! ```text
 //! cargo run -p examples --features boletos --example boletos

@@ -129,6 +129,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// without `Retry-After`, until the TTL expires or you run `lockctl resolve`. This layer's keys are
 /// hashes, so give a charge [its own key](crate::guide::idempotency#the-layer), by which you can
 /// look it up. Then drop `Refuse`, or this layer still answers 409 after the payment is settled.
+/// But first resolve the marks from before that change, because only `Refuse` stops their retries.
 ///
 /// # Responses that let the handler run again
 ///
