@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use reqwest::{Client, StatusCode, redirect};
+use reqwest::{Client, StatusCode, redirect, retry};
 use serde::{Deserialize, Serialize};
 
 /// What a customer asks for. Without a barcode, it is a withdrawal.
@@ -19,7 +19,7 @@ pub enum Status {
     NotFound,
     Pending,
     Paid,
-    /// The bank has definitely declined or cancelled this reference.
+    /// The bank has definitely declined or cancelled this reference, or `send` never connected.
     Failed,
     /// The bank has paid, and the whole amount has come back.
     Returned,
@@ -35,6 +35,10 @@ impl Bank {
     pub fn new(url: String, timeout: Duration) -> reqwest::Result<Self> {
         // Following a redirect would send the payment a second time.
         let builder = Client::builder().redirect(redirect::Policy::none());
+        // reqwest only reports its last attempt's error, so `send` needs there to be no other.
+        let builder = builder.retry(retry::never());
+        // The overall timeout doesn't say whether a connection was made, so this one comes first.
+        let builder = builder.connect_timeout(timeout / 2);
         let client = builder.timeout(timeout).build()?;
         Ok(Self { client, url })
     }
@@ -44,8 +48,14 @@ impl Bank {
     pub async fn send(&self, id: &str, account: i64, order: &Order) -> reqwest::Result<Status> {
         let request = self.client.post(format!("{}/payments/{id}", self.url));
         let body = serde_json::json!({ "account": account, "order": order });
-        let response = request.json(&body).send().await?;
-        response.error_for_status()?.json().await
+        match request.json(&body).send().await {
+            // The row's only request never left. In `find`, this error would prove nothing.
+            Err(error) if error.is_connect() => {
+                tracing::warn!(id, ?error, "the bank is unreachable, so the payment fails");
+                Ok(Status::Failed)
+            }
+            response => response?.error_for_status()?.json().await,
+        }
     }
 
     pub async fn find(&self, id: &str) -> reqwest::Result<Status> {

@@ -14,14 +14,18 @@ const OPEN_PER_RUN: usize = 20;
 const FINISHED_PER_RUN: usize = 5;
 
 /// Takes the row that has been due the longest. Its next check is set before the bank is asked, so
-/// a row whose lookup always fails can't starve the others. Older rows are checked less often.
+/// a row whose lookup always fails can't starve the others. Older rows are checked less often, and
+/// a finished row gets its last check after 90 days.
 const TAKE_NEXT: &str = "
     UPDATE payments
-    SET check_at = now() + least((now() - changed_at) / 2, CASE WHEN is_open THEN interval '1h' END)
+    SET check_at = least(now() + (now() - changed_at) / 2, CASE
+        WHEN is_open THEN now() + '1 hour'
+        WHEN now() < changed_at + '90 days' THEN changed_at + '90 days'
+    END)
     WHERE id = (
         SELECT id FROM payments
         WHERE is_open = $1 AND check_at <= to_timestamp($2)
-            AND (is_open OR check_at - changed_at < '90 days')
+            AND (is_open OR check_at - changed_at < '91 days')
         ORDER BY check_at LIMIT 1 FOR UPDATE SKIP LOCKED
     )
     RETURNING id";

@@ -3,8 +3,9 @@
 //! 1. A row and its account's balance change in one statement.
 //! 2. `Sent` commits before the bank hears anything, and no row returns to `New`. So each row is
 //!    sent at most once, even without the lock.
-//! 3. The bank's answers only move a row forward. One that contradicts the row starts a dispute,
-//!    which only a person ends.
+//! 3. The bank's answers only move a row forward. "Paid" for a failed row, or "failed" for a paid
+//!    one, starts a dispute, which only a person ends. Any answer for a returned row, and "pending"
+//!    for a finished one, is ignored, because it looks like an outdated answer.
 //!
 //! Any future here can be dropped. At worst, that leaves a `Sent` row that the bank never got.
 
@@ -133,13 +134,19 @@ pub async fn create(
     Ok(id)
 }
 
-/// Takes a payment one step further. The request, the webhook and the job all call this.
+/// Takes a payment one step further. The webhook and the job call this.
 #[distributed_lock(key = "payment:<id>", wait = "2s")]
 pub async fn advance(db: &PgPool, bank: &Bank, id: &str) -> Result<(), PayError> {
-    let payment = load(db, id).await?;
-    if payment.state != State::New {
-        return record(db, id, bank.find(id).await?).await;
+    if load(db, id).await?.state == State::New {
+        return send_if_new(db, bank, id).await;
     }
+    record(db, id, bank.find(id).await?).await
+}
+
+/// Requests call this directly. Inside `advance`, it shares that function's lock.
+#[distributed_lock(key = "payment:<id>", wait = "2s")]
+pub async fn send_if_new(db: &PgPool, bank: &Bank, id: &str) -> Result<(), PayError> {
+    let payment = load(db, id).await?;
     // Only one caller ever wins this update, and it commits before the bank hears anything.
     let update = "UPDATE payments SET state = 'sent', changed_at = now()
         WHERE id = $1 AND state = 'new' AND NOT is_blocked(account, barcode)";
@@ -154,19 +161,27 @@ async fn record(db: &PgPool, id: &str, status: Status) -> Result<(), PayError> {
     loop {
         let state = load(db, id).await?.state;
         let next = match (state, status) {
+            (State::Sent, Status::Pending) => return acknowledge(db, id).await,
             (State::Sent, Status::Paid) => State::Paid,
             (State::Sent, Status::Failed) => State::Failed,
             (State::Sent | State::Paid, Status::Returned) => State::Returned,
             (State::Failed, Status::Paid) | (State::Paid, Status::Failed) => {
                 return start_dispute(db, id).await;
             }
-            // "Pending", "not found" and outdated answers change nothing.
+            // "Not found" changes nothing, and neither does an answer that may be outdated.
             _ => return Ok(()),
         };
         if change_state(db, id, state, next).await? {
             return Ok(());
         }
     }
+}
+
+/// Records that the bank knows this payment, so that `needs_a_person` gives it more time.
+async fn acknowledge(db: &PgPool, id: &str) -> Result<(), PayError> {
+    let update = query("UPDATE payments SET is_acknowledged = true WHERE id = $1");
+    update.bind(id).execute(db).await?;
+    Ok(())
 }
 
 async fn start_dispute(db: &PgPool, id: &str) -> Result<(), PayError> {

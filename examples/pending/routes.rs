@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sqlx::PgPool;
 
 use super::bank::{Bank, Order};
-use super::payments::{PayError, advance, create, load};
+use super::payments::{self, PayError, advance, create, load, send_if_new};
 
 pub fn routes(locks: LockManager, db: PgPool, bank: Bank) -> Router {
     Router::new()
@@ -29,8 +29,10 @@ async fn pay(
     Json(order): Json<Order>,
 ) -> Result<(StatusCode, Json<Value>), PayError> {
     let id = create(&db, account, &key, &order).await?;
-    // The job will carry on, and an error would invite the customer to pay again.
-    if let Err(error) = advance(&db, &bank, &id).await {
+    // A request never looks a payment up, or a client that polls would use up the bank's quota.
+    let is_new = load(&db, &id).await?.state == payments::State::New;
+    if is_new && let Err(error) = send_if_new(&db, &bank, &id).await {
+        // The job will carry on, and an error would invite the customer to pay again.
         tracing::warn!(id, ?error, "the payment didn't advance");
     }
     let state = load(&db, &id).await?.state;

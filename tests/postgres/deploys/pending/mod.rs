@@ -7,6 +7,7 @@ mod bank;
 #[expect(dead_code, reason = "the tests don't wait for the schedule")]
 #[path = "../../../../examples/pending/job.rs"]
 mod job;
+mod outages;
 #[path = "../../../../examples/pending/payments.rs"]
 mod payments;
 #[path = "../../../../examples/pending/routes.rs"]
@@ -311,4 +312,54 @@ async fn a_typed_line_a_low_balance_and_other_bad_orders_reserve_nothing() {
     site.run_job_after_days(1).await;
     assert_eq!(site.read(&id).await, (Sent, 900));
     assert_eq!(site.books().sent, [id]);
+}
+
+#[tokio::test]
+async fn a_repeated_request_does_not_ask_the_bank() {
+    let site = Site::start().await;
+    let id = site.pay(1, "a", BOLETO).await.unwrap();
+    for status in [Status::Pending, Status::Paid, Status::Returned] {
+        site.report(&id, status).await;
+        site.books().lookups.clear();
+        assert_eq!(site.pay(1, "a", BOLETO).await.unwrap(), id);
+        assert!(site.books().lookups.is_empty(), "{status:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_that_queued_while_its_row_was_new_does_not_ask_the_bank() {
+    let site = Site::start().await;
+    let id = create_unsent(&site, "a").await;
+    let key = format!("payment:{id}");
+    let tx = site.hold_rows(LOCK_ROWS).await;
+    let first = site.send(1, "a", BOLETO).await;
+    site.wait_for_blocked_updates(1).await;
+    let duplicate = tokio::spawn(site.send(1, "a", BOLETO).await.response());
+    // On a busy machine, the duplicate's `wait` can end before this sees it in the queue.
+    timing::until_async("the duplicate queues", async || {
+        let lock = site.locks.snapshot(&key).await.unwrap();
+        !lock.waiting.is_empty() || duplicate.is_finished()
+    })
+    .await;
+    tx.commit().await.unwrap();
+    assert_eq!(first.response().await.unwrap().status, 202);
+    assert_eq!(duplicate.await.unwrap().unwrap().status, 202);
+    assert!(site.books().lookups.is_empty());
+    assert_eq!(site.books().sent, [id]);
+}
+
+#[tokio::test]
+async fn a_finished_row_gets_its_last_check_after_90_days() {
+    for day in [61, 89] {
+        let site = Site::start().await;
+        let id = site.pay(1, "a", BOLETO).await.unwrap();
+        site.report(&id, Status::Failed).await;
+        for (days, lookups) in [(day, 1), (90 - day, 1), (1000, 0)] {
+            site.books().lookups.clear();
+            // The extra hour covers daylight saving time in the server's time zone.
+            site.pass_minutes(60).await;
+            site.run_job_after_days(days).await;
+            assert_eq!(site.books().lookups.len(), lookups, "{day}, {days}");
+        }
+    }
 }

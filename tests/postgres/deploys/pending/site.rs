@@ -70,6 +70,8 @@ pub struct Site {
     pub bank: Bank,
     pub locks: LockManager,
     pub address: SocketAddr,
+    /// The address of the bank that keeps `books`.
+    pub bank_address: SocketAddr,
     books: SharedBooks,
 }
 
@@ -83,8 +85,8 @@ impl Site {
         execute(&url, "INSERT INTO accounts VALUES (1, 1000), (2, 1000)").await;
         let db = pool(&url, 4);
         let books = SharedBooks::default();
-        let bank_url = format!("http://{}", serve(bank_routes(books.clone())).await);
-        let bank = Bank::new(bank_url, timing::timeout()).unwrap();
+        let bank_address = serve(bank_routes(books.clone())).await;
+        let bank = Bank::new(format!("http://{bank_address}"), timing::timeout()).unwrap();
         let locks = LockManager::from_url(&tests::postgres::url(&SERVER.address(), &name)).unwrap();
         tests::calls::connect(&locks).await;
         let address = serve(routes::routes(locks.clone(), db.clone(), bank.clone())).await;
@@ -93,8 +95,15 @@ impl Site {
             bank,
             locks,
             address,
+            bank_address,
             books,
         }
+    }
+
+    pub async fn use_bank_at(&mut self, address: SocketAddr) {
+        self.bank = Bank::new(format!("http://{address}"), timing::timeout()).unwrap();
+        let app = routes::routes(self.locks.clone(), self.db.clone(), self.bank.clone());
+        self.address = serve(app).await;
     }
 
     pub fn books(&self) -> MutexGuard<'_, Books> {
@@ -136,10 +145,19 @@ impl Site {
         assert_eq!(self.send_event(id, status).await, 200);
     }
 
+    pub async fn pass_minutes(&self, minutes: i32) {
+        let age = "UPDATE payments SET changed_at = changed_at - $1 * interval '1 minute',
+            check_at = check_at - $1 * interval '1 minute'";
+        let age = sqlx::query(age).bind(minutes);
+        age.execute(&self.db).await.unwrap();
+    }
+
     pub async fn run_job_after_days(&self, days: i32) {
-        let age = "UPDATE payments SET changed_at = changed_at - $1 * interval '1 day',
-            check_at = check_at - $1 * interval '1 day'";
-        sqlx::query(age).bind(days).execute(&self.db).await.unwrap();
+        self.pass_minutes(days * 24 * 60).await;
+        self.run_job().await;
+    }
+
+    pub async fn run_job(&self) {
         let job = async |run| job::advance_due(self.db.clone(), self.bank.clone(), run).await;
         self.locks.scope(run_once(job)).await;
     }
