@@ -214,9 +214,9 @@ pub enum LockError {
     /// value to return.
     ///
     /// If the function's own value in the backend is wrong or missing, correct it with
-    /// `lockctl resolve KEY --done JSON --replace`. **Don't delete a result**, because the next
-    /// call would repeat the work. [The runbook](crate::guide::operating#retries-are-refused) has
-    /// the other cases.
+    /// `lockctl resolve KEY --done JSON --replace`, where the JSON is the `T` of a `Result<T, E>`.
+    /// **Don't delete a result**, because the next call would repeat the work.
+    /// [The runbook](crate::guide::operating#retries-are-refused) has the other cases.
     #[error("lock {key:?}: {}", no_result(.reason, *.claimed))]
     #[non_exhaustive]
     NoResult {

@@ -62,7 +62,8 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
         format!(
             "{cause}. Unless another function shares this key, or this one has `transaction`, you \
              can correct the value: lockctl resolve KEY --done JSON --replace, with this \
-             service's --app and --env"
+             service's --app and --env. The JSON is only the T of a Result<T, E> or Json<T>, and \
+             lockctl resolve --help has the other types"
         )
     } else {
         cause
