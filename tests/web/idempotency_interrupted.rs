@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use futures_util::{StreamExt, stream};
 use lockruntime::{LockManager, OnInterrupted};
 use tests::fault::Proxy;
+use tests::lockctl::lockctl;
 use tests::{RedisServer, logs, timing};
 
 use crate::idempotency_site::{FRAMEWORKS, Framework, Reply, Seen, Settings, Site};
@@ -54,6 +55,25 @@ async fn after_a_crash_the_handler_is_told_or_the_request_is_refused() {
         let again = refusing.post("/", "k", &[], "").await;
         again.assert_replay(200, told.body);
         assert_eq!(refusing.runs(), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_mark_that_is_resolved_with_a_bare_done_keeps_the_handler_from_running() {
+    for framework in FRAMEWORKS {
+        let server = RedisServer::start();
+        let locks = server.manager();
+        let site = asking(framework, locks.clone(), OnInterrupted::Run).await;
+        let panicked = site.send("/", "k", &["end: panic"], "").await;
+        assert!(panicked.try_head().await.is_err());
+        let list = async || locks.list_interrupted("*").await.unwrap().keys;
+        timing::until_async("the key is free", async || !list().await.is_empty()).await;
+
+        let key = list().await.remove(0).key;
+        assert_eq!(lockctl(&server.url(), &["resolve", &key, "--done"]).code, 0);
+        let retry = site.post("/", "k", &[], "").await;
+        retry.assert_problem(500, "Already done");
+        assert_eq!(site.runs(), 1);
     }
 }
 

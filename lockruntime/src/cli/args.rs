@@ -133,7 +133,7 @@ Follow these steps in order, or the next call may pay a second time:
 The JSON must have the type that the function stores, which is the T of its Result<T, E>: null for
 (), [201, value] for a status with a value, and a whole response behind `impl IntoResponse`. lockctl
 can't check that, and retries get an error if it doesn't fit. Keys of the Idempotency-Key layer take
-no value. For a key of `transaction`, repair the rows yourself and resolve it as not done.
+--done alone. For a key of `transaction`, repair the rows yourself and resolve it as not done.
 
 --replace corrects a value in one step, so no retry can run in between. The result keeps its TTL,
 its function's name and its fingerprint, so never use it for another function's result. Don't use it

@@ -4,6 +4,7 @@ use std::io;
 
 use super::locks::write_gaps;
 use super::render::{self, Cell, cell, table};
+use super::replace::is_layer_key;
 use super::{NO_REPLY, Outcome, SUCCESS, Screen, advice};
 use crate::backend::InterruptedKey;
 use crate::key::is_deceptive;
@@ -22,7 +23,8 @@ pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen
         }
     }
     if list.keys.is_empty() {
-        if list.gaps.is_empty() {
+        // A monitor polls with `--json`, and an empty list is its normal case.
+        if list.gaps.is_empty() && !screen.json {
             write_nothing_found(locks, pattern, screen).await?;
         }
         advice::about_pasted(pattern, "ls", " --interrupted", screen)?;
@@ -43,6 +45,12 @@ fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()
         writeln!(
             screen.out,
             "keys are percent-encoded, so decode an id before you search for it: %3A is a colon"
+        )?;
+    }
+    if keys.iter().any(|entry| is_layer_key(&entry.key)) {
+        writeln!(
+            screen.out,
+            "a key of the Idempotency-Key layer (idempotency:HASH:HASH) takes --done without JSON"
         )?;
     }
     writeln!(
@@ -78,7 +86,7 @@ async fn write_nothing_found(
 ) -> io::Result<()> {
     let (app, environment) = locks.system();
     writeln!(
-        screen.notes(),
+        screen.out,
         "no interrupted attempts were found under app {app} and env {environment}"
     )?;
     write_marks_elsewhere(locks, pattern, screen).await
@@ -93,7 +101,7 @@ pub(super) async fn write_marks_elsewhere(
     for (app, environment) in locks.interrupted_elsewhere(pattern).await {
         let advice = screen.advice.in_system(&app, &environment);
         writeln!(
-            screen.notes(),
+            screen.out,
             "a matching mark exists under another app or env: {}",
             advice.command("ls", pattern, " --interrupted")
         )?;

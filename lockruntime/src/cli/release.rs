@@ -2,6 +2,7 @@
 
 use super::database::Connection;
 use super::render::{self, clean};
+use super::resolve::warn_of_unchecked_mark;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::backend::Released;
 use crate::manager::LockManager;
@@ -81,6 +82,9 @@ pub(super) async fn forget(
     let mark = locks.listed_mark(key).await?;
     let result = locks.listed_result(key, true).await?.or(committed);
     let forgotten = result.or(mark).is_some();
+    if mark.is_some() && result.is_none() {
+        warn_of_unchecked_mark(screen);
+    }
     if !forgotten {
         advice::about_pasted(key, "forget", &advice::database(database), screen)?;
     }

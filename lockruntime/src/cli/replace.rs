@@ -115,5 +115,11 @@ fn report(locks: &LockManager, key: &str, replaced: &Replaced, screen: &mut Scre
             clean(key)
         )?;
     }
+    // A copy has the same bytes as any other result, so it can't be refused.
+    writeln!(
+        screen.notes(),
+        "if the function has `transaction`, this only changed the copy from copy_results: your \
+         database keeps the old value, and retries get that again once the copy is gone"
+    )?;
     Ok(SUCCESS)
 }

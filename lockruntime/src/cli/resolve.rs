@@ -49,6 +49,9 @@ pub(super) async fn resolve(
     if resolved == Resolved::NotMarked {
         advice::about_pasted(key, "resolve", &options(answer, expires), screen)?;
     }
+    if resolved == Resolved::NotDone && expires.is_none() {
+        warn_of_unchecked_mark(screen);
+    }
     if screen.json {
         let value = json!({ "key": key, "resolved": code == SUCCESS, "outcome": outcome });
         writeln!(screen.out, "{}", render::json(&value))?;
@@ -103,6 +106,18 @@ pub(super) async fn resolve(
         }
     }?;
     Ok(code)
+}
+
+/// Warns that a mark was cleared without `--expires`, which stays optional for existing scripts.
+pub(super) fn warn_of_unchecked_mark(screen: &mut Screen<'_>) {
+    // The mark is gone, so a closed stderr must not keep the command from reporting that.
+    drop(writeln!(
+        screen.complaints,
+        "lockctl: warning: the mark was cleared without a check of its expiry, so it may have \
+         belonged to a newer attempt than you asked your bank about, and a retry could pay twice. \
+         Ask again now. In future, use `resolve --not-done --expires TIME`, with a time that \
+         `ls --interrupted` printed before you asked"
+    ));
 }
 
 /// Whether a mark that has just been read with this `ttl` ends at `time`.

@@ -27,7 +27,8 @@ async fn an_answer_with_expires_only_resolves_the_mark_that_was_listed() {
         };
         interrupt(locks, "k").await;
         let seen = list();
-        assert_eq!(resolve("--not-done", &seen).code, SUCCESS, "{url}");
+        let output = resolve("--not-done", &seen);
+        assert_eq!((output.code, &*output.complaints), (SUCCESS, ""), "{url}");
 
         // A colleague's answer has let a retry run. Its TTL stands for the time that has passed.
         interrupt_with_ttl(locks, "k", DAY + SECOND * 4).await;
@@ -45,6 +46,23 @@ async fn an_answer_with_expires_only_resolves_the_mark_that_was_listed() {
         assert_eq!(locks.interrupted("k").await.unwrap(), None);
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_mark_is_cleared_without_expires_but_with_a_warning() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    for command in [&["resolve", "k", "--not-done"][..], &["forget", "k"]] {
+        for format in [&[][..], &["--json"]] {
+            interrupt(&locks, "k").await;
+            for (code, warns) in [(SUCCESS, true), (NOT_HELD, false)] {
+                let output = lockctl(&server.url(), &[command, format].concat());
+                assert_eq!(output.code, code, "{output:?}");
+                assert_eq!(output.complaints.contains("warning"), warns, "{output:?}");
+            }
+            assert_eq!(locks.interrupted("k").await.unwrap(), None);
+        }
+    }
 }
 
 #[tokio::test]

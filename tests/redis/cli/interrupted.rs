@@ -51,6 +51,26 @@ async fn an_empty_list_names_its_environment_and_those_that_have_marks() {
 }
 
 #[test]
+fn an_empty_list_as_json_scans_once_and_is_silent() {
+    let server = RedisServer::start();
+    let output = lockctl(&server.url(), &["ls", "--interrupted", "--json"]);
+    assert_eq!(server.raw().calls("scan"), 1);
+    assert_eq!((output.code, &*output.complaints), (SUCCESS, ""));
+    assert_eq!(output.json()["keys"], json!([]));
+}
+
+#[tokio::test]
+async fn the_advice_for_a_mark_of_the_layer_is_done_without_a_value() {
+    let server = RedisServer::start();
+    let key = format!("idempotency:{0}:{0}", "a".repeat(32));
+    interrupt(&server.manager(), &key).await;
+    let shown = lockctl(&server.url(), &["show", &key]).out;
+    assert!(shown.contains(&format!("{key} --done\n")), "{shown}");
+    let listed = lockctl(&server.url(), &["ls", "--interrupted"]).out;
+    assert!(listed.contains("--done without JSON"), "{listed}");
+}
+
+#[test]
 fn the_claims_in_a_database_are_not_mistaken_for_listed() {
     let with_database = [
         "ls",

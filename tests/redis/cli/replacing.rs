@@ -200,11 +200,37 @@ async fn a_result_without_a_value_gets_one_and_so_does_its_copy_for_late_waiters
     let line = ["--json", "resolve", "k", "--done", r#""new""#, "--replace"];
     let output = lockctl(&server.url(), &line);
     assert_eq!(output.json()["outcome"], "replaced");
-    assert_eq!(output.complaints, "old value: (none)\n");
+    assert_eq!(output.complaints.lines().next(), Some("old value: (none)"));
     assert_eq!(call(&locks, "k").await.unwrap(), "new");
     assert_eq!(
         raw.run::<String>(&["GET", &copy]),
         "0000000000000042 \n\"new\""
     );
     assert!(raw.left(&copy).unwrap() <= DAY / 24);
+}
+
+#[tokio::test]
+async fn replacing_and_its_advice_say_that_the_value_may_be_a_copy() {
+    let server = RedisServer::start();
+    call(&server.manager(), "k").await.unwrap();
+    let as_json = ["--json", "resolve", "k", "--done=1", "--replace"];
+    for text in [
+        replace(&server.url(), "k", "1").out,
+        lockctl(&server.url(), &as_json).complaints,
+        lockctl(&server.url(), &["show", "k"]).out,
+    ] {
+        assert!(text.contains("`transaction`"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn the_error_says_which_part_of_the_return_type_the_json_is() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    locks.scope(pay(1, 990)).await.unwrap();
+    let wrapped = replace(&server.url(), "boleto:1", r#"{"Ok":7}"#);
+    assert_eq!(wrapped.code, SUCCESS);
+    let error = locks.scope(pay(1, 990)).await.unwrap_err().to_string();
+    assert!(error.contains("Result<u64, "), "{error}");
+    assert!(error.contains("only the T of a Result<T, E>"), "{error}");
 }

@@ -142,8 +142,6 @@ async fn a_wrong_name_reads_neither_like_a_settled_key_nor_like_a_healthy_servic
         ("resolve paid --done", "has a result already"),
         ("resolve typo --done", "no mark and no result under app"),
         ("--app typo show marked", "under app typo"),
-        ("--app typo ls --interrupted", "under app typo"),
-        ("--app typo ls --interrupted", "a matching mark exists"),
     ] {
         for format in [None, Some("--json")] {
             let line: Vec<_> = line.split(' ').chain(format).collect();
@@ -155,6 +153,10 @@ async fn a_wrong_name_reads_neither_like_a_settled_key_nor_like_a_healthy_servic
     }
     let shown = lockctl(&server.url(), &["--app", "typo", "show", "marked"]);
     assert!(shown.out.contains("a matching mark exists"), "{shown:?}");
+    let listed = lockctl(&server.url(), &["--app", "typo", "ls", "--interrupted"]);
+    for words in ["under app typo", "a matching mark exists"] {
+        assert!(listed.out.contains(words), "{listed:?}");
+    }
 }
 
 #[tokio::test]

@@ -131,7 +131,10 @@ pub(super) fn write_summary(
             let replace = screen
                 .advice
                 .command("resolve", key, " --done JSON --replace");
-            writeln!(screen.out, "To correct that function's value: {replace}")?;
+            writeln!(
+                screen.out,
+                "To correct that function's value, unless it has `transaction`: {replace}"
+            )?;
         }
         writeln!(
             screen.out,
@@ -140,6 +143,11 @@ pub(super) fn write_summary(
     } else if let Some(mark) = &state.mark {
         let expires = report::expiry(mark.ends);
         let not_done = format!(" --not-done --expires {expires}");
+        let (purpose, done) = if is_layer_key(key) {
+            ("keep retries from running the handler", " --done")
+        } else {
+            ("give retries the function's value", " --done JSON")
+        };
         writeln!(
             screen.out,
             "\nAn earlier attempt was interrupted, and may have done its work. For another {}, \
@@ -147,10 +155,10 @@ pub(super) fn write_summary(
              `on_interrupted`.\nIts mark expires at {expires}, and it started at that time less \
              the TTL of `once`.\nWait until its request can't arrive any more, and then ask your \
              bank what it did. An empty lookup is no proof, and an answer from before this output \
-             may be about an older attempt.\nIf it did its work, give retries the function's \
-             value: {}\nIf it didn't and never will: {}",
+             may be about an older attempt.\nIf it did its work, {purpose}: {}\nIf it didn't and \
+             never will: {}",
             time(mark.remaining),
-            screen.advice.command("resolve", key, " --done JSON"),
+            screen.advice.command("resolve", key, done),
             screen.advice.command("resolve", key, &not_done),
         )?;
     } else if state.database.is_unreadable() {
