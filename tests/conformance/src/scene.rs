@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lockruntime::backend::{Backend, Capabilities, Held, ProcessId, Snapshot};
+use lockruntime::backend::{Capabilities, Held, ProcessId, Snapshot};
 use lockruntime::testing::TestLocks;
 use lockruntime::{Event, LockError, LockManager, LockManagerBuilder};
 use tokio::runtime::Builder;
@@ -110,10 +110,15 @@ fn build(time: Time, builder: LockManagerBuilder) -> LockManager {
     }
 }
 
-fn builder(backend: Arc<dyn Backend>, environment: &str) -> LockManagerBuilder {
-    let longest = backend.capabilities().longest_lease;
-    assert!(longest >= LONG, "the suite needs leases of {LONG:?}");
-    let builder = LockManager::builder().backend(backend);
+/// Starts from the URL if there is one, as users do.
+fn new_builder(storage: &dyn Storage) -> LockManagerBuilder {
+    match storage.lock_url() {
+        Some(url) => LockManager::builder().url(&url),
+        None => LockManager::builder().backend(storage.backend()),
+    }
+}
+
+fn configure(builder: LockManagerBuilder, environment: &str) -> LockManagerBuilder {
     (builder.app(APP).environment(environment))
         .lease(LONG)
         .heartbeat(HEARTBEAT)
@@ -124,11 +129,14 @@ fn builder(backend: Arc<dyn Backend>, environment: &str) -> LockManagerBuilder {
 
 impl Scene {
     fn new(time: Time, storage: Box<dyn Storage>) -> Self {
+        let longest = storage.backend().capabilities().longest_lease;
+        assert!(longest >= LONG, "the suite needs leases of {LONG:?}");
         let environment = format!("case-{}", ProcessId::random());
+        let observer = configure(new_builder(&*storage), &environment);
         Self {
             id: "42".to_owned(),
             key: "boleto:42".to_owned(),
-            observer: build(time, builder(storage.backend(), &environment).wait(WAIT)),
+            observer: build(time, observer.wait(WAIT)),
             environment,
             time,
             seen: Arc::default(),
@@ -142,36 +150,50 @@ impl Scene {
         self.observer.capabilities()
     }
 
+    /// A builder that only has its URL or backend.
+    pub(crate) fn builder(&self) -> LockManagerBuilder {
+        new_builder(&*self.storage)
+    }
+
+    /// Like [`builder`](Self::builder), with a connection that can be cut.
+    pub(crate) fn fragile_builder(&self) -> (LockManagerBuilder, Box<dyn Connection>) {
+        if let Some((url, connection)) = self.storage.fragile_lock_url() {
+            return (LockManager::builder().url(&url), connection);
+        }
+        let (backend, connection) = self.storage.fragile();
+        (LockManager::builder().backend(backend), connection)
+    }
+
     /// A new manager, like in another process. None of its times runs out during a case.
     pub(crate) fn manager(&self) -> LockManager {
-        self.manager_with(self.storage.backend(), |builder| builder)
+        self.manager_with(self.builder(), |builder| builder)
     }
 
     pub(crate) fn manager_with(
         &self,
-        backend: Arc<dyn Backend>,
+        builder: LockManagerBuilder,
         settings: fn(LockManagerBuilder) -> LockManagerBuilder,
     ) -> LockManager {
-        build(self.time, settings(self.builder(backend).wait(WAIT)))
+        build(self.time, settings(self.configure(builder).wait(WAIT)))
     }
 
     /// A manager that has no `wait`, as by default. It is connected.
-    pub(crate) async fn manager_without_wait(&self, backend: Arc<dyn Backend>) -> LockManager {
-        let manager = build(self.time, self.builder(backend));
+    pub(crate) async fn manager_without_wait(&self, builder: LockManagerBuilder) -> LockManager {
+        let manager = build(self.time, self.configure(builder));
         let first = manager.lock(&self.key).wait(WAIT).run(async {});
         timing::soon("it connects", first).await.unwrap();
         manager
     }
 
-    fn builder(&self, backend: Arc<dyn Backend>) -> LockManagerBuilder {
+    fn configure(&self, builder: LockManagerBuilder) -> LockManagerBuilder {
         let seen = Arc::clone(&self.seen);
-        builder(backend, &self.environment).on_event(move |event| seen.lock().unwrap().add(event))
+        configure(builder, &self.environment).on_event(move |event| seen.lock().unwrap().add(event))
     }
 
     /// A manager whose connection can be cut. Its leases, its presence and its wait for a release last [`timing::lease`].
     pub(crate) fn fragile(&self) -> (LockManager, Box<dyn Connection>) {
-        let (backend, connection) = self.storage.fragile();
-        let manager = self.manager_with(backend, |builder| {
+        let (builder, connection) = self.fragile_builder();
+        let manager = self.manager_with(builder, |builder| {
             let short = timing::lease();
             let builder = builder.wait(LONG).lease(short);
             builder.presence_timeout(short).release_timeout(short)

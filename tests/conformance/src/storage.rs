@@ -16,6 +16,17 @@ pub trait Storage: Send + Sync + 'static {
         (Arc::new(backend.clone()), Box::new(backend))
     }
 
+    /// Returns the lock URL of this storage, if it has one. Cases that don't wrap the backend then
+    /// build their managers from it, because only such a manager waits for late replies.
+    fn lock_url(&self) -> Option<String> {
+        None
+    }
+
+    /// Like [`fragile`](Self::fragile), but returns a lock URL instead of a backend.
+    fn fragile_lock_url(&self) -> Option<(String, Box<dyn Connection>)> {
+        None
+    }
+
     /// Describes what the storage still has of the records `lib_lock:tests:<environment>:*`, and shouldn't. The suite calls this at the end
     /// of a case until the list is empty. Leave out what rightly expires later, such as counters.
     fn leftovers(&self, environment: &str) -> Vec<String> {

@@ -36,16 +36,23 @@ impl Postgres {
 
 impl Storage for Postgres {
     fn backend(&self) -> Arc<dyn Backend> {
-        servers::backend(&url_at(&self.0, &SERVER.address()))
+        servers::backend(&self.lock_url().unwrap())
     }
 
     fn fragile(&self) -> (Arc<dyn Backend>, Box<dyn Connection>) {
-        let (requests, listener) = (Proxy::before(&self.0), Proxy::before(&SERVER.address()));
-        let backend = servers::backend(&url_at(&requests.address(), &listener.address()));
-        (
-            backend,
-            Box::new(Proxies(Arc::new(vec![requests, listener]))),
-        )
+        let (url, connection) = self.fragile_lock_url().unwrap();
+        (servers::backend(&url), connection)
+    }
+
+    fn lock_url(&self) -> Option<String> {
+        Some(url_at(&self.0, &SERVER.address()))
+    }
+
+    fn fragile_lock_url(&self) -> Option<(String, Box<dyn Connection>)> {
+        let requests = Proxy::before(&self.0);
+        let listener = Proxy::before(&SERVER.address());
+        let url = url_at(&requests.address(), &listener.address());
+        Some((url, Box::new(Proxies(Arc::new(vec![requests, listener])))))
     }
 
     fn leftovers(&self, environment: &str) -> Vec<String> {

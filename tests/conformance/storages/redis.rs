@@ -17,13 +17,22 @@ struct Redis {
 
 impl Storage for Redis {
     fn backend(&self) -> Arc<dyn Backend> {
-        servers::backend(&(self.url)(&self.server.address()))
+        servers::backend(&self.lock_url().unwrap())
     }
 
     fn fragile(&self) -> (Arc<dyn Backend>, Box<dyn Connection>) {
+        let (url, connection) = self.fragile_lock_url().unwrap();
+        (servers::backend(&url), connection)
+    }
+
+    fn lock_url(&self) -> Option<String> {
+        Some((self.url)(&self.server.address()))
+    }
+
+    fn fragile_lock_url(&self) -> Option<(String, Box<dyn Connection>)> {
         let proxy = Proxy::before(&self.server.address());
-        let backend = servers::backend(&(self.url)(&proxy.address()));
-        (backend, Box::new(Proxies(Arc::new(vec![proxy]))))
+        let url = (self.url)(&proxy.address());
+        Some((url, Box::new(Proxies(Arc::new(vec![proxy])))))
     }
 
     fn leftovers(&self, environment: &str) -> Vec<String> {

@@ -38,7 +38,8 @@ impl Scene {
             inner: self.storage.backend(),
             obstacles: Arc::clone(&obstacles),
         });
-        let manager = self.manager_with(backend, |builder| builder.release_timeout(timing::TICK));
+        let builder = LockManager::builder().backend(backend);
+        let manager = self.manager_with(builder, |builder| builder.release_timeout(timing::TICK));
         (manager, obstacles)
     }
 

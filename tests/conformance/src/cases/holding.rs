@@ -160,7 +160,7 @@ pub async fn without_a_watchdog_the_lease_is_the_limit(scene: Scene) {
 /// which nothing renews.
 pub async fn without_a_watchdog_a_handoff_still_gives_the_full_lease(scene: Scene) {
     let manager = scene.manager();
-    let other = scene.manager_with(scene.storage.backend(), |builder| {
+    let other = scene.manager_with(scene.builder(), |builder| {
         builder.presence_timeout(timing::lease())
     });
     let lease = timing::lease() * 3 / 2;

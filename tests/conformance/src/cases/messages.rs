@@ -1,6 +1,5 @@
 //! Handoff messages.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use lockruntime::LockManager;
@@ -30,11 +29,7 @@ async fn pass_around(scene: &Scene, managers: [LockManager; 2]) -> Duration {
 
 /// There is only time for two heartbeats.
 pub async fn a_handoff_does_not_wait_for_a_heartbeat(scene: Scene) {
-    let rare = |()| {
-        scene.manager_with(scene.storage.backend(), |builder| {
-            builder.heartbeat(LONG / 4)
-        })
-    };
+    let rare = |()| scene.manager_with(scene.builder(), |builder| builder.heartbeat(LONG / 4));
     let took = pass_around(&scene, [(); 2].map(rare)).await;
     scene.assert_by(took, Duration::ZERO);
     scene.end(0).await;
@@ -44,7 +39,7 @@ pub async fn a_lost_message_costs_one_heartbeat(scene: Scene) {
     let deaf = |()| {
         let backend = FaultyBackend::new(scene.storage.backend());
         backend.lose_handoffs();
-        scene.manager_with(Arc::new(backend), |builder| builder)
+        scene.manager_with(LockManager::builder().backend(backend), |builder| builder)
     };
     let took = pass_around(&scene, [(); 2].map(deaf)).await;
     scene.assert_by(took, (HEARTBEAT + timing::TICK) * HANDOFFS);

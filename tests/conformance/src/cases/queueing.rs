@@ -60,7 +60,7 @@ pub async fn a_wait_of_zero_is_one_attempt(scene: Scene) {
 
 /// The default: the wait has no limit while the storage replies.
 pub async fn without_a_wait_a_call_waits_until_it_has_the_lock(scene: Scene) {
-    let unbounded = scene.manager_without_wait(scene.storage.backend()).await;
+    let unbounded = scene.manager_without_wait(scene.builder()).await;
     let guard = scene.manager().lock(&scene.key).acquire().await.unwrap();
     let call = unbounded.lock(&scene.key).lease(timing::lease());
     let release = async {
@@ -74,8 +74,8 @@ pub async fn without_a_wait_a_call_waits_until_it_has_the_lock(scene: Scene) {
 }
 
 pub async fn without_a_wait_a_call_ends_after_an_outage_of_a_lease(scene: Scene) {
-    let (backend, connection) = scene.storage.fragile();
-    let unbounded = scene.manager_without_wait(backend).await;
+    let (builder, connection) = scene.fragile_builder();
+    let unbounded = scene.manager_without_wait(builder).await;
     connection.cut();
     let start = Instant::now();
     let call = unbounded.lock(&scene.key).lease(timing::lease());

@@ -4,7 +4,6 @@
 //! renewal can come to its help. The lease is three times the presence, which is all that a handoff
 //! reserves. The cases for shared locks and for `once` are in their own modules.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use lockruntime::backend::Acquired;
@@ -78,13 +77,15 @@ async fn probe_lease(other: &Process) -> (Duration, FencingToken) {
 }
 
 fn fragile_manager(scene: &Scene, way: Way) -> (LockManager, Box<dyn Connection>) {
-    let (mut backend, connection) = scene.storage.fragile();
-    if way == Way::WithoutAMessage {
+    let (builder, connection) = if way == Way::WithoutAMessage {
+        let (backend, connection) = scene.storage.fragile();
         let deaf = FaultyBackend::new(backend);
         deaf.lose_handoffs();
-        backend = Arc::new(deaf);
-    }
-    let manager = scene.manager_with(backend, |builder| {
+        (LockManager::builder().backend(deaf), connection)
+    } else {
+        scene.fragile_builder()
+    };
+    let manager = scene.manager_with(builder, |builder| {
         builder.lease(lease()).presence_timeout(timing::lease())
     });
     (manager, connection)
