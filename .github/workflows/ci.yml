@@ -44,6 +44,8 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.command }}
+      # tests/run would unpack the servers into target/, where tests/releases/run doesn't look.
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql pgbouncer
       - run: ${{ matrix.command }}
 
   more:

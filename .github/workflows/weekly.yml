@@ -34,8 +34,12 @@ jobs:
         with:
           components: clippy, rustfmt
       - uses: mamba-org/setup-micromamba@v3
-      # only ./tests/run installs the servers by itself
+      # The jobs aren't root, so ./tests/run installs nothing, and the mutants need the servers too.
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql pgbouncer
+      - if: matrix.command == 'tests/run --long'
+        run: |
+          sudo apt-get install -y --no-install-recommends lua-check prometheus nutcracker haproxy libpq-dev
+          command -v chromium || sudo apt-get install -y --no-install-recommends chromium
       # the tests start servers of their own
       - run: sudo systemctl stop redis-server postgresql pgbouncer || true
       - run: ${{ matrix.command }}

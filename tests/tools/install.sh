@@ -1,60 +1,83 @@
-# Installs the servers and programs that are missing. tests/run sources this file.
+# Provides the servers and programs that are missing. tests/run sources this file, also with the
+# bash 3.2 of macOS.
 
-# Installs a package with the system's package manager. Prints instructions if there is none, or if root access is missing.
-install() (
-  package=$1
-  # not an empty array, which bash before 4.4 treats as unset
-  root=(env)
-  case $(command -v apt-get dnf apk brew | head -n 1) in
-    */apt-get) with=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends) ;;
-    */dnf) with=(dnf install -y -q) ;;
-    */apk) with=(apk add --quiet) ;;
-    */brew) with=(brew install --quiet) ;;
-    *) say "tests/run: there is no apt-get, dnf, apk or brew here; install $package yourself"; return 1 ;;
-  esac
-  what="${with[*]} $package"
-  # brew refuses root; the others need it
-  if [ "${with[0]}" != brew ] && [ "$(id -u)" != 0 ]; then
-    sudo -n true 2> /dev/null || { say "tests/run: this needs root: sudo $what"; return 1; }
-    root=(sudo -n)
-  fi
-  say "tests/run: $what"
-  if [ "${with[0]}" = env ]; then
-    # Debian packages start their service when they are installed, unless this file forbids it.
-    policy=/usr/sbin/policy-rc.d
-    if [ ! -e "$policy" ]; then
-      trap '"${root[@]}" rm -f "$policy"' EXIT
-      printf '#!/bin/sh\nexit 101\n' | "${root[@]}" tee "$policy" > /dev/null
-      "${root[@]}" chmod 755 "$policy"
-    fi
-    # continue if the update fails: the existing package lists may be enough
-    "${root[@]}" apt-get update -qq < /dev/null >&2 || true
-  fi
-  "${root[@]}" "${with[@]}" "$package" < /dev/null >&2
-)
+. tests/tools/unpack.sh
 
-# Also sets `version` to the version of Redis.
-install_redis() {
-  local package=redis
-  if command -v apt-get > /dev/null; then package=redis-server; fi
-  command -v redis-server > /dev/null || install "$package" ||
-    fail "redis-server is missing and could not be installed; the locks need Redis 6.2 or later"
-  command -v redis-server > /dev/null || fail "redis-server was installed, but is not on the PATH"
-  version=$(redis-server --version | sed -n 's/.* v=\([0-9]*\.[0-9]*\).*/\1/p')
-  case $version in
-    [1-5].* | 6.[01]) fail "redis-server is $version; the locks need 6.2 or later" ;;
-  esac
+installer=$(command -v apt-get dnf apk brew | head -n 1) || true
+installer=${installer##*/}
+
+# Prints the packages that contain these programs, on one line.
+list_packages() {
+  local program packages=
+  for program in "$@"; do
+    case $installer:$program in
+      apt-get:redis-server) packages+=' redis-server' ;;
+      *:redis-server) packages+=' redis' ;;
+      dnf:initdb) packages+=' postgresql-server postgresql-contrib' ;;
+      apk:initdb) packages+=' postgresql postgresql-contrib' ;;
+      *:initdb) packages+=' postgresql' ;;
+      apt-get:luacheck) packages+=' lua-check' ;;
+      *:promtool) packages+=' prometheus' ;;
+      *:ps) packages+=' procps' ;;
+      *) packages+=" $program" ;;
+    esac
+  done
+  echo $packages
 }
 
-# Debian keeps these programs outside of a user's PATH; the tests look in the same places
-has_postgres() { command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null; }
-has_pgbouncer() { command -v pgbouncer > /dev/null || [ -x /usr/sbin/pgbouncer ]; }
+# Installs packages with the system's package manager.
+install() (
+  case $installer in
+    apt-get)
+      # Debian packages start their service when they are installed, unless this file forbids it.
+      policy=/usr/sbin/policy-rc.d
+      if [ ! -e "$policy" ]; then
+        trap 'rm -f "$policy"' EXIT
+        printf '#!/bin/sh\nexit 101\n' > "$policy"
+        chmod 755 "$policy"
+      fi
+      # continue if the update fails: the existing package lists may be enough
+      apt-get update -qq < /dev/null >&2 || true
+      with='env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends' ;;
+    dnf) with='dnf install -y -q' ;;
+    apk) with='apk add --quiet' ;;
+    brew) with='brew install --quiet' ;;
+    *) return 1 ;;
+  esac
+  if needs_sudo; then
+    command -v sudo > /dev/null || return 1
+    # Without a terminal, nobody can type a password.
+    [ -t 0 ] || sudo -n true 2> /dev/null || return 1
+    with="sudo $with"
+  fi
+  say "tests/run: $with $*"
+  $with "$@" < /dev/null >&2
+)
 
-install_postgres() {
-  local package=postgresql
-  if command -v dnf > /dev/null; then package=postgresql-server; fi
-  has_postgres || { install "$package" && has_postgres; } || fail "the tests need PostgreSQL; install it, and put its initdb on the PATH"
-  has_pgbouncer || install pgbouncer || fail "the tests need pgbouncer, which could not be installed"
+# brew refuses root, while the others need it.
+needs_sudo() { [ "$installer" != brew ] && [ "$(id -u)" != 0 ]; }
+
+# Makes these programs available, or fails with one command that installs all that are missing.
+provide() {
+  local missing advice
+  missing=$(list_missing "$@")
+  [ -n "$missing" ] || return 0
+  if should_unpack; then
+    unpack $missing || true
+    use_unpacked
+  elif install $(list_packages $missing); then
+    missing=$(list_missing "$@")
+    [ -z "$missing" ] || fail "installed, but not on the PATH:" $missing
+  fi
+  missing=$(list_missing "$@")
+  [ -n "$missing" ] || return 0
+  case $installer in
+    '') fail "install these packages, and put their programs on the PATH: $(list_packages $missing)" ;;
+    apk) advice='apk add' ;;
+    *) advice="$installer install" ;;
+  esac
+  if needs_sudo; then advice="sudo $advice"; fi
+  fail "install what is missing, and start again: $advice $(list_packages $missing)"
 }
 
 # Chaos runs need nft and ip for network partitions. Without them, they skip and count those faults.
@@ -62,13 +85,4 @@ install_firewall() {
   if ! command -v nft > /dev/null && [ "$(id -u)" = 0 ]; then
     { install nftables && { command -v ip > /dev/null || install iproute2; }; } || true
   fi
-}
-
-install_for_long_run() {
-  local package=luacheck
-  if command -v apt-get > /dev/null; then package=lua-check; fi
-  command -v luacheck > /dev/null || install "$package" || fail "the long run needs luacheck, which could not be installed"
-  command -v chromium > /dev/null || install chromium || fail "the long run shows the page in chromium, which could not be installed"
-  command -v promtool > /dev/null || install prometheus ||
-    fail "the long run needs promtool, which comes with prometheus and could not be installed"
 }

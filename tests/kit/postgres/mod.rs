@@ -56,8 +56,7 @@ impl PostgresServer {
         let port = Port::claim();
         let server = Server::postgres(port.number(), &[&SETTINGS, settings].concat());
         Self {
-            server: server
-                .unwrap_or_else(|error| panic!("{error}; ./tests/run installs PostgreSQL")),
+            server: server.unwrap_or_else(|error| panic!("{error}; see tests/README.md")),
         }
     }
 
@@ -231,8 +230,7 @@ impl PostgresServer {
         let port = Port::claim();
         let server = Server::pgbouncer(port.number(), &self.server, roles);
         Pooler {
-            server: server
-                .unwrap_or_else(|error| panic!("{error}; ./tests/run installs PgBouncer")),
+            server: server.unwrap_or_else(|error| panic!("{error}; see tests/README.md")),
         }
     }
 

@@ -367,7 +367,7 @@ pub fn manager_builder(url: &str) -> LockManagerBuilder {
 fn missing(error: &std::io::Error) -> String {
     format!(
         "the tests need the program redis-server (6.2 or later), which could not be started: {error}. \
-         Run ./tests/run, which installs it where apt-get is at hand, or install it yourself: \
+         See tests/README.md, or install it yourself: \
          apt-get install redis-server (Debian, Ubuntu), dnf install redis (Fedora), apk add redis (Alpine), \
          brew install redis (macOS)"
     )
