@@ -11,13 +11,14 @@ permissions:
 
 jobs:
   lock:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
+    # Instruction counts change with the compiler, the C library and the servers. The gates are for
+    # this compiler and Debian 12, which has Redis 7.0 and PostgreSQL 15, so update them together.
+    container: rust:1.95.0-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
-      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql valgrind
-      # the benchmarks start servers of their own
-      - run: sudo systemctl stop redis-server postgresql || true
+      - run: apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends redis-server postgresql valgrind
       - run: cargo bench -p lockruntime --features quorum --bench lock -- --gate --short
       - run: cargo run --release -p tests_postgres --bin payment_cost -- --gate --short
         if: ${{ !cancelled() }}
