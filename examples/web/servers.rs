@@ -65,23 +65,28 @@ impl Server {
     }
 
     /// A PgBouncer in transaction mode, in front of all databases of `postgres`, for these roles.
+    /// It doesn't keep prepared statements, whatever its version.
     ///
     /// # Errors
     /// If PgBouncer isn't installed, or doesn't start.
     pub fn pgbouncer(port: u16, postgres: &Self, roles: &[&str]) -> io::Result<Self> {
         let mut server = Self::new("pgbouncer", port)?;
-        let settings = format!(
+        let pgbouncer = program("pgbouncer", "pgbouncer")?;
+        let mut settings = format!(
             "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
              auth_type = trust\nauth_file = roles\npool_mode = transaction\nserver_round_robin = 1\nmax_client_conn = 500\n\
              server_login_retry = 0.1\nignore_startup_parameters = extra_float_digits\n",
             postgres.port
         );
+        // From 1.24 on, it keeps them by default. Before 1.21, it rejects this setting.
+        if read_version(&pgbouncer)? >= (1, 21) {
+            settings.push_str("max_prepared_statements = 0\n");
+        }
         let roles: Vec<_> = (roles.iter().map(|role| format!("\"{role}\" \"\"\n"))).collect();
         for (name, text) in [("settings.ini", settings), ("roles", roles.concat())] {
             fs::write(server.folder.join(name), text)?;
             server.hand_over(&server.folder.join(name))?;
         }
-        let pgbouncer = program("pgbouncer", "pgbouncer")?;
         server.run("KILL", &pgbouncer, ["settings.ini".to_owned()])?;
         Ok(server)
     }
@@ -244,6 +249,17 @@ impl Drop for Server {
         drop(self.crash());
         drop(fs::remove_dir_all(&self.folder));
     }
+}
+
+/// The major and minor version of a PgBouncer, which prints a line like `PgBouncer 1.24.1`.
+fn read_version(pgbouncer: &Path) -> io::Result<(u32, u32)> {
+    let output = Command::new(pgbouncer).arg("--version").output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut numbers = text
+        .split(|c: char| !c.is_ascii_digit())
+        .filter_map(|digits| digits.parse().ok());
+    let version = numbers.next().zip(numbers.next());
+    version.ok_or_else(|| io::Error::other(format!("pgbouncer printed no version: {output:?}")))
 }
 
 /// The ordinary user who runs this process, if it is only called root in a user namespace without other users.
