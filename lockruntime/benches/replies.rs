@@ -36,6 +36,11 @@ fn shortest(reply: &str) -> Result<Duration, Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
+    // This can't be an error, because `cargo bench -- --gate` passes the flag to every benchmark.
+    if std::env::args().any(|argument| argument == "--gate") {
+        eprintln!("replies: skipped, because it has no gate");
+        return Ok(());
+    }
     let string = |bytes: usize| format!("${bytes}\r\n{}\r\n", "x".repeat(bytes));
     let array = |values: usize| format!("*{values}\r\n{}", ":1\r\n".repeat(values));
     let nested = |arrays: usize| {

@@ -6,13 +6,17 @@
 )]
 
 mod allocator;
+mod figures;
 mod instructions;
 
 #[path = "../lock/floor.rs"]
 mod floor;
+#[path = "../lock/options.rs"]
+mod options;
 #[path = "../lock/payer.rs"]
 mod payer;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use lockruntime::{LockError, LockManager, distributed_lock};
@@ -93,12 +97,18 @@ fn runtime() -> tokio::runtime::Runtime {
     builder.enable_all().build().expect("a runtime can be made")
 }
 
-fn main() {
+fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if let [verb, call @ ..] = &arguments[..]
         && verb == "calls"
     {
-        return instructions::make_calls(call);
+        instructions::make_calls(call);
+        return ExitCode::SUCCESS;
+    }
+    let names = options::read_names(&arguments);
+    if !names.is_empty() && !names.iter().any(|name| "counts".contains(name)) {
+        eprintln!("counts: skipped, because the arguments select other sections");
+        return ExitCode::SUCCESS;
     }
     let mut numbers = Vec::new();
     let server = RedisServer::start();
@@ -132,7 +142,30 @@ fn main() {
         let count = instructions::of_server(side, 1);
         numbers.push((format!("instructions of the server, {side}"), count));
     }
+    let misses = list_misses(&numbers);
     show(numbers);
+    for miss in &misses {
+        eprintln!("beyond its gate: {miss}");
+    }
+    if !misses.is_empty() && arguments.iter().any(|argument| argument == "--gate") {
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+/// Describes each figure that is beyond its gate, or that has a gate and wasn't measured.
+fn list_misses(numbers: &[(String, Option<f64>)]) -> Vec<String> {
+    let mut misses = Vec::new();
+    for (_, name, limits) in figures::list() {
+        let Some((_, gate)) = limits else { continue };
+        let entry = numbers.iter().find(|(counted, _)| counted == name);
+        match entry.and_then(|(_, number)| *number) {
+            Some(number) if number <= gate => {}
+            Some(number) => misses.push(format!("{name}: {number:.1} is above {gate}")),
+            None => misses.push(format!("{name}: not measured; needs valgrind")),
+        }
+    }
+    misses
 }
 
 /// Allocations and bytes of one call, all threads together.

@@ -21,6 +21,7 @@ mod handoff;
 mod limits;
 mod memory;
 mod once;
+mod options;
 mod overload;
 mod passing;
 mod payer;
@@ -86,7 +87,14 @@ fn main() -> ExitCode {
 
 fn measure(words: &[String]) -> ExitCode {
     let has = |flag: &str| words.iter().any(|word| word == flag);
-    let names: Vec<_> = words.iter().filter(|word| !word.starts_with('-')).collect();
+    let names = options::read_names(words);
+    for name in &names {
+        // A run that measures nothing would pass all gates.
+        if !SECTIONS.iter().any(|section| section.0.contains(name)) {
+            eprintln!("no section has {name} in its name; see lockruntime/benches/README.md");
+            return ExitCode::FAILURE;
+        }
+    }
     let selected = |name: &str| match names.is_empty() {
         true => !(has("--short") && NOT_IN_A_SHORT_RUN.contains(&name)),
         false => names.iter().any(|word| name.contains(*word)),
