@@ -16,6 +16,7 @@
 //! | [`chaos`] | long runs with a random schedule of faults: the schedule, the records, and their checks |
 //! | [`tidy`], [`logs`] | checks at the end of every test: no keys left, no panics, no unexpected warnings |
 //! | [`lockctl`], [`meters`] | the program for operators, and the metrics of this process |
+//! | [`page`] | checks that a page's Rust blocks are the code that the tests run |
 //! | [`joined`] | how many calls have joined a queue |
 //! | [`wire`] | the names of the locks' keys, and the lock's commands |
 //! | [`socket`] | blocking reads that survive a signal |
@@ -35,6 +36,7 @@ pub mod logs;
 pub mod masters;
 pub mod memory;
 pub mod meters;
+pub mod page;
 pub mod postgres;
 pub mod process;
 pub mod register;

@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 use examples::{Call, Response};
 use lockruntime::LockManager;
 use lockruntime::web::{IdempotencyKeys, RunToEnd};
+use tests::page::Page;
 use tests::server::Port;
 use tests::{Child, RedisServer, timing};
 
@@ -129,18 +130,21 @@ async fn the_two_examples_take_turns() {
 
 #[test]
 fn all_code_of_the_page_is_tested() {
-    let squeeze = |code: &str| code.split_whitespace().collect::<String>();
-    let page = include_str!("../../../lockruntime/src/docs/guide/service.md");
-    let tested = squeeze(concat!(
-        include_str!("../../../examples/actix_service.rs"),
-        include_str!("../../../examples/axum_service.rs"),
-        include_str!("on_actix.rs"),
-        include_str!("on_axum.rs"),
-    ));
-    let blocks: Vec<_> = page.split("```rust,ignore").skip(1).collect();
-    assert!(!blocks.is_empty());
-    for block in blocks {
-        let (code, _) = block.split_once("```").unwrap();
-        assert!(tested.contains(&squeeze(code)), "{code}");
-    }
+    let axum = "examples/axum_service.rs";
+    let axum_recipes = "tests/web/service_page/on_axum.rs";
+    Page::read("lockruntime/src/docs/guide/service.md")
+        .excerpt(axum, "use lockruntime", 2)
+        .excerpt(axum, "let locks", 5)
+        .excerpt("examples/actix_service.rs", "let locks", 8)
+        .excerpt(axum, "#[distributed_lock", 2)
+        .excerpt(axum, "impl IntoResponse", 8)
+        .excerpt(axum_recipes, "impl From<LockError>", 6)
+        .excerpt(axum_recipes, "let error", 4)
+        .excerpt(
+            "tests/web/service_page/on_actix.rs",
+            "if let Some(error)",
+            3,
+        )
+        .excerpt(axum, "#[tokio::test]", 5)
+        .assert_same();
 }
