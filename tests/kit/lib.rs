@@ -52,6 +52,3 @@ pub mod wire;
 
 pub use child::Child;
 pub use server::RedisServer;
-/// For the programs that are taken from the pages.
-#[doc(no_inline)]
-pub use tracing_subscriber;

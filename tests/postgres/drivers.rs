@@ -154,12 +154,23 @@ async fn the_spellings_that_name_no_driver_mean_sqlx_0_9() {
     assert_eq!(bank.receipts().await.len(), 7);
 }
 
+#[path = "pages/code/with_deadpool.rs"]
+mod with_deadpool;
+#[path = "pages/code/with_diesel.rs"]
+mod with_diesel;
+#[path = "pages/code/with_sqlx.rs"]
+pub(crate) mod with_sqlx;
+mod with_sqlx_0_8 {
+    use sqlx_0_8 as sqlx;
+
+    include!("pages/code/with_sqlx.rs");
+}
+
 /// The guide's example for a driver pays once.
 macro_rules! from_the_guide {
-    ($name:ident, $kind:ident, $file:literal $(, $import:item)?) => {
+    ($name:ident, $kind:ident, $example:ident) => {
         mod $name {
-            $($import)?
-            include!(concat!(env!("OUT_DIR"), "/guide_", $file, ".rs"));
+            use super::$example::pay;
 
             #[tokio::test]
             async fn the_example_of_the_guide_pays_once() {
@@ -182,10 +193,10 @@ macro_rules! from_the_guide {
     };
 }
 
-from_the_guide!(on_sqlx_0_9, Sqlx09, "sqlx");
-from_the_guide!(on_sqlx_0_8, Sqlx08, "sqlx", use sqlx_0_8 as sqlx;);
-from_the_guide!(on_tokio_postgres, TokioPostgres, "deadpool");
-from_the_guide!(on_diesel, DieselDeadpool, "diesel");
+from_the_guide!(on_sqlx_0_9, Sqlx09, with_sqlx);
+from_the_guide!(on_sqlx_0_8, Sqlx08, with_sqlx_0_8);
+from_the_guide!(on_tokio_postgres, TokioPostgres, with_deadpool);
+from_the_guide!(on_diesel, DieselDeadpool, with_diesel);
 
 /// A driver with only the methods of the first release of the traits. It lets the server infer the types of the parameters.
 mod first_release {

@@ -139,7 +139,6 @@ async fn an_outage_is_in_the_log_once_and_in_the_metrics() {
     assert_eq!(outages.len(), 1, "{outages:?}");
 }
 
-/// The build script takes the program from the README.
 #[tokio::test]
 async fn the_service_of_the_readme_runs_with_only_another_url() {
     let (url, mut sql) = database("readme");
@@ -148,8 +147,9 @@ async fn the_service_of_the_readme_runs_with_only_another_url() {
         .each_ref()
         .map(|port| SocketAddr::from(([127, 0, 0, 1], port.number())));
     let services = addresses.map(|address| {
-        let mut service = Command::new(env!("CARGO_BIN_EXE_readme_service"));
+        let mut service = Command::new(env!("CARGO_BIN_EXE_page_services"));
         service
+            .arg("readme_once")
             .env("LOCK_URL", &url)
             .env("ADDRESS", address.to_string())
             .stdout(std::process::Stdio::piped());

@@ -78,9 +78,7 @@ async fn the_readme_takes_turns_then_pays_once_and_leaves_the_guide_its_own_keys
     assert!(elapsed >= Duration::from_secs(4), "the calls overlap");
     assert_eq!(charges, 2);
 
-    let (_, charges) = machine
-        .follow(README, env!("CARGO_BIN_EXE_readme_service"), "")
-        .await;
+    let (_, charges) = machine.follow(README, program, "readme_once").await;
     assert_eq!(charges, 1);
 
     machine

@@ -229,7 +229,16 @@ async fn resign_returns_after_a_shutdown_even_if_that_could_not_release() {
 /// The guide's loop.
 async fn evict_as_leader(locks: LockManager, journal: Journal) -> Result<(), Failure> {
     let evict_expired = || async { journal.add("evict") };
-    include!(concat!(env!("OUT_DIR"), "/flag_loop.rs"));
+    // Begin leaders.md
+    let leadership = locks.leader("leader:cache").campaign()?;
+    while !locks.is_shutting_down() {
+        if leadership.is_leader() {
+            evict_expired().await;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    leadership.resign().await; // the next instance leads at once
+    // End leaders.md
     Ok(())
 }
 

@@ -125,27 +125,18 @@ async fn a_run_that_outlasts_its_period_does_not_overlap_the_next() {
     assert!(tokens.lock().unwrap().is_sorted_by(|one, next| one < next));
 }
 
-mod guide {
-    use lockruntime::{JobRun, distributed_lock};
+#[path = "../pages/code/batch.rs"]
+mod batch;
 
-    use super::Failure;
+mod bank {
+    use crate::jobs::{Failure, Journal, PAYMENTS, work};
 
-    include!(concat!(env!("OUT_DIR"), "/batch.rs"));
-
-    mod bank {
-        use crate::jobs::{Failure, Journal, PAYMENTS, work};
-
-        /// Only one payment of each four is recorded, so the journal has a line for each step.
-        pub(super) async fn transfer(id: u64, _key: &str) -> Result<(), Failure> {
-            if id.is_multiple_of(4) {
-                return work(PAYMENTS.get(), 9).await;
-            }
-            work(Journal::new(), 9).await
+    /// Only one payment of each four is recorded, so the journal has a line for each step.
+    pub(super) async fn transfer(id: u64, _key: &str) -> Result<(), Failure> {
+        if id.is_multiple_of(4) {
+            return work(PAYMENTS.get(), 9).await;
         }
-    }
-
-    pub(super) async fn pay_36(run: JobRun) -> Result<(), Failure> {
-        pay_all(&run, &Vec::from_iter(0..36)).await
+        work(Journal::new(), 9).await
     }
 }
 
@@ -155,7 +146,8 @@ tokio::task_local! {
 
 /// The guide's batch, with nine steps of 9 s.
 async fn pay_all(run: JobRun, journal: Journal) -> Result<(), Failure> {
-    PAYMENTS.scope(journal, guide::pay_36(run)).await
+    let due: Vec<_> = (0..36).collect();
+    PAYMENTS.scope(journal, batch::pay_all(&run, &due)).await
 }
 
 #[tokio::test(start_paused = true)]

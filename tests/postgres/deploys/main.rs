@@ -3,6 +3,15 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 
+// The example's files expect each other at the crate's root.
+#[expect(unreachable_pub, reason = "the file is that of the guide")]
+#[path = "../../../examples/boletos/bank.rs"]
+mod bank;
+#[expect(unreachable_pub, reason = "the file is that of the guide")]
+#[path = "../../../examples/boletos/payments.rs"]
+mod payments;
+
+mod banks;
 mod boletos;
 mod consumer_example;
 mod elections;

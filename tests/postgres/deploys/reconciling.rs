@@ -1,32 +1,32 @@
 //! The job of `guide/outcomes.md`, with text ids and a bank whose lookup the tests control.
 
-#![expect(
-    dead_code,
-    unreachable_pub,
-    reason = "the files are those of the guide"
-)]
+#![expect(unreachable_pub, reason = "the files are those of the guide")]
 
+#[path = "../pages/code/reconcile.rs"]
+mod job;
+
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use metrics_exporter_prometheus::PrometheusBuilder;
-use tests::RedisServer;
 use tests::postgres::PostgresServer;
+use tests::{RedisServer, timing};
 use tests_postgres::{execute, pool};
 use tokio::time::sleep;
 
 use crate::one_run::run_once;
 use bank::{Bank, BankError};
 
-/// The job as the page has it, for virtual time.
-mod job {
-    include!(concat!(env!("OUT_DIR"), "/boletos_job.rs"));
+thread_local! {
+    /// How long a second of the job lasts. It is short, so that a test needn't wait for the jitter.
+    static SECOND: Cell<Duration> = const { Cell::new(Duration::from_millis(2)) };
 }
-/// The job with little jitter, which saves a row where the page says so.
-mod saving_job {
-    include!(concat!(env!("OUT_DIR"), "/boletos_saving_job.rs"));
+
+fn seconds(count: u32) -> Duration {
+    SECOND.get() * count
 }
 
 mod bank {
@@ -100,7 +100,7 @@ async fn reconcile(locks: &LockManager, bank: &Bank) -> usize {
     let _local = metrics::set_default_local_recorder(&recorder);
     let now = || UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
     let started_at = now();
-    run_once(async |run| saving_job::reconcile(locks.clone(), bank.clone(), run).await).await;
+    run_once(async |run| job::reconcile(locks.clone(), bank.clone(), run).await).await;
     let text = recorder.handle().render();
     let read = |name: &str| text.lines().find_map(|it| it.strip_prefix(name)).unwrap();
     let counted_at: f64 = read("unresolved_marks_timestamp_seconds ").parse().unwrap();
@@ -218,6 +218,7 @@ async fn each_key_gets_its_turn_under_a_quota_whatever_its_ttl_as_others_come_an
 
 #[tokio::test(start_paused = true)]
 async fn a_key_that_is_held_at_the_start_of_every_period_gets_its_turn() {
+    SECOND.set(Duration::from_secs(1));
     let process = TestLocks::new();
     let locks = process.manager();
     let bank = Bank::default();
@@ -238,4 +239,34 @@ async fn a_key_that_is_held_at_the_start_of_every_period_gets_its_turn() {
         sleep(MINUTE / 2).await;
     }
     assert_eq!(pay(locks, &bank, "42", WEEK).await.unwrap(), "42");
+}
+
+/// With a wrong id, the job would miss the charge, or record another payment's receipt.
+#[tokio::test]
+async fn the_job_decodes_any_text_id_from_its_key_or_fails() {
+    let long = "7".repeat(600);
+    for id in [
+        "42",
+        "INV-2026:0042",
+        "50%",
+        "%3A",
+        "%~",
+        "boleto:1",
+        "{é}\n",
+        &long,
+    ] {
+        let locks = LockManager::memory();
+        let key = lockruntime::key!("boleto:<id>");
+        let times_out = locks.lock(&key).once(timing::timeout()).run(async {
+            lockruntime::start_effect();
+            Err::<(), _>("no answer")
+        });
+        times_out.await.unwrap().unwrap_err();
+        let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
+        assert_eq!(
+            job::decode_id(&entry.key).ok().as_deref(),
+            (id != long).then_some(id)
+        );
+    }
+    assert_eq!(job::decode_id("boleto:42:cancelled").ok(), None);
 }

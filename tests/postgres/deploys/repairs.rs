@@ -1,11 +1,5 @@
 //! The first guide's `lockctl` commands, taken from its text, against its own payment.
 
-#![expect(
-    dead_code,
-    unreachable_pub,
-    reason = "the files are those of the guide"
-)]
-
 use std::time::Duration;
 
 use examples::{Behavior, FakeBank};
@@ -13,15 +7,8 @@ use lockruntime::LockError;
 use tests::lockctl::{Output, lockctl};
 use tests::{RedisServer, timing};
 
-use bank::Bank;
-use payments::{PayError, pay};
-
-mod bank {
-    include!(concat!(env!("OUT_DIR"), "/boletos_bank.rs"));
-}
-mod payments {
-    include!(concat!(env!("OUT_DIR"), "/boletos_refusing.rs"));
-}
+use crate::bank::Bank;
+use crate::payments::{PayError, pay};
 
 const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/payments.md");
 

@@ -10,7 +10,30 @@ use tokio::time::sleep;
 use crate::jobs::{Failure, Journal};
 use crate::serve::idle_server;
 
-include!(concat!(env!("OUT_DIR"), "/term_with_tasks.rs"));
+// Begin leaders.md
+async fn fill_cache(cache: Cache, term: LeaderTerm) -> Result<(), Failure> {
+    let _cleanup = ClearOnDrop(cache.clone());
+    let mut tasks = tokio::task::JoinSet::new(); // dropping it aborts the tasks
+    for shard in 0..4 {
+        tasks.spawn(follow_shard(shard, cache.clone(), term.clone())); // returns at `stop_requested`
+    }
+    while let Some(joined) = tasks.join_next().await {
+        if let Err(error) = joined.unwrap_or_else(|panic| Err(panic.into())) {
+            tasks.shutdown().await; // ends the others before the next leader starts
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+struct ClearOnDrop(Cache);
+
+impl Drop for ClearOnDrop {
+    fn drop(&mut self) {
+        self.0.clear();
+    }
+}
+// End leaders.md
 
 const SECOND: Duration = Duration::from_secs(1);
 const SHARDS: usize = 4;

@@ -11,3 +11,12 @@ pub use postgres::{ONLY_WITHIN, Postgres, ROLE, STRANGER, book, connect, execute
 pub use proxy::{CommitProxy, Fault};
 pub use settings::{SETTINGS, Setting};
 pub use steps::{Break, Steps};
+
+/// Import this as `sqlx` beside a page's `#[sqlx::test]`. The macros of sqlx take long to build, so
+/// this attribute leaves a plain function, which a test calls with its own database.
+pub mod sqlx_without_macros {
+    #[doc(no_inline)]
+    pub use sqlx::{Error, PgConnection, PgPool, query, query_scalar};
+    #[doc(no_inline)]
+    pub use tracing::instrument as test;
+}

@@ -1,9 +1,9 @@
-//! Tests of the code in the README and the guide, which `build.rs` extracts from their text.
+//! Tests of the code in the README and the guide. `copies.rs` says which files have it.
 
+mod copies;
 mod deployment;
 mod events;
 mod fencing;
-mod first_guide;
 mod instance;
 mod snippets;
 mod table;

@@ -1,10 +1,25 @@
-//! What the README, the guides and the page on testing show of `within` and `transaction`, taken from their text.
+//! What the README, the guides and the page on testing show of `within` and `transaction`.
+
+#[path = "code/is_outage.rs"]
+mod is_outage;
+#[path = "code/transfer.rs"]
+mod transfer;
 
 use lockruntime::LockManager;
-use tests_postgres::execute;
+use sqlx::PgPool;
+use tests_postgres::{execute, sqlx_without_macros as sqlx};
 
-include!(concat!(env!("OUT_DIR"), "/guide_sqlx.rs"));
-include!(concat!(env!("OUT_DIR"), "/testing.rs"));
+use crate::drivers::with_sqlx::pay;
+
+// Begin testing.md
+#[sqlx::test]
+async fn pays_once(db: sqlx::PgPool) {
+    lockruntime::transaction::migrate(&db).await.unwrap();
+    let locks = lockruntime::LockManager::memory();
+    let first = locks.scope(pay(&db, 42)).await.unwrap();
+    assert_eq!(locks.scope(pay(&db, 42)).await.unwrap(), first);
+}
+// End testing.md
 
 const TESTING: &str = include_str!("../../../lockruntime/src/docs/testing.md");
 
@@ -94,46 +109,55 @@ mod readme {
     }
 }
 
+/// Has one account that matters. It reads, sleeps and writes, so an overlap loses an update.
+mod ledger {
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    use super::transfer::PayError;
+
+    /// The reply for this amount times out after the money has moved.
+    pub(super) const TIMES_OUT: u32 = 13;
+
+    thread_local!(pub(super) static BALANCE: Cell<i64> = const { Cell::new(0) });
+
+    pub(super) async fn balance(_: i64) -> Result<i64, PayError> {
+        Ok(BALANCE.get())
+    }
+
+    pub(super) async fn add_money(_: i64, cents: u32) -> Result<i64, PayError> {
+        change(cents.into()).await
+    }
+
+    pub(super) async fn move_money(_: i64, _: i64, cents: u32) -> Result<i64, PayError> {
+        change(-i64::from(cents)).await
+    }
+
+    async fn change(cents: i64) -> Result<i64, PayError> {
+        let balance = BALANCE.get() + cents;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        BALANCE.set(balance);
+        if cents.abs() == i64::from(TIMES_OUT) {
+            return Err("the reply timed out".into());
+        }
+        Ok(balance)
+    }
+}
+
 mod transfers {
     use lockruntime::{LockError, LockManager, distributed_lock};
 
-    include!(concat!(env!("OUT_DIR"), "/transfer.rs"));
-    include!(concat!(env!("OUT_DIR"), "/deposit.rs"));
+    use super::ledger;
+    use super::transfer::{PayError, transfer};
 
-    /// Has one account that matters. It reads, sleeps and writes, so an overlap loses an update.
-    mod ledger {
-        use std::cell::Cell;
-        use std::time::Duration;
-
-        use super::PayError;
-
-        /// The reply for this amount times out after the money has moved.
-        pub(super) const TIMES_OUT: u32 = 13;
-
-        thread_local!(pub(super) static BALANCE: Cell<i64> = const { Cell::new(0) });
-
-        pub(super) async fn balance(_: i64) -> Result<i64, PayError> {
-            Ok(BALANCE.get())
-        }
-
-        pub(super) async fn add_money(_: i64, cents: u32) -> Result<i64, PayError> {
-            change(cents.into()).await
-        }
-
-        pub(super) async fn move_money(_: i64, _: i64, cents: u32) -> Result<i64, PayError> {
-            change(-i64::from(cents)).await
-        }
-
-        async fn change(cents: i64) -> Result<i64, PayError> {
-            let balance = BALANCE.get() + cents;
-            tokio::time::sleep(Duration::from_millis(10)).await;
-            BALANCE.set(balance);
-            if cents.abs() == i64::from(TIMES_OUT) {
-                return Err("the reply timed out".into());
-            }
-            Ok(balance)
-        }
+    // Begin transfers.md
+    #[distributed_lock(key = "deposit:<user>:<key>", once = "24h", fingerprint = cents, wait = "5s", on_interrupted = "refuse")]
+    #[distributed_lock(key = "account:<user>", wait = "5s")]
+    async fn deposit(user: i64, key: &str, cents: u32) -> Result<i64, PayError> {
+        let _effect = lockruntime::start_effect();
+        ledger::add_money(user, cents).await
     }
+    // End transfers.md
 
     #[tokio::test]
     async fn deposits_and_transfers_exclude_each_other_and_each_request_counts_once() {
@@ -178,7 +202,22 @@ mod consumer {
         id: String,
     }
 
-    include!(concat!(env!("OUT_DIR"), "/row_handler.rs"));
+    // Begin consumers.md
+    async fn handle(db: &sqlx::PgPool, message: &Message) -> Result<(), Failure> {
+        let mut tx = db.begin().await?;
+        insert_order(&mut tx, message).await?;
+        Ok(tx.commit().await?)
+    }
+
+    #[distributed_lock(key = "orders:<message.id>", once = "7d", wait = "3s", within = tx)]
+    async fn insert_order(tx: &mut sqlx::PgConnection, message: &Message) -> Result<(), Failure> {
+        sqlx::query("INSERT INTO orders VALUES ($1)")
+            .bind(&message.id)
+            .execute(tx)
+            .await?;
+        Ok(())
+    }
+    // End consumers.md
 
     #[tokio::test]
     async fn duplicates_of_a_message_write_one_row_and_a_failure_stores_nothing() {
@@ -198,14 +237,6 @@ mod consumer {
         let ids = sqlx::query_scalar::<_, String>("SELECT id FROM orders");
         assert_eq!(ids.fetch_all(&db).await.unwrap(), ["good"]);
     }
-
-    #[test]
-    fn the_example_has_the_guides_loop() {
-        let page = include_str!("../../../lockruntime/src/docs/guide/consumers.md");
-        let example = include_str!("../../../examples/consumer/recipe.rs");
-        let (_, functions) = example.split_once("async fn consume").unwrap();
-        assert!(page.contains(functions));
-    }
 }
 
 mod outages {
@@ -214,9 +245,7 @@ mod outages {
     use lockruntime::LockError;
     use lockruntime::testing::TestLocks;
 
-    type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-    include!(concat!(env!("OUT_DIR"), "/is_outage.rs"));
+    use super::is_outage::is_outage;
 
     /// The consumer keeps its message during an outage, so any other error would block it forever.
     #[tokio::test(start_paused = true)]

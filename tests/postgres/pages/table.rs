@@ -82,16 +82,19 @@ macro_rules! services {
         mod $name {
             use super::*;
 
-            services! { @events $service;
-                concurrent_duplicates_never_overlap
-                other_requests_and_other_users_get_their_own_results
-                a_disconnect_and_a_retry_lose_no_update
-                sigterm_lets_started_work_finish
-                sigterm_lets_started_work_finish_without_its_client
-                a_retry_after_a_kill_does_what_the_page_says
-            }
+            services! { @all_events $service }
         }
     )*};
+    (@all_events $service:expr) => {
+        services! { @events $service;
+            concurrent_duplicates_never_overlap
+            other_requests_and_other_users_get_their_own_results
+            a_disconnect_and_a_retry_lose_no_update
+            sigterm_lets_started_work_finish
+            sigterm_lets_started_work_finish_without_its_client
+            a_retry_after_a_kill_does_what_the_page_says
+        }
+    };
     (@events $service:expr; $($event:ident)*) => {$(
         #[tokio::test]
         async fn $event() {
@@ -101,8 +104,21 @@ macro_rules! services {
     )*};
 }
 
+/// The short run selects this module, so it also has the README's part of `copies.rs`.
+mod readme {
+    services! { @all_events super::README }
+
+    #[test]
+    fn its_code_is_tested() {
+        tests::page::Page::read("README.md")
+            .skip_block("/* … */")
+            .file("tests/postgres/pages/services/readme.rs")
+            .file("tests/postgres/pages/services/on_axum.rs")
+            .assert_same();
+    }
+}
+
 services! {
-    readme: README,
     readme_on_actix: Service { program: "actix", ..README },
     readme_without_serve: Service { program: "without_serve", ..README },
     readme_with_once: Service { path: "/once/{user}{id}", after_kill: (409, 1), ..BANK },

@@ -1,4 +1,4 @@
-//! The service of the guide to `within`. The build script takes the program and its test from that page.
+//! The service of the guide to `within`, and its test.
 
 use sqlx::PgPool;
 use tests::RedisServer;
@@ -24,15 +24,7 @@ impl Instance {
 }
 
 #[test]
-fn the_example_is_the_service_of_the_page() {
-    assert_eq!(
-        include_str!(concat!(env!("OUT_DIR"), "/within_alone.rs")),
-        include_str!("../../../examples/within/src/main.rs")
-    );
-    assert_eq!(
-        include_str!(concat!(env!("OUT_DIR"), "/payments_with_test.rs")),
-        include_str!("../../../examples/within/src/payments.rs")
-    );
+fn the_example_has_the_migrations_of_the_page() {
     assert_eq!(MIGRATIONS[0], lockruntime::schema::WITHIN);
     assert!(PAGE.contains(&format!("echo '{}' >", MIGRATIONS[1].trim())));
 }
@@ -99,7 +91,9 @@ async fn after_the_readme_both_kinds_of_lock_have_the_names_that_the_reader_chos
     reason = "the page's test doesn't use the routes"
 )]
 mod page {
-    include!(concat!(env!("OUT_DIR"), "/guide_within.rs"));
+    use tests_postgres::sqlx_without_macros as sqlx;
+
+    include!("../../../examples/within/src/payments.rs");
 
     #[tokio::test]
     async fn its_test_passes_beside_others_without_any_set_up() {

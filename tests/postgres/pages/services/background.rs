@@ -1,14 +1,21 @@
-//! The recipes of the guide to background work, with a clock, a broker and work for them.
+//! A clock, a broker and work for the recipes in `worker.rs`.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
+use std::time::Duration;
 
+use lockruntime::{LockManager, distributed_lock};
+
+use crate::ledger::Failure;
 use crate::steps::{perform, read_millis, record, record_shutdown, seconds, wait_while_set};
+use crate::worker::{consume, lead_in_steps, lead_in_terms, schedule};
 
-snippet!("recipes");
-snippet!("worker_main");
-
-pub(crate) const WORKER: fn() -> Result<(), Failure> = main;
+/// Starts the test's recipe, if it has one, beside a server.
+pub(crate) fn spawn_recipe(locks: &LockManager) {
+    if std::env::var_os("RECIPE").is_some() {
+        tokio::spawn(run_recipe(locks.clone()));
+    }
+}
 
 /// Runs the recipe that the test has chosen.
 pub(crate) async fn run_recipe(locks: LockManager) {
@@ -37,31 +44,27 @@ pub(crate) fn read_offset() -> Duration {
     Duration::from_millis(millis.try_into().unwrap())
 }
 
-async fn write_report(run: JobRun) -> Result<(), Failure> {
-    write_period(run.period()).await
-}
-
 /// The journal counts periods from the test's epoch.
 pub(crate) async fn write_period(number: u64) -> Result<(), Failure> {
     let first = read_millis("EPOCH_MS").as_millis() / period().as_millis();
     work_in_two_steps(&(u128::from(number) - first).to_string(), "report").await
 }
 
-async fn apply(message: &Message) -> Result<(), Failure> {
+pub(crate) async fn apply(message: &Message) -> Result<(), Failure> {
     work_in_two_steps(&message.id, &message.id).await
 }
 
-async fn poll_feed(token: lockruntime::FencingToken) -> Result<(), Failure> {
+pub(crate) async fn poll_feed(token: lockruntime::FencingToken) -> Result<(), Failure> {
     work_in_two_steps(&token.to_string(), "feed").await
 }
 
 /// A subscription, which locks a file for as long as it is open.
-struct Feed {
+pub(crate) struct Feed {
     _file: File,
 }
 
 impl Feed {
-    async fn subscribe() -> Result<Self, Failure> {
+    pub(crate) async fn subscribe() -> Result<Self, Failure> {
         let file = File::create("subscription")?;
         if file.try_lock().is_err() {
             record("overlap subscription");
@@ -69,16 +72,20 @@ impl Feed {
         Ok(Self { _file: file })
     }
 
-    async fn next(&mut self) -> Result<&'static str, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<&'static str, Failure> {
         Ok("event")
     }
 }
 
 #[derive(Clone)]
-struct Db;
+pub(crate) struct Db;
 
 impl Db {
-    async fn store(&self, _event: &str, token: lockruntime::FencingToken) -> Result<(), Failure> {
+    pub(crate) async fn store(
+        &self,
+        _event: &str,
+        token: lockruntime::FencingToken,
+    ) -> Result<(), Failure> {
         poll_feed(token).await
     }
 }
@@ -97,20 +104,20 @@ async fn record_effect(name: &str) -> Result<(), Failure> {
 
 /// Each file `queue/ID.COPY` is a message. A delivery locks its file, so the kernel redelivers the
 /// messages of a consumer that is killed.
-struct Queue;
+pub(crate) struct Queue;
 
-struct Message {
-    id: String,
+pub(crate) struct Message {
+    pub(crate) id: String,
     path: PathBuf,
     _delivery: File,
 }
 
 impl Queue {
-    async fn connect() -> Result<Self, Failure> {
+    pub(crate) async fn connect() -> Result<Self, Failure> {
         Ok(Self)
     }
 
-    async fn receive(&mut self) -> Result<Message, Failure> {
+    pub(crate) async fn receive(&mut self) -> Result<Message, Failure> {
         loop {
             for entry in fs::read_dir("queue")? {
                 let path = entry?.path();
@@ -133,17 +140,17 @@ impl Queue {
 }
 
 impl Message {
-    async fn extend(&self) -> Result<(), Failure> {
+    pub(crate) async fn extend(&self) -> Result<(), Failure> {
         Ok(())
     }
 
     /// Dropping the message then unlocks its file.
-    async fn reject(&self) -> Result<(), Failure> {
+    pub(crate) async fn reject(&self) -> Result<(), Failure> {
         record(&format!("reject {}", self.id));
         Ok(())
     }
 
-    async fn acknowledge(&self) -> Result<(), Failure> {
+    pub(crate) async fn acknowledge(&self) -> Result<(), Failure> {
         // This stands for the round trip, during which no lock is held.
         tests::timing::pass(seconds(1) / 2).await;
         fs::remove_file(&self.path)?;

@@ -2,107 +2,51 @@
 //! chooses the page's `main`.
 
 #![expect(
-    clippy::duplicate_mod,
     clippy::print_stdout,
     clippy::unwrap_used,
     unreachable_pub,
-    reason = "the pages are short, and two services have the same module"
+    reason = "the pages are short"
 )]
-
-/// Includes a snippet that `build.rs` has extracted.
-macro_rules! snippet {
-    ($name:literal) => {
-        include!(concat!(env!("OUT_DIR"), "/", $name, ".rs"));
-    };
-}
 
 mod background;
 mod elections;
-mod layer;
+#[path = "../code/is_outage.rs"]
+mod is_outage;
 mod ledger;
 mod old_job;
+mod on_actix;
+mod on_axum;
+mod payments;
+mod readme;
 mod routes;
 mod steps;
 mod transfers;
+mod within;
+mod within_after_readme;
 mod without_serve;
+mod worker;
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
-mod readme_first {
-    snippet!("readme_first");
-
-    pub(super) const MAIN: fn() -> super::Outcome = main;
-}
-
-mod on_axum {
-    use crate::routes::{for_axum as routes, readme::handle as pay};
-
-    snippet!("readme_main");
-
-    pub(super) const MAIN: fn() -> super::Outcome = main;
-}
-
-mod on_actix {
-    use crate::routes::for_actix as routes;
-
-    snippet!("actix_main");
-
-    pub(super) const MAIN: fn() -> super::Outcome = main;
-}
-
-mod scaled_axum {
-    use crate::transfers::for_axum as routes;
-
-    snippet!("scaled_axum_main");
-
-    /// The tests use the README's route to see that the server has started.
-    async fn pay() {}
-
-    pub(super) const MAIN: fn() -> super::Outcome = main;
-}
-
-mod scaled_actix {
-    use crate::transfers::for_actix as routes;
-
-    snippet!("scaled_actix_main");
-
-    pub(super) const MAIN: fn() -> super::Outcome = main;
-}
-
-mod within {
-    use tests::tracing_subscriber;
-
-    snippet!("within_alone");
-
-    pub(super) const MAIN: fn() -> super::Outcome = main;
-}
-
-mod within_after_readme {
-    use tests::tracing_subscriber;
-
-    snippet!("within_after_readme");
-
-    pub(super) const MAIN: fn() -> super::Outcome = main;
-}
-
 fn main() -> Outcome {
-    let program = std::env::args().nth(1);
-    if program
-        .as_ref()
-        .is_some_and(|name| name.starts_with("scaled_"))
-    {
-        tests::tracing_subscriber::fmt::init();
-    }
-    match program.as_deref() {
-        Some("scaled_axum") => scaled_axum::MAIN(),
-        Some("scaled_actix") => scaled_actix::MAIN(),
-        Some("scaled_worker") => background::WORKER().map_err(|error| error as _),
+    match std::env::args().nth(1).as_deref() {
+        Some("readme_first") => readme::main(),
+        Some("readme_once") => on_axum::run(|_| axum::Router::new(), readme::once::pay),
+        Some("axum") => on_axum::run(routes::for_axum, on_axum::pay),
+        Some("actix") => on_actix::run(routes::for_actix),
         Some("without_serve") => without_serve::main(),
-        Some("readme_first") => readme_first::MAIN(),
-        Some("axum") => on_axum::MAIN(),
-        Some("actix") => on_actix::MAIN(),
-        Some("within") => within::MAIN(),
-        Some("within_after_readme") => within_after_readme::MAIN(),
+        Some("within") => within::main(),
+        Some("within_after_readme") => within_after_readme::main(),
+        Some("scaled_axum") => {
+            tracing_subscriber::fmt::init();
+            // The tests only use the README's route to see that the server has started.
+            on_axum::run(transfers::for_axum, async || ())
+        }
+        Some("scaled_actix") => {
+            tracing_subscriber::fmt::init();
+            on_actix::run(transfers::for_actix)
+        }
+        Some("scaled_worker") => worker::main().map_err(|error| error as _),
         other => Err(format!("there is no service {other:?}").into()),
     }
 }

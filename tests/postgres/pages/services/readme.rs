@@ -1,5 +1,46 @@
-//! The service of the README, after its last step.
+//! The README's service, and the function of its last step.
 
-#![expect(clippy::print_stdout, reason = "the README shows who charges")]
+// Begin README.md
+use axum::extract::Path;
+use lockruntime::{LockError, distributed_lock};
 
-include!(concat!(env!("OUT_DIR"), "/readme.rs"));
+#[distributed_lock(key = "boleto:<id>", lease = "30s", mode = "queue")]
+async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
+    println!("charging boleto {id}");
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await; // the call to your bank
+    Ok(format!("boleto {id} is paid\n"))
+}
+
+#[tokio::main]
+pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let locks = lockruntime::LockManager::from_env()?; // reads LOCK_URL
+    let app = axum::Router::new()
+        .route("/boletos/{id}/pay", axum::routing::post(pay))
+        // A handler that has got a lock finishes even if its client disconnects.
+        .layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock());
+    let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
+    let listener = tokio::net::TcpListener::bind(address).await?;
+    let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
+    let budget = std::time::Duration::from_secs(20); // how long a shutdown may take
+    locks
+        .serve(signal, budget, |stop| {
+            axum::serve(listener, app).with_graceful_shutdown(stop)
+        })
+        .await?;
+    Ok(())
+}
+// End README.md
+
+pub(crate) mod once {
+    use super::{LockError, Path, distributed_lock};
+
+    // Begin README.md
+    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+    pub(crate) async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
+        lockruntime::start_effect(); // After this line, an error means that the bank may have charged.
+        println!("charging boleto {id}");
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await; // the call to your bank
+        Ok(format!("boleto {id} is paid\n"))
+    }
+    // End README.md
+}

@@ -1,24 +1,31 @@
 //! Routes for the pages' functions that come without a `main` of their own.
 
+#[path = "../code/batch.rs"]
+mod batch;
+#[path = "../code/transfer.rs"]
+mod transfer;
+
 use actix_web::web::{self, Data, ServiceConfig};
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use lockruntime::web::IdempotencyKey;
-use lockruntime::{LockError, LockManager};
+use lockruntime::{LockError, LockManager, distributed_lock};
 
-use crate::ledger::Failure;
+use crate::ledger::{self, Failure};
+use crate::on_axum;
+use crate::payments::{self, layer};
 
 pub(crate) fn for_axum(locks: &LockManager) -> axum::Router {
-    let routes = crate::layer::for_axum(locks);
+    let routes = layer::for_axum(locks);
     let locks = locks.clone();
     let handler = move |Path(path), key| respond(locks, path, key);
     routes.route("/{function}/{number}", axum::routing::post(handler))
 }
 
 pub(crate) fn for_actix(config: &mut ServiceConfig, locks: &LockManager) {
-    crate::layer::for_actix(config, locks);
-    let pay = |id: web::Path<u64>| readme::handle(Path(*id));
+    layer::for_actix(config, locks);
+    let pay = |id: web::Path<u64>| on_axum::pay(Path(*id));
     config.route("/boletos/{id}/pay", web::post().to(pay));
     let handler = async |locks: Data<LockManager>, path: web::Path<(String, u8)>, key| {
         let (status, body) = respond(LockManager::clone(&locks), path.into_inner(), key).await;
@@ -36,12 +43,12 @@ async fn respond(
     key: IdempotencyKey,
 ) -> (StatusCode, String) {
     let outcome = match &*function {
-        "once" => readme_once::handle(number.into()).await,
+        "once" => pay_once(number.into()).await,
         "bank" => bank::handle(number.into()).await,
-        "payouts" => job::run_job(&locks, number.into()).await,
-        "transfers" => transfer::handle(number.into(), &key).await,
-        "within" => within::run_transfer(number.into(), &key).await,
-        "checkout" => within::run_checkout(number.into(), &key).await,
+        "payouts" => run_job(locks, number.into()).await,
+        "transfers" => run_transfer(number.into(), &key).await,
+        "within" => payments::run_transfer(number.into(), &key).await,
+        "checkout" => payments::run_checkout(number.into(), &key).await,
         _ => Err(Failure::from("there is no such function")),
     };
     match outcome {
@@ -53,22 +60,6 @@ async fn respond(
                 Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, body),
             }
         }
-    }
-}
-
-pub(crate) mod readme {
-    snippet!("readme_handler");
-
-    pub(crate) async fn handle(id: Path<u64>) -> Result<String, LockError> {
-        pay(id).await
-    }
-}
-
-mod readme_once {
-    snippet!("readme_once");
-
-    pub(super) async fn handle(id: u64) -> Result<String, super::Failure> {
-        Ok(pay(Path(id)).await?)
     }
 }
 
@@ -121,65 +112,35 @@ mod bank {
     }
 }
 
-mod job {
-    use lockruntime::{LockManager, distributed_lock};
+/// The batch under a service's own scheduler, where only a shutdown stops it.
+struct JobRun(LockManager);
 
-    use super::{Failure, bank};
-
-    snippet!("job");
-
-    #[distributed_lock(key = "job:payout:<day>", mode = "skip")]
-    async fn pay_day(locks: &LockManager, day: u64) -> Result<(), Failure> {
-        let due: Vec<_> = (day * 100..).take(8).collect();
-        pay_all(locks, &due).await
-    }
-
-    pub(super) async fn run_job(locks: &LockManager, day: u64) -> Result<String, Failure> {
-        pay_day(locks, day).await?;
-        Ok(format!("payout {day}"))
+impl JobRun {
+    fn should_stop(&self) -> bool {
+        self.0.is_shutting_down()
     }
 }
 
-mod transfer {
-    use lockruntime::distributed_lock;
-
-    use crate::ledger;
-
-    snippet!("transfer");
-
-    pub(super) async fn handle(user: i64, key: &str) -> Result<String, super::Failure> {
-        Ok(transfer(user, key, 0, 10).await?.to_string())
+#[distributed_lock(key = "job:payout:<day>", mode = "skip")]
+async fn pay_day(run: &JobRun, day: u64) -> Result<(), Failure> {
+    let due: Vec<_> = (day * 100..).take(8).collect();
+    batch::pay_all(run, &due).await?;
+    // The guide says that such a job must fail if it stops early.
+    if run.should_stop() {
+        return Err("stopped".into());
     }
+    Ok(())
 }
 
-#[expect(dead_code, reason = "the transfer only shares a file with the payment")]
-mod within {
-    snippet!("payments");
-    snippet!("within_transfer");
-    snippet!("checkout");
+async fn run_job(locks: LockManager, day: u64) -> Result<String, Failure> {
+    pay_day(&JobRun(locks), day).await?;
+    Ok(format!("payout {day}"))
+}
 
-    mod provider {
-        /// This ignores the idempotency key, so only `once` keeps a retry from charging again.
-        pub(super) async fn charge(key: &str, _cents: u32) -> super::Result<String> {
-            let db = &mut crate::ledger::connect().await;
-            let insert = sqlx::query("INSERT INTO charges DEFAULT VALUES");
-            insert.execute(db).await.unwrap();
-            Ok(format!("receipt for {key}"))
-        }
-    }
+async fn run_transfer(user: i64, key: &str) -> Result<String, Failure> {
+    Ok(transfer::transfer(user, key, 0, 10).await?.to_string())
+}
 
-    pub(super) async fn run_checkout(user: i64, key: &str) -> Result<String, super::Failure> {
-        let db = PgPool::connect_lazy(&std::env::var("DATABASE_URL")?)?;
-        let receipt = checkout(State(db), Path(user), key.parse().unwrap(), Json(10)).await;
-        Ok(receipt.map_err(|error| format!("{error:?}"))?)
-    }
-
-    pub(super) async fn run_transfer(user: i64, key: &str) -> Result<String, super::Failure> {
-        let mut db = crate::ledger::connect().await;
-        let mut tx = sqlx::Connection::begin(&mut db).await?;
-        let receipt = transfer(&mut tx, user, key, 0, 10).await;
-        let receipt = receipt.map_err(|error| format!("{error:?}"))?;
-        tx.commit().await?;
-        Ok(receipt.to_string())
-    }
+async fn pay_once(id: u64) -> Result<String, Failure> {
+    Ok(on_axum::once::pay(Path(id)).await?)
 }

@@ -10,9 +10,13 @@ use tests::timing;
 
 use crate::ledger::Failure;
 
-/// This many of a page's seconds, at the speed that the test has chosen.
+/// This many of a page's seconds, at the speed that the test has chosen, if any.
 pub(crate) fn seconds(count: u32) -> Duration {
-    read_millis("SECOND_MS") * count
+    if std::env::var_os("SECOND_MS").is_some() {
+        read_millis("SECOND_MS") * count
+    } else {
+        Duration::from_secs(count.into())
+    }
 }
 
 pub(crate) fn read_millis(variable: &str) -> Duration {

@@ -3,7 +3,8 @@
 use lockruntime::LockManager;
 use lockruntime::web::{RunToEnd, shutdown_signal};
 
-use crate::routes::{for_axum as routes, readme::handle as pay};
+use crate::on_axum::pay;
+use crate::routes::for_axum as routes;
 
 #[tokio::main]
 pub(crate) async fn main() -> crate::Outcome {

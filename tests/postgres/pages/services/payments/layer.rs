@@ -6,14 +6,58 @@ use axum::http::StatusCode;
 use axum::response::Result;
 use sqlx::PgPool;
 
-use self::payments::{failed, pay};
+use super::{failed, pay};
 
-snippet!("layer");
+// Begin idempotency.md
+use std::time::Duration;
 
-#[expect(dead_code, reason = "this guide has its own handler")]
-mod payments {
-    snippet!("shared_payments");
+use axum::{Router, http::request::Parts};
+use lockruntime::{LockManager, web::IdempotencyKeys};
+
+/// Your authentication middleware puts this into the request's extensions.
+#[derive(Clone)]
+struct User(i64);
+
+fn with_replays(routes: Router, locks: LockManager) -> Router {
+    let user = |request: &Parts| request.extensions.get().map(|User(id)| id.to_string());
+    routes.layer(IdempotencyKeys::per_user(
+        locks,
+        Duration::from_secs(24 * 60 * 60),
+        user,
+    ))
 }
+
+use axum::{extract::Request, middleware::Next, response::Response};
+
+async fn authenticate(user: User, mut request: Request, next: Next) -> Response {
+    request.extensions_mut().insert(user);
+    next.run(request).await
+}
+
+use axum::{Extension, Json, extract::State, middleware::from_fn, routing::post};
+use lockruntime::web::{IdempotencyKey, RunToEnd};
+
+async fn handle(
+    State(db): State<PgPool>,
+    Extension(User(user)): Extension<User>,
+    key: IdempotencyKey,
+    Json(cents): Json<u32>,
+) -> Result<String> {
+    let mut tx = db.begin().await.map_err(failed)?;
+    let id = pay(&mut tx, user, &key, cents.into()).await?;
+    tx.commit().await.map_err(failed)?;
+    Ok(format!("payment {id}\n"))
+}
+
+fn app(db: PgPool, locks: LockManager) -> Router {
+    let routes = Router::new()
+        .route("/payments", post(handle))
+        .with_state(db);
+    with_replays(routes, locks.clone())
+        .layer(from_fn(authenticate))
+        .layer(RunToEnd::new(locks).for_every_lock())
+}
+// End idempotency.md
 
 impl User {
     /// Stands for the reader's authentication.

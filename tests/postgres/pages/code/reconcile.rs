@@ -1,0 +1,75 @@
+//! The reconciling job, with the bank and the clock of the module that declares it.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use lockruntime::backend::InterruptedKey;
+use lockruntime::{ConfigError, JobRun, LockManager, Resolution, Resolved};
+use percent_encoding::percent_decode_str;
+use rand::seq::SliceRandom;
+
+// On the page: use crate::bank::{Bank, BankError};
+use super::bank::{Bank, BankError};
+// Not on the page:
+use super::seconds;
+
+/// Keep this below your bank's quota.
+const LOOKUPS_PER_RUN: usize = 20;
+
+pub async fn run_job(locks: LockManager, bank: Bank) -> Result<(), ConfigError> {
+    let job = locks.every("job:reconcile", seconds(60));
+    let work = move |run| reconcile(locks.clone(), bank.clone(), run);
+    job.limit(Duration::MAX).run(work).await
+}
+
+pub(crate) async fn reconcile(
+    locks: LockManager,
+    bank: Bank,
+    run: JobRun,
+) -> Result<(), BankError> {
+    // Without jitter, a client that retries on the minute would hold its key in every run.
+    tokio::time::sleep(seconds(10).mul_f64(rand::random())).await;
+    let mut marked = locks.list_interrupted("boleto:*").await?;
+    // In a fixed order, the same unanswered keys would use up every run.
+    marked.keys.shuffle(&mut rand::rng());
+    for gap in &marked.gaps {
+        tracing::warn!(gap, "the list of marked boletos is incomplete");
+    }
+    // A gap may hide marks, so it counts as one.
+    let mut left = marked.keys.len() + marked.gaps.len();
+    for entry in marked.keys.iter().take(LOOKUPS_PER_RUN) {
+        if run.should_stop() {
+            break;
+        }
+        match resolve(&locks, &bank, entry).await {
+            Ok(Resolved::Done) => left -= 1,
+            outcome => tracing::warn!(entry.key, ?outcome, "not resolved"),
+        }
+    }
+    metrics::gauge!("unresolved_marks").set(left as f64);
+    metrics::gauge!("unresolved_marks_timestamp_seconds").set(UNIX_EPOCH.elapsed()?);
+    Ok(())
+}
+
+pub async fn resolve(
+    locks: &LockManager,
+    bank: &Bank,
+    entry: &InterruptedKey,
+) -> Result<Resolved, BankError> {
+    let id = decode_id(&entry.key)?.parse()?;
+    let ask_the_bank = async {
+        let receipt = bank.find_charge(id).await?.ok_or("no charge was found")?;
+        // If your payment saves a row, save it here too.
+        // Not on the page:
+        bank.save(&receipt).await?;
+        Ok(Resolution::Done(receipt))
+    };
+    locks.resolve(entry, ask_the_bank).await?
+}
+
+/// A key has its id percent-encoded, and `%~` with a hash replaces the end of a very long one.
+pub(crate) fn decode_id(key: &str) -> Result<String, BankError> {
+    let id = key.strip_prefix("boleto:");
+    let id = id.filter(|id| !id.contains(':') && !id.contains("%~"));
+    let id = id.ok_or("the key doesn't contain one whole id")?;
+    Ok(percent_decode_str(id).decode_utf8()?.into_owned())
+}

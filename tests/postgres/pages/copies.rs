@@ -1,0 +1,136 @@
+//! Each page's Rust blocks are the same as the code in these files. The README is in `table.rs`.
+
+use tests::page::Page;
+
+#[test]
+fn the_code_of_background_is_tested() {
+    Page::read("lockruntime/src/docs/guide/background.md")
+        .file("tests/postgres/pages/services/worker.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_consumers_is_tested() {
+    let imports = ["use std::time", "use lockruntime", "use tokio", "use crate"];
+    Page::read("lockruntime/src/docs/guide/consumers.md")
+        .file("tests/postgres/pages/services/worker.rs")
+        .file("tests/postgres/pages/code/is_outage.rs")
+        .file("tests/postgres/pages/snippets.rs")
+        .file_without("examples/consumer/recipe.rs", &imports)
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_idempotency_is_tested() {
+    Page::read("lockruntime/src/docs/guide/idempotency.md")
+        .file("tests/postgres/pages/services/payments/layer.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_jobs_is_tested() {
+    Page::read("lockruntime/src/docs/guide/jobs.md")
+        .skip_block("job:report:<day>")
+        .file("tests/postgres/pages/services/worker.rs")
+        .file("tests/postgres/pages/code/batch.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_leaders_is_tested() {
+    Page::read("lockruntime/src/docs/guide/leaders.md")
+        .file("tests/postgres/pages/services/worker.rs")
+        .file("tests/postgres/deploys/flags.rs")
+        .file("tests/postgres/deploys/term_tasks.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_outcomes_is_tested() {
+    Page::read("lockruntime/src/docs/guide/outcomes.md")
+        .file("examples/boletos/reconcile.rs")
+        .excerpt("examples/boletos/axum_main.rs", "tokio::spawn(", 1)
+        .excerpt("examples/boletos/actix_main.rs", "tokio::spawn(", 1)
+        .file("tests/postgres/pages/code/reconcile.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_payments_is_tested() {
+    let additions = ["mod reconcile;", "#[path", "tokio::spawn(reconcile"];
+    Page::read("lockruntime/src/docs/guide/payments.md")
+        .file("examples/boletos/bank.rs")
+        .file("examples/boletos/payments.rs")
+        .file("examples/boletos/axum_routes.rs")
+        .file("examples/boletos/actix_routes.rs")
+        .file_without("examples/boletos/axum_main.rs", &additions)
+        .file_without("examples/boletos/actix_main.rs", &additions)
+        .file("tests/postgres/pages/boletos/on_axum.rs")
+        .file("tests/postgres/pages/boletos/on_actix.rs")
+        .file("tests/postgres/deploys/banks/with_key.rs")
+        .file("tests/postgres/deploys/banks/with_lookup.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_shutdown_is_tested() {
+    Page::read("lockruntime/src/docs/guide/shutdown.md")
+        .file("tests/postgres/pages/services/on_actix.rs")
+        .file("tests/postgres/deploys/serve.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_testing_is_tested() {
+    Page::read("lockruntime/src/docs/testing.md")
+        .file("tests/postgres/pages/snippets.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_transaction_is_tested() {
+    Page::read("lockruntime/src/docs/guide/transaction.md")
+        .file("tests/postgres/pages/code/with_sqlx.rs")
+        .file("tests/postgres/pages/code/with_deadpool.rs")
+        .file("tests/postgres/pages/code/with_diesel.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_transfers_is_tested() {
+    Page::read("lockruntime/src/docs/guide/transfers.md")
+        .file("tests/postgres/pages/code/transfer.rs")
+        .file("tests/postgres/pages/services/payments/mod.rs")
+        .file("tests/postgres/pages/snippets.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_within_is_tested() {
+    Page::read("lockruntime/src/docs/guide/within.md")
+        .file("examples/within/src/main.rs")
+        .file("examples/within/src/payments.rs")
+        .file("tests/postgres/pages/services/within.rs")
+        .file("tests/postgres/pages/services/within_after_readme.rs")
+        .file("tests/postgres/pages/services/payments/mod.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_inside_sentences_is_tested() {
+    for (page, file, code) in [
+        (
+            include_str!("../../../lockruntime/src/docs/guide/leaders.md"),
+            include_str!("services/worker.rs"),
+            ".run(|lock| poll_feed(lock.fencing_token()))",
+        ),
+        (
+            include_str!("../../../lockruntime/src/docs/guide/within.md"),
+            include_str!("services/within_after_readme.rs"),
+            "payments::LOCKS.shutdown(budget / 4).await;",
+        ),
+    ] {
+        assert!(page.contains(&format!("`{code}`")), "the page lacks {code}");
+        assert!(file.contains(code), "the file lacks {code}");
+    }
+}

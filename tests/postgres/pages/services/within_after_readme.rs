@@ -1,0 +1,28 @@
+//! The README's `main`, changed as the guide to `within` says.
+
+use crate::payments;
+use crate::readme::once::pay;
+
+#[tokio::main]
+pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    // Begin within.md
+    tracing_subscriber::fmt().init(); // shows the library's warnings
+    let locks = lockruntime::LockManager::from_env()?;
+    let db = sqlx::PgPool::connect(&std::env::var("DATABASE_URL")?).await?;
+    let app = payments::routes(db)
+        // End within.md
+        .route("/boletos/{id}/pay", axum::routing::post(pay))
+        // A handler that has got a lock finishes even if its client disconnects.
+        .layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock());
+    let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
+    let listener = tokio::net::TcpListener::bind(address).await?;
+    let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
+    let budget = std::time::Duration::from_secs(20); // how long a shutdown may take
+    locks
+        .serve(signal, budget, |stop| {
+            axum::serve(listener, app).with_graceful_shutdown(stop)
+        })
+        .await?;
+    payments::LOCKS.shutdown(budget / 4).await;
+    Ok(())
+}
