@@ -97,6 +97,10 @@ async fn run(locks: &LockManager, connections: &mut [PgConnection]) -> [f64; 4] 
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
+    assert!(
+        std::env::args().len() == 1,
+        "lock_cost takes no arguments, and has no gate"
+    );
     let server = PostgresServer::start(&["fsync=on", "shared_buffers=128MB"]);
     server.sql(DATABASE).run(TABLE);
     let url = url(&server.address(), DATABASE);

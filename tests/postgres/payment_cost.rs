@@ -35,6 +35,15 @@ fn main() -> Outcome<()> {
 
 #[tokio::main]
 async fn measure(arguments: &[String]) -> Outcome<()> {
+    // A run with a misspelled flag, or one that measures nothing, would pass all gates.
+    let mut parts = vec!["requests", "log", "instructions"];
+    parts.extend(speed::LOADS.iter().map(|load| load.name));
+    for argument in arguments {
+        let is_flag = argument == "--gate" || argument == "--short";
+        if !is_flag && !parts.iter().any(|part| part.contains(argument)) {
+            return Err(format!("{argument} is neither a flag nor in the name of a part").into());
+        }
+    }
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     let words = Vec::from_iter(arguments.iter().filter(|word| !word.starts_with('-')));
     let is_chosen = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(*word));
