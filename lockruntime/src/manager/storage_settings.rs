@@ -13,6 +13,11 @@ use crate::tls::TlsSettings;
 
 impl LockManagerBuilder {
     /// Stores locks in this backend. You can't combine this with a URL.
+    ///
+    /// For Redis and PostgreSQL, prefer [`url`](Self::url). If the reply to an acquire, release or
+    /// withdraw request is late, a manager from a URL keeps waiting for it, for up to a lease. With
+    /// this method, the request ends at its timeout and is retried, which adds load to a slow
+    /// server. That also applies to a backend from [`backend_from_url`](crate::backend_from_url).
     pub fn backend(mut self, backend: impl Backend) -> Self {
         self.storage.backend = Some(Arc::new(backend));
         #[cfg(feature = "redis")]

@@ -1,4 +1,4 @@
-//! The first guide's service as two processes, one in each framework, with the reconciling job.
+//! The payments guide's service as two processes, one in each framework, with the reconciling job.
 //! Its bank doesn't deduplicate, its clients are impatient, and its processes are killed and
 //! deployed. An operator frees the marks that the job leaves. The program is `pages/boletos`.
 

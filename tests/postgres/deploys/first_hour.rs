@@ -1,4 +1,4 @@
-//! Follows the README and then the first guide on one Redis, with the pages' own code and URLs.
+//! Follows the README and then the payments guide on one Redis, with the pages' own code and URLs.
 
 use std::io::read_to_string;
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! The first guide's `lockctl` commands, taken from its text, against its own payment.
+//! The payments guide's `lockctl` commands, taken from its text, against its own payment.
 
 use std::time::Duration;
 

@@ -37,9 +37,8 @@ impl Postgres {
     pub async fn start(settings: &[&str]) -> Self {
         let port = Port::claim();
         let settings = [&["shared_buffers=32MB", "max_connections=300"], settings].concat();
-        let server = Server::postgres(port.number(), &settings).unwrap_or_else(|error| {
-            panic!("{error}; ./tests/run installs PostgreSQL where apt-get is at hand")
-        });
+        let server = Server::postgres(port.number(), &settings)
+            .unwrap_or_else(|error| panic!("{error}; see tests/README.md"));
         let postgres = Self { server };
         let roles = format!("CREATE ROLE {ROLE} LOGIN; CREATE ROLE {STRANGER} LOGIN");
         execute(&postgres.url("postgres", "postgres"), &roles).await;

@@ -33,7 +33,7 @@ pub(crate) async fn run<T: 'static>(routes: Routes, pay: impl Handler<T, ()>) ->
     let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
     // Not on the page:
     crate::background::spawn_recipe(&locks);
-    let budget = seconds(20); // how long a shutdown may take
+    let budget = seconds(20); // how long a shutdown may take; Docker needs --stop-timeout 30
     locks
         .serve(signal, budget, |stop| {
             axum::serve(listener, app).with_graceful_shutdown(stop)
