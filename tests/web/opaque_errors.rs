@@ -1,5 +1,7 @@
 //! `(StatusCode, impl IntoResponse)` as an error type, which the body may leave to inference.
 
+use std::pin::Pin;
+
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
@@ -42,4 +44,23 @@ async fn the_body_can_choose_json() {
         let gone = |()| (StatusCode::GONE, Json("no".into()));
         std::future::ready(Err(())).await.map_err(gone)
     });
+}
+
+#[tokio::test]
+async fn the_or_else_of_a_lower_attribute_can_choose_json() {
+    #[distributed_lock(key = "inner")]
+    #[distributed_lock(key = "outer", or_else = |_| Err((StatusCode::GONE, Json("no".into()))))]
+    async fn pay() -> Result<(), (StatusCode, impl IntoResponse)> {
+        Ok(())
+    }
+    assert!(LockManager::memory().scope(pay()).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_boxed_future_can_leave_its_error_open() {
+    #[distributed_lock(key = "boxed")]
+    fn pay() -> Pin<Box<dyn Future<Output = Result<(), (StatusCode, impl IntoResponse)>>>> {
+        Box::pin(async { Ok(()) })
+    }
+    assert!(LockManager::memory().scope(pay()).await.is_ok());
 }

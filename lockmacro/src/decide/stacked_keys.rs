@@ -68,8 +68,8 @@ pub(super) fn check(inner: &Args, outer: &[Args]) -> Option<TokenStream> {
     let advice = advise(inner, &stack);
     let note = format!(
         "these attributes lock keys of one kind in the order of the arguments, so two calls with \
-         opposite arguments can deadlock. {advice}. If the caller sorts the keys, add \
-         `#[allow(deprecated)]`"
+         opposite arguments can deadlock. {advice}. If the caller sorts the keys, or their order \
+         is otherwise safe, add `#[allow(deprecated)]`"
     );
     Some(warning(
         "STACKED_KEYS_CAN_DEADLOCK",
@@ -87,8 +87,8 @@ fn advise(inner: &Args, stack: &[&Args]) -> String {
     }
     let options = collect_options(inner);
     if stack.iter().any(|args| collect_options(args) != options) {
-        return "Lock them with a list in one attribute, whose other arguments then apply to \
-                every key"
+        return "If they have the same manager, lock them with a list in one attribute. Its \
+                arguments apply to every key, so keep those that protect the most"
             .to_owned();
     }
     let mut keys: Vec<String> = Vec::new();

@@ -5,6 +5,7 @@ use quote::quote_spanned;
 
 use super::{Generator, output};
 use crate::decide::kind::{Holder, Refusal};
+use crate::decide::warnings::locks_below;
 use crate::tokens::regrouped;
 
 impl Generator<'_> {
@@ -39,7 +40,9 @@ impl Generator<'_> {
             self.plan.kind.refusal,
             Refusal::Converted | Refusal::Skipped
         );
-        if !converts || !output::has_opaque_error(&self.function.signature.output) {
+        // The `or_else` of a lower attribute may choose another type.
+        let is_chosen_below = || locks_below(self.function).any(|lock| lock.or_else.is_some());
+        if !converts || !output::has_opaque_error(self.function.output()) || is_chosen_below() {
             return future;
         }
         mixed!({

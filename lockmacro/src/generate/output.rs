@@ -2,15 +2,15 @@
 
 use proc_macro2::{Delimiter, Group, Ident, Spacing, TokenStream, TokenTree};
 use quote::ToTokens;
-use syn::{PathArguments, ReturnType, Type};
+use syn::{PathArguments, Type};
 
 use crate::parse::signature::ungrouped;
 use crate::tokens::{mentions, regrouped};
 
 /// Whether the error type of a `Result`, or of its alias, contains `impl`.
-pub(crate) fn has_opaque_error(output: &ReturnType) -> bool {
-    if let ReturnType::Type(_, ty) = output
-        && let Type::Path(ty) = ungrouped(ty)
+pub(crate) fn has_opaque_error(output: TokenStream) -> bool {
+    if let Ok(ty) = syn::parse2::<Type>(output)
+        && let Type::Path(ty) = ungrouped(&ty)
         && let Some(last) = ty.path.segments.last()
         && let PathArguments::AngleBracketed(arguments) = &last.arguments
     {
@@ -79,14 +79,14 @@ mod tests {
     #[test]
     fn only_an_impl_in_the_error_type_needs_a_hint() {
         for (output, expected) in [
-            ("-> Result<u8, (Status, impl A)>", true),
-            ("-> api::Result<impl A, impl B>", true),
-            ("-> Result<impl A, E>", false),
-            ("-> Result<impl A>", false),
-            ("-> impl A", false),
+            ("Result<u8, (Status, impl A)>", true),
+            ("api::Result<impl A, impl B>", true),
+            ("Result<impl A, E>", false),
+            ("Result<impl A>", false),
+            ("impl A", false),
         ] {
             assert_eq!(
-                has_opaque_error(&syn::parse_str(output).unwrap()),
+                has_opaque_error(output.parse().unwrap()),
                 expected,
                 "{output}"
             );

@@ -13,6 +13,7 @@ pub struct ErrorHint<R>(PhantomData<R>);
 
 impl<R> ErrorHint<R> {
     /// For the output of this future.
+    #[must_use]
     pub fn of(_: &impl Future<Output = R>) -> Self {
         Self(PhantomData)
     }
