@@ -32,7 +32,7 @@ jobs:
           fetch-depth: 0
       - uses: dtolnay/rust-toolchain@stable
         with:
-          components: clippy, rustfmt
+          components: clippy, llvm-tools, rustfmt
       - uses: mamba-org/setup-micromamba@v3
       # The jobs aren't root, so ./tests/run installs nothing, and the mutants need the servers too.
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server postgresql pgbouncer
