@@ -142,7 +142,7 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
         found.collect::<Vec<_>>(),
         [
             0, 0, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4,
-            4, 4
+            4, 4, 4
         ]
     );
 }
