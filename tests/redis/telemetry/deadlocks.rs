@@ -198,6 +198,18 @@ fn show(server: &RedisServer, key: &str) -> serde_json::Value {
     lockctl(&server.url(), &["show", key, "--json"]).json()
 }
 
+/// Waits until the two accounts have this many holders and waiters in all.
+fn await_calls(server: &RedisServer, expected: usize) {
+    let count = |key| {
+        let lock = show(server, key);
+        let waiters = lock.get("waiting").unwrap().as_array().unwrap().len();
+        waiters + usize::from(lock.get("state").unwrap() == "held")
+    };
+    timing::block_until("all calls are there", timing::timeout(), || {
+        count("account:1") + count("account:2") == expected
+    });
+}
+
 /// Lets two processes go on when each of their opposite transfers holds a lock or waits for one.
 fn start_opposite_transfers(server: &RedisServer, form: &str, each: usize) -> [Child; 2] {
     let mut processes = [["1", "2"], ["2", "1"]].map(|accounts| {
@@ -209,18 +221,8 @@ fn start_opposite_transfers(server: &RedisServer, form: &str, each: usize) -> [C
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         Child::start(command).unwrap()
     });
-    let count = |key| {
-        show(server, key)
-            .get("waiting")
-            .unwrap()
-            .as_array()
-            .unwrap()
-            .len()
-    };
-    let holders = if form == "list" { 1 } else { 2 };
-    timing::block_until("all calls are there", timing::timeout(), || {
-        count("account:1") + count("account:2") + holders == 2 * each
-    });
+    // The first call with a list holds both keys.
+    await_calls(server, 2 * each + usize::from(form == "list"));
     for process in &mut processes {
         process.pipes().stdin = None;
     }
@@ -268,6 +270,7 @@ async fn two_deadlocked_processes_name_both_keys_and_a_restart_frees_them() {
 fn releasing_one_key_ends_a_deadlock_of_two_calls() {
     let server = RedisServer::start();
     let processes = start_opposite_transfers(&server, "nested", 1);
+    await_calls(&server, 4);
     let lock = show(&server, "account:1");
     let owner = lock.pointer("/held/owner").unwrap().as_str().unwrap();
     let released = lockctl(&server.url(), &["release", "account:1", "--owner", owner]);
