@@ -91,6 +91,11 @@ async fn every_kind_of_nested_call_logs_once_and_then_gets_its_lock() {
         };
     }
     check!("slow-plain", credit("slow-plain", 0));
+    check!("slow-spawned", async {
+        tokio::spawn(locks.scope(credit("slow-spawned", 0)))
+            .await
+            .unwrap()
+    });
     check!("slow-guard", locks.lock("slow-guard:0").acquire());
     check!(
         "slow-list",
