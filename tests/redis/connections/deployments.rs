@@ -323,7 +323,7 @@ async fn locks_work_with_long_round_trips() {
 /// Each reply comes in time, but leaves too little of the lease to start the function.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_too_short_for_the_round_trip_is_an_error() {
-    let (server, key) = (RedisServer::start(), "boleto:round-trip-short");
+    let (server, key) = (RedisServer::start(), "boleto:short-for-the-trip");
     let proxy = Proxy::before(&server.address());
     proxy.delay(Duration::from_millis(160));
     let locks = as_users_have_it(&server.url_at(&proxy.address()));
@@ -337,7 +337,7 @@ async fn a_lease_too_short_for_the_round_trip_is_an_error() {
 /// A round trip takes longer than the time between two heartbeats. The waiter still sends nothing else.
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_wait_for_long_round_trips() {
-    let (server, key) = (RedisServer::start(), "boleto:round-trip-waiting");
+    let (server, key) = (RedisServer::start(), "boleto:waiting-far-away");
     let proxy = Proxy::before(&server.address());
     proxy.delay(Duration::from_millis(350));
     let near = as_users_have_it(&server.url());
@@ -397,7 +397,7 @@ async fn locks_work_through_a_proxy_that_hangs_up_at_subscribe() {
         let url = format!("{url}&{parameter}");
         let build = || manager_builder(&url).build().unwrap();
         let managers = [build(), build()];
-        hand_off(managers.each_ref(), "boleto:strict-proxy", 4).await;
+        hand_off(managers.each_ref(), "boleto:hung-up", 4).await;
         assert_eq!(hung_up.is_sprung(), subscribes, "{parameter}");
         proxy.heal();
     }

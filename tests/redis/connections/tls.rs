@@ -44,10 +44,10 @@ async fn both_sides_show_certificates() {
         .direct(false)
         .build()
         .unwrap();
-    contend([&by_files, &by_text], "boleto:tls").await;
+    contend([&by_files, &by_text], "boleto:tls-mutual").await;
     assert!(by_files.health().await.unwrap().is_sound());
     until_connections(&server.raw(), 3).await;
-    tidy::end(&server, "boleto:tls", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:tls-mutual", timing::lease(), 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -134,13 +134,13 @@ async fn the_second_connection_of_resp2_comes_back() {
             clients.contains("sub=1")
         })
         .await;
-        hand_off([&locks, &locks], "boleto:second", 8).await;
+        hand_off([&locks, &locks], "boleto:subscriber-returns", 8).await;
     }
     timing::until("the old ones are closed", timing::timeout(), || {
         connections(&raw) == 2
     })
     .await;
-    tidy::end(&server, "boleto:second", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:subscriber-returns", timing::lease(), 0).await;
 }
 
 /// Formats an error with all its causes.

@@ -63,7 +63,7 @@ fn a_blocked_runtime_keeps_its_lock() {
 /// A caller gets its lock while its thread is blocked, until its `wait` is over. The lock goes on, and the caller has timed out.
 #[tokio::test]
 async fn a_caller_that_is_blocked_has_timed_out() {
-    const KEY: &str = "boleto:blocked-wait";
+    const KEY: &str = "boleto:wait-is-blocked";
     let server = RedisServer::start();
     let builder = manager_builder(&server.url()).claim_timeout(timing::millis(100));
     let (manager, other) = (builder.build().unwrap(), server.manager());

@@ -99,18 +99,19 @@ async fn tokens_grow_and_waiters_enter_when_the_servers_clock_is_set() {
 /// The storage has no other clock, so the table of failures names this, and its cure.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_is_set_back_prolongs_a_lease_until_somebody_releases_it() {
+    let key = "boleto:prolonged";
     let server = RedisServer::with(Settings::default().own_clock());
     let (hour, locks) = (Duration::from_secs(3_600), server.manager());
     server.set_clock_ahead(hour);
-    let holder = locks.lock(KEY).lease(timing::long_lease()).acquire().await;
+    let holder = locks.lock(key).lease(timing::long_lease()).acquire().await;
     let holder = holder.unwrap();
     server.set_clock_ahead(Duration::ZERO);
     holder.extend(timing::long_lease()).await.unwrap();
-    let held = locks.snapshot(KEY).await.unwrap().held.unwrap();
+    let held = locks.snapshot(key).await.unwrap().held.unwrap();
     assert!(held.left > hour, "{held:?}");
-    locks.evict(KEY, held.owner).await.unwrap();
+    locks.evict(key, held.owner).await.unwrap();
     let other = server.manager();
-    let next = other.lock(KEY).try_acquire().await.unwrap();
+    let next = other.lock(key).try_acquire().await.unwrap();
     assert!(next.fencing_token() > held.token);
 }
 

@@ -101,7 +101,7 @@ async fn tasks_that_watch_one_lock_sleep() {
     let server = RedisServer::start();
     let locks = server.manager();
     let polls = Arc::new(AtomicUsize::new(0));
-    let guard = locks.lock("boleto:many-watch").acquire().await.unwrap();
+    let guard = locks.lock("boleto:watched").acquire().await.unwrap();
     let mut watching = JoinSet::new();
     for _ in 0..TASKS {
         let (lock, polls) = (guard.held_lock(), Arc::clone(&polls));
@@ -114,7 +114,7 @@ async fn tasks_that_watch_one_lock_sleep() {
     guard.release().await.unwrap();
     let reasons = timing::soon("all of them learn of its end", watching.join_all()).await;
     assert_eq!(reasons, [LossReason::Released; TASKS]);
-    tidy::end(&server, "boleto:many-watch", timing::lease(), 0).await;
+    tidy::end(&server, "boleto:watched", timing::lease(), 0).await;
 }
 
 /// Thousands of tasks of one process have a lock in memory, one after the other.

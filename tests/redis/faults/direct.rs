@@ -114,7 +114,7 @@ async fn a_dropped_release_wakes_the_next_caller() {
     let locks = threads.builder(&server.url(), true).heartbeat(heartbeat);
     let locks = locks.lease(timing::long_lease()).build().unwrap();
     warm(&locks, &threads).await;
-    let key = "boleto:direct-dropped";
+    let key = "boleto:direct-wakes";
     // ten heartbeats would take longer than the test waits
     timing::soon("each next caller enters", async {
         for _ in 0..10 {

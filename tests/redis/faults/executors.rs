@@ -167,7 +167,7 @@ fn several_runtimes_in_one_process() {
                 let calls = async {
                     let mut tokens = Vec::new();
                     for _ in 0..10 {
-                        tokens.push(locks.scope(body("several")).await.unwrap());
+                        tokens.push(locks.scope(body("several-runtimes")).await.unwrap());
                     }
                     tokens
                 };
@@ -186,7 +186,7 @@ fn several_runtimes_in_one_process() {
     tokens.sort_unstable();
     tokens.dedup();
     assert_eq!(tokens.len(), 60);
-    end(&server, "several");
+    end(&server, "several-runtimes");
 }
 
 /// A runtime ends while one of its callers holds a lock and another waits. The lock and the ticket are released, and the manager works with
@@ -249,14 +249,14 @@ async fn spawn_blocking() {
         tokio::task::spawn_blocking(move || {
             // with the runtime's handle, and without a runtime
             let guard = handle
-                .block_on(locks.lock("boleto:blocking").acquire())
+                .block_on(locks.lock("boleto:blocking-pool").acquire())
                 .unwrap();
             // longer than the lease: the watchdog renews while this thread blocks
             timing::block(timing::short_lease() * 2);
             assert!(guard.held_lock().is_held());
             let token = guard.fencing_token();
             drop(guard);
-            let next = block_on(locks.lock("boleto:blocking").acquire()).unwrap();
+            let next = block_on(locks.lock("boleto:blocking-pool").acquire()).unwrap();
             assert!(next.fencing_token() > token);
             next
         })
@@ -264,8 +264,8 @@ async fn spawn_blocking() {
     let guard: LockGuard = timing::soon("it ends", inside).await.unwrap();
     let moved = tokio::task::spawn_blocking(move || drop(guard));
     moved.await.unwrap();
-    everything(locks, "blocking").await;
-    tidy::end(&server, "boleto:blocking", timing::lease(), 0).await;
+    everything(locks, "blocking-pool").await;
+    tidy::end(&server, "boleto:blocking-pool", timing::lease(), 0).await;
 }
 
 /// A guard is dropped on a thread without a runtime, also after all other handles of its manager were dropped.

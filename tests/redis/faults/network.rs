@@ -61,7 +61,7 @@ async fn refused_for_longer_than_a_lease() {
 
 #[tokio::test]
 async fn black_holed_for_longer_than_a_lease() {
-    cut_off("black-holed", Proxy::black_hole).await;
+    cut_off("black-holed-for-long", Proxy::black_hole).await;
 }
 
 /// The network fails just before the function ends. The call returns its value, and doesn't wait for the end of the lease.

@@ -73,7 +73,7 @@ async fn a_waiter_behind_a_dead_one_sends_few_requests() {
 /// Somebody has removed the expiry of a lock. Each heartbeat reports that no lease is left, but the first waiter doesn't get the lock.
 #[tokio::test]
 async fn a_first_waiter_sends_few_heartbeats_to_a_lock_without_expiry() {
-    let (server, key) = (RedisServer::start(), "boleto:few-requests-first");
+    let (server, key) = (RedisServer::start(), "boleto:few-heartbeats");
     let (locks, raw, monitor) = (server.manager(), server.raw(), server.monitor());
     let holder = locks.lock(key).lease(timing::long_lease());
     let holder = holder.acquire().await.unwrap();
