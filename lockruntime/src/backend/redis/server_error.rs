@@ -242,9 +242,9 @@ fn has_code(text: &str, code: &str) -> bool {
 fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError {
     let code = |code| has_code(text, code);
     let message = match kind {
-        Unreachable => {
-            format!("Redis at {address} can't be reached; check the address and that it is running")
-        }
+        Unreachable => format!(
+            "Redis at {address} can't be reached ({text}); check the address and that it is running"
+        ),
         // the last two don't occur here: a single server has no quorum, and replicas are checked elsewhere
         Timeout | NoQuorum | NotReplicated => {
             format!("Redis at {address} didn't reply in time; it may be overloaded or unreachable")

@@ -378,6 +378,11 @@ fn split(url: &LockUrl) -> Result<(Kind, Url, Vec<Url>), ConfigError> {
         ));
     }
     if url.scheme == "redis+unix" {
+        if cfg!(not(unix)) {
+            return Err(ConfigError::new(
+                "this platform doesn't support Unix sockets; use redis://host:6379",
+            ));
+        }
         url.check_fragment()?;
         if !url.authority.is_empty() {
             return Err(ConfigError::new(

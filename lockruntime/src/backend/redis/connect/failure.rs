@@ -112,13 +112,18 @@ impl Failure {
                 )
             }
             #[cfg(feature = "sentinel")]
-            Self::NoSentinel(_) => BackendError::new(
-                BackendErrorKind::Unreachable,
-                format!(
-                    "no sentinel of {address} is responding; check the addresses, and that the \
-                     sentinels are running"
-                ),
-            ),
+            Self::NoSentinel(error) => {
+                let cause = error
+                    .filter(RedisError::is_io_error)
+                    .map_or_else(String::new, |error| format!(" ({error})"));
+                BackendError::new(
+                    BackendErrorKind::Unreachable,
+                    format!(
+                        "no sentinel of {address} is responding{cause}; check the addresses, and \
+                         that the sentinels are running"
+                    ),
+                )
+            }
             #[cfg(feature = "sentinel")]
             Self::UnknownMaster => BackendError::new(
                 BackendErrorKind::Unreachable,
