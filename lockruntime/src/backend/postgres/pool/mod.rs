@@ -2,6 +2,7 @@
 //!
 //! The pool is *up* while it has a connection. While it is down, only the first connection tries to connect, and requests get its error.
 
+mod freeze;
 mod pending;
 mod session;
 mod silence;
@@ -26,6 +27,7 @@ use crate::error::{BackendError, BackendErrorKind};
 use crate::mutex::lock;
 use crate::timing::transfer_time;
 use crate::token::ProcessId;
+use freeze::watch_for_freeze;
 use pending::Pending;
 pub(super) use pending::Wait;
 use session::Session;
@@ -185,14 +187,18 @@ impl Pool {
         let tag = format!("/* lockruntime {} */", ProcessId::random());
         let longest = Duration::from_secs(if place == 0 { 1 } else { 10 });
         let (mut pauses, mut replaces) = (Backoff::new(Duration::from_millis(10), longest), None);
+        let mut has_forgiven = false;
         loop {
             if place > 0 && self.state.borrow().open == 0 {
                 self.up().await;
                 pauses.reset();
             }
             let began = clock::now();
-            match self.connect(Purpose::Requests { replaces }, notifier).await {
+            let attempt = Box::pin(self.connect(Purpose::Requests { replaces }, notifier));
+            let (connected, was_frozen) = watch_for_freeze(attempt).await;
+            match connected {
                 Ok(connection) => {
+                    has_forgiven = false;
                     self.opened(notifier);
                     let mut session = Session::new(self, connection, &tag, notifier);
                     session.serve(place).await;
@@ -202,6 +208,9 @@ impl Pool {
                         pauses.reset();
                     }
                 }
+                // A timeout that ran out during a freeze says nothing about the server. The next
+                // failure counts, or a process that is often frozen would never report an outage.
+                Err(_) if was_frozen && !has_forgiven => has_forgiven = true,
                 Err(error) if place == 0 => self.failed(error, notifier),
                 // This attempt began while the pool was up, and so did others. One of them may yet read a reply from before the outage,
                 // which would look like its end.
