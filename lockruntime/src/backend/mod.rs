@@ -157,6 +157,8 @@ mod caller_connection;
 mod capability;
 mod interrupted;
 mod listing;
+#[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
+mod lookup;
 pub mod memory;
 pub(crate) mod none;
 mod notifier;

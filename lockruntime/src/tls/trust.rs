@@ -19,6 +19,7 @@ use super::certificate::Certificate;
 use super::provider::provider;
 use super::verifier::{Scrutiny, Verifier};
 use super::{TlsFiles, TlsSettings, pem};
+use crate::blocking::run_on_thread;
 use crate::error::ConfigError;
 use crate::mutex::lock;
 
@@ -144,8 +145,8 @@ impl Trust {
                 }
                 Some(())
             };
-            // on another thread, because a mounted volume can be slow
-            drop(tokio::task::spawn_blocking(read).await);
+            // A mounted volume can be slow. Without a thread, the loaded certificates stay in use.
+            drop(run_on_thread("read the certificates", read).await);
         }
         lock(&self.loaded).clone()
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Mutex;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio_postgres::config::{ChannelBinding, SslMode as DriverMode, SslNegotiation};
 use tokio_postgres::tls::TlsConnect;
 use tokio_postgres::{Config, NoTls};
@@ -14,7 +14,8 @@ use super::addresses::first_of;
 use super::connection::Connection;
 use super::failure::{self, Peer};
 use super::tls::{self, Done, Secured, Wishes};
-use super::url::Host;
+use super::url::{EXAMPLE, Host};
+use crate::backend::lookup::lookup_host;
 use crate::clock::{self, Moment};
 use crate::credentials::{PERCENT, without_secret};
 use crate::error::{BackendError, BackendErrorKind as Kind, ConfigError};
@@ -175,7 +176,7 @@ impl Server {
         let Host { name, port, ip } = &self.host;
         let dialed = match ip {
             Some(ip) => attempt((*ip, *port).into()).await,
-            None => match lookup_host((&**name, *port)).await {
+            None => match lookup_host(name, *port).await {
                 Ok(addresses) => first_of(addresses, attempt).await,
                 Err(error) => Err(error),
             },
@@ -243,7 +244,17 @@ impl Server {
         };
         let of_login = error.as_db_error().is_some_and(failure::is_refused_login);
         let told = match (error.as_db_error(), error.source()) {
-            (None, Some(cause)) => match cause.downcast_ref() {
+            (None, Some(cause)) => match cause.downcast_ref::<io::Error>() {
+                // The socket is open, so only the driver's lookup of the user can fail like this.
+                Some(cause)
+                    if login.get_user().is_none() && cause.kind() == io::ErrorKind::NotFound =>
+                {
+                    let message = format!(
+                        "the URL has no user, and this process's user has no name ({cause}); name \
+                         a user, as in {EXAMPLE}"
+                    );
+                    self.error(Kind::Unreachable, &message)
+                }
                 Some(cause) => self.unreachable(cause),
                 None => {
                     let advice = login_advice(&cause.to_string());

@@ -14,7 +14,7 @@ use redis::{
 };
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 
 use super::failure::Failure;
 use super::framing::Limited;
@@ -23,6 +23,7 @@ use super::login::{self, Login, Session};
 use super::plain_connection::{PlainConnection, Socket};
 use super::transport::Transport;
 use crate::backend::BackendErrorKind;
+use crate::backend::lookup::lookup_host;
 use crate::backend::redis::server_error;
 use crate::credentials::Supplier;
 use crate::health::Finding;
@@ -285,7 +286,7 @@ impl Endpoint {
     async fn socket(&self) -> Result<Option<Box<dyn Socket>>, Failure> {
         let socket: Box<dyn Socket> = match self.server.addr() {
             ConnectionAddr::Tcp(host, port) => {
-                let stream = tcp(lookup_host((&**host, *port)).await?).await?;
+                let stream = tcp(lookup_host(host, *port).await?).await?;
                 #[cfg(feature = "tls-no-provider")]
                 if let Some(tls) = &self.tls {
                     let failure =
@@ -342,9 +343,14 @@ async fn plain(
 async fn catch_panic<T>(
     connecting: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    match AssertUnwindSafe(connecting).catch_unwind().await {
-        Ok(result) => result,
-        Err(_) => Err(Failure::Redis(RedisError::from((
+    let panic = match AssertUnwindSafe(connecting).catch_unwind().await {
+        Ok(result) => return result,
+        Err(panic) => panic,
+    };
+    match panic.downcast::<String>() {
+        // That client looks its host up through tokio, which panics at the limit on threads.
+        Ok(text) if text.contains("can't spawn") => Err(io::Error::other(*text).into()),
+        Ok(_) | Err(_) => Err(Failure::Redis(RedisError::from((
             ErrorKind::InvalidClientConfig,
             "the Redis client panicked while connecting; check that a TLS crypto provider is \
              installed",
