@@ -3,7 +3,8 @@
 //! ```text
 //!           has the lock            the function returns              reply, or `release_timeout`
 //! Entering --------------> Running ----------------------> Releasing -----------------------------> Over
-//!    +-- refused              +-- stopped, or the release runs in the background                      ^
+//!    |                        +-- `max_hold`, a lost lock or a shutdown --> Stopped ------------------^
+//!    +-- refused              +-- the release runs in the background                                  |
 //!    +------------------------+-----------------------------------------------------------------------+
 //! ```
 //!
@@ -17,6 +18,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+
+use futures_util::future::{FutureExt, join};
 
 use super::lock_key::lock_key;
 use super::{CallSpecs, Entered, several};
@@ -37,6 +40,14 @@ struct LockedCall {
     span: CallSpan,
     /// Completes when an outer function that holds one of the keys has ended, or its lock has.
     outer_ends: Option<BoxedFuture>,
+    release: Release,
+}
+
+/// Whether a call waits for the reply to its release.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Release {
+    Awaited,
+    InBackground,
 }
 
 enum Stage {
@@ -59,11 +70,12 @@ enum Polled {
 }
 
 impl LockedCall {
-    fn new(entering: Entering) -> Self {
+    fn new(entering: Entering, release: Release) -> Self {
         Self {
             stage: Stage::Entering(entering),
             span: CallSpan::new(),
             outer_ends: None,
+            release,
         }
     }
 
@@ -166,13 +178,7 @@ impl LockedCall {
         let error = match polled {
             Polled::Refused(error) => error,
             Polled::Stopped(key, reason) => {
-                let Stage::Running(Entered {
-                    chain: Some(chain), ..
-                }) = &self.stage
-                else {
-                    unreachable!("only a function with a lock is stopped")
-                };
-                self.stage = Stage::Stopped(chain.explain(key.ended(reason)));
+                self.stop(&key, reason);
                 return self.poll_to_end(context, function);
             }
             Polled::Ended | Polled::Pending => {
@@ -181,6 +187,26 @@ impl LockedCall {
         };
         self.stage = Stage::Over;
         Poll::Ready(Err(nesting::failed(error)))
+    }
+
+    /// Releases the lock of a function that was dropped because `key` has ended.
+    #[cold]
+    fn stop(&mut self, key: &KeyHold, reason: LossReason) {
+        let Stage::Running(Entered {
+            chain: Some(chain),
+            guard,
+            ..
+        }) = &mut self.stage
+        else {
+            unreachable!("only a function with a lock is stopped")
+        };
+        let error = chain.explain(key.ended(reason));
+        // After `max_hold` the key is still locked, and the process may be frozen once it answers.
+        let waits = self.release == Release::Awaited && reason == LossReason::CapReached;
+        self.stage = Stage::Stopped(match guard.take_if(|_| waits) {
+            Some(guard) => Box::pin(join(guard.release(), error).map(|(_, error)| error)),
+            None => error,
+        });
     }
 
     /// Drops the function inside its own call chain (invariant 2).
@@ -299,7 +325,7 @@ impl<T, E> AwaitedCall<T, E> {
     pub(crate) fn new(entering: Entering, end: E) -> Box<Self> {
         Box::new(Self {
             value: None,
-            locked: LockedCall::new(entering),
+            locked: LockedCall::new(entering, Release::Awaited),
             end: Some(end),
         })
     }
@@ -340,7 +366,7 @@ pub(crate) struct BackgroundCall<E> {
 impl<E> BackgroundCall<E> {
     pub(crate) fn new(entering: Entering, end: E) -> Box<Self> {
         Box::new(Self {
-            locked: LockedCall::new(entering),
+            locked: LockedCall::new(entering, Release::InBackground),
             end: Some(end),
         })
     }

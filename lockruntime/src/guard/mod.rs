@@ -108,11 +108,15 @@ impl LockGuard {
         }
     }
 
-    /// Whether a release is worth waiting for: a key is still held, or a result has to be stored.
+    /// Whether a release is worth waiting for: a key is still locked in the backend, which it also
+    /// is after `max_hold`, or a result has to be stored.
     pub(crate) fn needs_release(&self) -> bool {
         let now = clock::now();
         let mut all = self.lock.keys().map(|key| &key.acquisition);
-        all.any(|one| one.is_held(now) || one.spec.has_succeeded())
+        all.any(|one| {
+            matches!(one.ended(now), None | Some(LossReason::CapReached))
+                || one.spec.has_succeeded()
+        })
     }
 
     /// Returns a handle that you can pass to other functions. It doesn't keep the key locked.
