@@ -1,8 +1,15 @@
-//! Random numbers and an identity for this process, which differ even in its copies.
+//! Random numbers that differ even in copies of this process, and the detection of a `fork`.
 //!
 //! `fork` copies a process with its memory, and a restored snapshot of a virtual machine copies a whole machine. A random generator of the
 //! process is copied too, and both copies then draw the same numbers. So every owner token for a server takes its random half from the
 //! operating system: `fork` doesn't copy the kernel's generator, and the kernel reseeds it when a virtual machine is restored.
+//!
+//! Copies still share all that was drawn before they were made: the id of an existing manager,
+//! which is the first half of its tickets and names its presence and its channel, and the tickets
+//! of calls in progress. A forked process refuses to use that manager, but a snapshot's clone can't
+//! tell that it is one. The backend takes such clones for one process, so they miss the handoff
+//! messages between them, and keep each other's dead waiters alive. That only costs time, whereas a
+//! copied ticket lets every clone hold the same lock.
 
 /// A random number straight from the operating system.
 ///

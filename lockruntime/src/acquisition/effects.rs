@@ -192,6 +192,8 @@ pub(crate) struct Effects {
     pub(crate) delivers: bool,
     /// The acquisition is finished.
     pub(crate) done: bool,
+    /// With `done`: the backend may still hand the lock to this ticket.
+    pub(crate) may_stay_queued: bool,
     pub(crate) request: Option<Request>,
     /// Wake the call.
     pub(crate) wake: Option<Waker>,

@@ -62,6 +62,8 @@
 //!     process, and a quorum's votes, never carry a function. If the confirmation is older than
 //!     [`Timing::oldest_confirmation`], the ticket asks again. A custom backend may grant less than
 //!     was requested, and then the first renewal asks for the rest.
+//! 14. **Only its own tickets.** A manager never releases the lock of a ticket that it didn't
+//!     issue, even if that ticket starts with the manager's id: `watchdog/withdrawn.rs`.
 //!
 //! # Dropping
 //!
@@ -328,6 +330,11 @@ impl Acquisition {
     /// Whether the caller has left, and its ticket or lock is still being released.
     pub(crate) fn is_leaving(&self) -> bool {
         lock(&self.state).is_leaving()
+    }
+
+    /// Whether the caller has left its lock, and the backend hasn't confirmed the release yet.
+    pub(crate) fn is_releasing(&self) -> bool {
+        lock(&self.state).is_releasing()
     }
 
     /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.

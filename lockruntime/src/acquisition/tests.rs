@@ -58,6 +58,7 @@ struct Bench {
     timer: Option<Moment>,
     queue: Option<QueueChange>,
     done: bool,
+    may_stay_queued: bool,
     timing: Timing,
 }
 
@@ -76,6 +77,7 @@ impl Bench {
             timer: None,
             queue: None,
             done: false,
+            may_stay_queued: false,
             timing: Timing::default(),
         };
         let request = bench.step(input, 0);
@@ -99,6 +101,7 @@ impl Bench {
         self.timer = effects.timer.or(self.timer.take());
         self.queue = effects.queue.or(self.queue);
         self.done |= effects.done;
+        self.may_stay_queued |= effects.may_stay_queued;
         if let Some(waker) = effects.wake {
             waker.wake();
         }
@@ -253,6 +256,51 @@ fn an_uncontended_call_is_two_requests() {
     assert_eq!(bench.released(Released::Free, 6), None);
     assert!(bench.done);
     assert_eq!(bench.acquisition.outcome(), Some(ReleaseOutcome::Released));
+}
+
+#[test]
+fn a_ticket_that_was_released_or_refused_is_not_remembered() {
+    let mut released = Bench::held(spec(Mode::Queue, None));
+    released.leave(5);
+    released.released(Released::Free, 6);
+    let mut refused = Bench::new(spec(Mode::Reject, None));
+    refused.reply(busy(None), 0, 1);
+    for bench in [released, refused] {
+        assert!(bench.done && !bench.may_stay_queued);
+    }
+}
+
+#[test]
+fn a_withdrawn_ticket_is_remembered_whether_or_not_that_was_confirmed() {
+    for is_confirmed in [true, false] {
+        let mut bench = Bench::queue();
+        bench.reply(queued(5), 0, 1);
+        assert_eq!(bench.leave(2), Some(Request::Withdraw));
+        if is_confirmed {
+            bench.withdrawn(1, 3);
+        } else {
+            bench.step(Input::WithdrawReply(Err(timeout())), 60_000);
+        }
+        assert!(bench.done && bench.may_stay_queued, "{is_confirmed}");
+    }
+}
+
+#[test]
+fn a_requeued_ticket_is_remembered_even_if_its_cleanup_stays_a_release() {
+    let once = Arc::new(OnceCall::new(OnceOptions::new(ms(1_000))));
+    let mut bench = Bench::new(CallSpec {
+        once: Some(Arc::clone(&once)),
+        ..spec(Mode::Queue, None)
+    });
+    bench.reply(queued(5), 0, 1);
+    assert_eq!(bench.message(5, 9, 2), Some(Request::Acquire));
+    bench.handoff(5, 9, 2, 3);
+    assert!(matches!(bench.poll(3), Poll::Ready(AcquirePoll::Held(_))));
+    bench.reply(queued(10), 2, 4);
+    once.succeed(None);
+    assert_eq!(bench.leave(5), RELEASE);
+    bench.step(Input::ReleaseReply(Err(timeout())), 60_000);
+    assert!(bench.done && bench.may_stay_queued);
 }
 
 #[test]

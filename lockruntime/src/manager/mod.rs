@@ -428,7 +428,8 @@ impl LockManager {
     ///
     /// This returns when the manager has no work left or the budget runs out, even if the backend
     /// doesn't reply. If an acquire request has had no reply, its work lasts until that request has
-    /// expired, which takes up to 5 s.
+    /// expired, which takes up to 5 s. It logs a warning if the backend hasn't confirmed a release
+    /// or a result of `once` by then.
     ///
     /// You can call it more than once. Each call waits for at most its own `budget`, and the
     /// earliest deadline applies to running functions.
@@ -438,6 +439,19 @@ impl LockManager {
     /// Dropping the future doesn't stop the shutdown.
     pub async fn shutdown(&self, budget: Duration) {
         self.inner.watchdog.shutdown(budget).await;
+        let (releases, results) = self.inner.watchdog.count_unconfirmed_releases();
+        let consequence = if results > 0 {
+            format!("{results} result(s) of `once` may be lost, so a retry may run again")
+        } else if releases > 0 && !budget.is_zero() {
+            format!("{releases} key(s) may stay locked until their leases expire")
+        } else {
+            return;
+        };
+        crate::telemetry::advise(&format!(
+            "the shutdown budget of {budget:?} ran out before all locked work had finished and \
+             released its locks: if the process exits now, {consequence}; check the backend, or \
+             raise the budget"
+        ));
     }
 
     /// Whether [`serve`](Self::serve) has received its signal, or [`shutdown`](Self::shutdown) has

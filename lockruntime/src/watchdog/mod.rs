@@ -36,12 +36,14 @@ mod simulation;
 mod table;
 mod thread;
 mod window;
+mod withdrawn;
 mod work;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::acquisition::{Acquisition, Effects, Input, Request, watchdog_ended};
@@ -49,7 +51,7 @@ use crate::backend::{Backend, BackendError, BoxFuture};
 use crate::clock::{self, Moment};
 use crate::identity::Origin;
 use crate::mutex::lock;
-use crate::telemetry::Observer;
+use crate::telemetry::{self, Observer};
 use crate::timing::Timing;
 use crate::token::ProcessId;
 use drain::Drain;
@@ -119,8 +121,8 @@ impl Watchdog {
     /// Starts the thread.
     pub(crate) fn start(backend: Arc<dyn Backend>, settings: Settings) -> std::io::Result<Self> {
         let (watchdog, thread) = Self::new(backend, settings);
-        let runtime = runtime()?;
-        spawn(move || runtime.block_on(thread.run()))?;
+        let run = start_idle_thread()?;
+        run(thread);
         Ok(watchdog)
     }
 
@@ -145,10 +147,16 @@ impl Watchdog {
         (Self(Arc::new(inner)), thread)
     }
 
-    /// Sends a message to the thread. Returns `false` if the thread has ended.
+    /// Sends a message to the thread. Returns `false` if the thread has ended, or can't start.
     fn post(&self, message: Message) -> bool {
-        if let Some(unstarted) = &self.0.unstarted {
-            start_late(unstarted);
+        if let Some(unstarted) = &self.0.unstarted
+            && let Err(error) = start_late(unstarted)
+        {
+            telemetry::advise(&format!(
+                "failed to start the lock manager's watchdog thread, so a wait or a shutdown may \
+                 end early: {error}"
+            ));
+            return false;
         }
         self.0.inbox.send(message).is_ok()
     }
@@ -284,6 +292,18 @@ impl Watchdog {
         *self.0.shared.stopped.borrow()
     }
 
+    /// How many releases the backend hasn't confirmed yet, and how many of those carry a result.
+    pub(crate) fn count_unconfirmed_releases(&self) -> (usize, usize) {
+        if self.is_inherited() {
+            return (0, 0);
+        }
+        let mut calls = self.0.shared.table.all();
+        calls.retain(|call| call.is_releasing());
+        let now = clock::now();
+        let results = calls.iter().filter_map(|call| call.result_to_store(now));
+        (calls.len(), results.count())
+    }
+
     /// Whether [`shutdown`](Self::shutdown) was called, even if the thread hasn't seen it yet.
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.0.is_shutting_down.load(Ordering::Relaxed)
@@ -309,29 +329,29 @@ impl Watchdog {
     }
 }
 
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-}
-
-fn spawn(run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+/// Starts an idle thread, and returns the function that gives it its work. If the thread owned the
+/// runtime from the start, a failed start would drop that in the caller's task, which panics.
+fn start_idle_thread() -> std::io::Result<impl FnOnce(Thread)> {
+    let (sender, work) = std::sync::mpsc::channel::<(Runtime, Thread)>();
     let builder = std::thread::Builder::new().name("lockruntime".to_owned());
-    builder.spawn(run).map(drop)
-}
-
-/// Starts the thread unless it has started. If that fails, the [`Thread`] is dropped, which ends the calls that wait for it.
-#[cold]
-fn start_late(unstarted: &Mutex<Option<Thread>>) {
-    let Some(thread) = lock(unstarted).take() else {
-        return;
-    };
-    // The new thread builds the runtime, because dropping a runtime in the caller's task would panic.
-    drop(spawn(move || {
-        if let Ok(runtime) = runtime() {
+    builder.spawn(move || {
+        if let Ok((runtime, thread)) = work.recv() {
             runtime.block_on(thread.run());
         }
-    }));
+    })?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    Ok(move |thread| drop(sender.send((runtime, thread))))
+}
+
+/// Starts the thread unless it has started. After an error, the next message tries again.
+#[cold]
+fn start_late(unstarted: &Mutex<Option<Thread>>) -> std::io::Result<()> {
+    let mut unstarted = lock(unstarted);
+    if unstarted.is_some() {
+        let run = start_idle_thread()?;
+        run(unstarted.take().expect("the mutex is still locked"));
+    }
+    Ok(())
 }
 
 /// A handle that doesn't keep the thread alive.

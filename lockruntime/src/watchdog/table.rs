@@ -20,6 +20,7 @@ use std::time::Duration;
 use tokio::runtime::Id;
 
 use super::key_queue::KeyQueue;
+use super::withdrawn::WithdrawnTickets;
 use crate::acquisition::{Acquisition, Effects, Input, QueueChange};
 use crate::backend::HeartbeatReply;
 use crate::clock::Moment;
@@ -57,6 +58,7 @@ struct TableInner {
     deliveries: HashMap<Arc<str>, Arc<Acquisition>>,
     /// Runtimes that haven't polled a caller in time.
     blocked: HashSet<Id>,
+    withdrawn: WithdrawnTickets,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -227,15 +229,17 @@ impl Table {
         (Admission::Starts, changed)
     }
 
-    /// Adds an acquisition that only cleans up. Returns false during a shutdown, because then the table also forgets tickets whose locks
-    /// have to stay for `min_hold`.
+    /// Adds an acquisition that only cleans up. Returns `false` unless this manager has withdrawn
+    /// its ticket, because a clone of this process may be using any other one. Also returns `false`
+    /// during a shutdown, when the table forgets tickets whose locks have to stay for `min_hold`.
     pub(super) fn adopt(&self, acquisition: &Arc<Acquisition>) -> bool {
         let mut inner = lock(&self.inner);
-        let open = inner.state == TableState::Open;
-        if open {
+        let is_ours = inner.withdrawn.contains(acquisition.ticket);
+        let is_adopted = is_ours && inner.state == TableState::Open;
+        if is_adopted {
             (inner.acquisitions).insert(acquisition.ticket, Arc::clone(acquisition));
         }
-        open
+        is_adopted
     }
 
     /// Applies the effects of a step.
@@ -293,6 +297,9 @@ impl Table {
                 last.remove();
             }
             inner.acquisitions.remove(&acquisition.ticket);
+            if effects.may_stay_queued {
+                inner.withdrawn.insert(acquisition.ticket);
+            }
             if inner.acquisitions.is_empty() {
                 inner.timers.clear();
                 // a runtime that has ended would stay there forever

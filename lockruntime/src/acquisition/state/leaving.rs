@@ -129,6 +129,12 @@ impl Step<'_> {
     }
 
     pub(super) fn finish(&mut self, outcome: ReleaseOutcome) {
+        // A confirmed withdrawal counts too, because a delayed acquire or a failover can undo it.
+        self.effects.may_stay_queued = if let Phase::Leaving(leaving) = &self.state.phase {
+            leaving.cleanup == Cleanup::Withdraw || self.state.requeued
+        } else {
+            self.state.was_queued()
+        };
         self.state.phase = Phase::Done(outcome);
         self.effects.done = true;
         self.effects.changed = true;

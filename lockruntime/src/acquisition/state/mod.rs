@@ -209,6 +209,10 @@ impl State {
         matches!(self.phase, Phase::Leaving(_))
     }
 
+    pub(super) fn is_releasing(&self) -> bool {
+        matches!(&self.phase, Phase::Leaving(leaving) if leaving.cleanup == Cleanup::Release)
+    }
+
     pub(super) fn may_have_lock(&self) -> bool {
         self.stored
     }
