@@ -58,6 +58,8 @@ pub(crate) enum Input {
     Timer {
         due: Moment,
     },
+    /// The call couldn't log its possible deadlock, and wants to be reminded of it.
+    LongWaitUnlogged,
     /// The work under the lock starts: `max_hold` and `min_hold` count from now on.
     WorkStarts,
     /// The function extends the lock to this time from now on.

@@ -1,8 +1,9 @@
-//! Tells a nested call, once, that it has been queued for long enough to suspect a deadlock.
+//! Tells a nested call that it has been queued for long enough to suspect a deadlock.
 //!
 //! ```text
 //!       joins a queue        `LONG_WAIT` later         its caller is polled
 //! Off ----------------> At --------------------> Due -----------------------> Off
+//!                       ^---- the log's limit has swallowed the line: `RETRY` -+
 //! ```
 //!
 //! The watchdog only wakes the caller, because only the caller can see the locks around it.
@@ -13,38 +14,51 @@ use super::CallSpec;
 use crate::clock::Moment;
 
 const LONG_WAIT: Duration = Duration::from_secs(10);
+const RETRY: Duration = Duration::from_secs(60);
+
+/// Whether the call was told before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reminder {
+    First,
+    Repeated,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LongWait {
     Off,
-    At(Moment),
-    Due,
+    At(Moment, Reminder),
+    Due(Reminder),
 }
 
 impl LongWait {
     /// For a call that joins a queue at `now`.
     pub(super) fn start(spec: &CallSpec, now: Moment) -> Self {
         if spec.may_deadlock() {
-            Self::At(now + LONG_WAIT)
+            Self::At(now + LONG_WAIT, Reminder::First)
         } else {
             Self::Off
         }
     }
 
+    /// For a call that couldn't log its line at `now`.
+    pub(super) fn retry(now: Moment) -> Self {
+        Self::At(now + RETRY, Reminder::Repeated)
+    }
+
     /// When the caller has to be woken.
     pub(super) fn wakes_at(self) -> Moment {
         match self {
-            Self::At(moment) => moment,
-            Self::Off | Self::Due => Moment::END,
+            Self::At(moment, _) => moment,
+            Self::Off | Self::Due(_) => Moment::END,
         }
     }
 
-    /// Returns `true` once after the time has come.
-    pub(super) fn take(&mut self) -> bool {
-        let is_due = *self == Self::Due;
-        if is_due {
-            *self = Self::Off;
-        }
-        is_due
+    /// Returns the reminder once, after its time has come.
+    pub(super) fn take(&mut self) -> Option<Reminder> {
+        let Self::Due(reminder) = *self else {
+            return None;
+        };
+        *self = Self::Off;
+        Some(reminder)
     }
 }

@@ -103,11 +103,12 @@ use crate::identity::Origin;
 use crate::mutex::lock;
 use crate::options::Mode;
 use crate::stored::{AttemptEnd, StoredResult};
-use crate::telemetry::{Event, Observer, Subject};
+use crate::telemetry::{CutOff, Event, Observer, Subject};
 use crate::timing::Timing;
 use crate::token::{FencingToken, OwnerToken};
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
 pub(crate) use leaving::ReleaseOutcome;
+pub(crate) use long_wait::Reminder;
 pub(crate) use spec::CallSpec;
 pub(crate) use state::watchdog_ended;
 use state::{State, Step};
@@ -322,9 +323,12 @@ impl Acquisition {
         lock(&self.state).is_queued()
     }
 
-    /// Returns `true` once, when a call that may be in a deadlock has been queued for a long time.
-    pub(crate) fn take_long_wait(&self) -> bool {
-        self.spec.may_deadlock() && lock(&self.state).long_wait.take()
+    /// Returns each reminder once, for a call that may be in a deadlock.
+    pub(crate) fn take_long_wait(&self) -> Option<Reminder> {
+        if !self.spec.may_deadlock() {
+            return None;
+        }
+        lock(&self.state).long_wait.take()
     }
 
     /// Whether the caller has left, and its ticket or lock is still being released.
@@ -409,6 +413,23 @@ impl Acquisition {
 
     pub(crate) fn emit(&self, event: &Event<'_>) {
         self.observer.emit(event);
+    }
+
+    /// Emits the event. With a `warning`, the log shows that instead of the event's own line.
+    pub(crate) fn emit_with_warning(&self, event: &Event<'_>, warning: Option<CutOff>) {
+        let Some(warning) = warning else {
+            return self.emit(event);
+        };
+        self.log_cut_off(warning, &self.spec);
+        self.observer.emit_unlogged(event);
+    }
+
+    /// Logs what has happened to the function of `call`, which is this call or one nested in it.
+    #[cold]
+    pub(crate) fn log_cut_off(&self, what: CutOff, call: &CallSpec) {
+        let function = &call.holder.name_of;
+        self.observer
+            .log_cut_off(what, self.subject(), function, call.identify_code());
     }
 
     /// Wakes all tasks in [`changed`](Self::changed). Don't call this while the state is locked.

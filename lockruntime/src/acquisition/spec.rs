@@ -1,5 +1,6 @@
 //! The options of one call, with the manager's defaults filled in.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,7 +52,29 @@ impl CallSpec {
 
     /// Whether running work makes this call, and nothing ends or excuses a long wait.
     pub(crate) fn may_deadlock(&self) -> bool {
-        self.inner && self.wait.is_none() && !self.holder.endless
+        // A long queue is normal for a limiter, and a list of keys couldn't replace it.
+        let is_limiter = matches!(self.sharing, Sharing::Permits(_));
+        self.inner && self.wait.is_none() && !self.holder.endless && !is_limiter
+    }
+
+    /// Whether a limit can cancel the function, and that is worth a warning. Jobs and leaders are
+    /// `endless`, and log their own lines.
+    pub(crate) fn warns_at_limit(&self) -> bool {
+        (self.max_hold.is_some() || !self.watchdog) && !self.holder.endless
+    }
+
+    /// Whether an interrupted attempt leaves a mark, and that is worth a warning.
+    pub(crate) fn warns_of_marks(&self) -> bool {
+        self.marks && !self.holder.endless
+    }
+
+    /// Names the calling code for the log's limits. A name that is given at run time may differ
+    /// for each call, so it would defeat them.
+    pub(crate) fn identify_code(&self) -> &'static str {
+        match self.holder.name_of {
+            Cow::Borrowed(function) => function,
+            Cow::Owned(_) => self.template,
+        }
     }
 
     /// Whether this is the lock of `IdempotencyKeys`.

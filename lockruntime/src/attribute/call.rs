@@ -344,6 +344,7 @@ impl Call {
         Box::pin(async move {
             if !self.0.locked {
                 return Ok(Entered {
+                    nested_spec: None,
                     chain: None,
                     guard: None,
                     permits: Vec::new(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::nesting::{ChainEntry, NestedPermit};
+use crate::acquisition::CallSpec;
 use crate::guard::LockGuard;
 
 /// The lock under which a function runs.
@@ -14,4 +15,6 @@ pub(crate) struct Entered {
     /// The turns of keys that the call chain holds already. Dropped after the function.
     #[expect(dead_code, reason = "they are there to be dropped")]
     pub(crate) permits: Vec<NestedPermit>,
+    /// For the log. The acquisition of a shared key only has the outer function's spec.
+    pub(crate) nested_spec: Option<Box<CallSpec>>,
 }

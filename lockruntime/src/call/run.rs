@@ -41,6 +41,8 @@ struct LockedCall {
     /// Completes when an outer function that holds one of the keys has ended, or its lock has.
     outer_ends: Option<BoxedFuture>,
     release: Release,
+    /// Whether the function waits at an `.await`. This stays `false` after a panic in it.
+    is_suspended: bool,
 }
 
 /// Whether a call waits for the reply to its release.
@@ -76,6 +78,7 @@ impl LockedCall {
             span: CallSpan::new(),
             outer_ends: None,
             release,
+            is_suspended: false,
         }
     }
 
@@ -114,12 +117,15 @@ impl LockedCall {
             if let Some(reason) = key.stops(now)
                 && chain.may_stop()
             {
+                chain.note_logged();
                 return Polled::Stopped(key.clone(), reason);
             }
         }
+        self.is_suspended = false;
         if let Poll::Ready(()) = span.run(|| chain.poll(context, function)) {
             return Polled::Ended;
         }
+        self.is_suspended = true;
         if chain.may_stop() {
             let chain = Arc::clone(chain);
             self.wake_at_end(&chain, context);
@@ -214,7 +220,10 @@ impl LockedCall {
         match &self.stage {
             Stage::Running(Entered {
                 chain: Some(chain), ..
-            }) => chain.run(drop),
+            }) => {
+                chain.warn_if_at_limit();
+                chain.run(drop);
+            }
             Stage::Entering(_)
             | Stage::Running(_)
             | Stage::Releasing(_)
@@ -225,6 +234,13 @@ impl LockedCall {
 
     /// Drops the function of a call that is dropped, and then releases its lock (invariant 1).
     fn cancel(&mut self, drop: &mut dyn FnMut()) {
+        if let Stage::Running(entered) = &self.stage
+            && let Some(chain) = &entered.chain
+            && self.is_suspended
+            && !std::thread::panicking()
+        {
+            chain.log_drop(entered.nested_spec.as_deref());
+        }
         self.drop_function(drop);
         if let Stage::Running(Entered {
             chain: Some(chain),
@@ -431,16 +447,16 @@ pub(crate) async fn enter(watchdog: &Watchdog, specs: CallSpecs) -> Result<Enter
         CallSpecs::Several(several) => return Box::pin(several::enter(watchdog, several)).await,
     };
     let sharing = spec.sharing;
-    let (lock, guard, permits) = match nesting::holder(watchdog, &spec.record) {
+    let (lock, guard, permits, nested_spec) = match nesting::holder(watchdog, &spec.record) {
         Some(outer) => {
             let (permit, key) = outer.enter(&spec, &[]).await?;
             let lock = crate::guard::HeldLock::new(key, watchdog.downgrade());
-            (lock, None, vec![permit])
+            (lock, None, vec![permit], Some(spec))
         }
         None => {
             spec.stoppable = true;
             let guard = acquire(watchdog, spec).await?;
-            (guard.held_lock(), Some(guard), Vec::new())
+            (guard.held_lock(), Some(guard), Vec::new(), None)
         }
     };
     let entry = NewEntry {
@@ -451,6 +467,7 @@ pub(crate) async fn enter(watchdog: &Watchdog, specs: CallSpecs) -> Result<Enter
         chain: ChainEntry::begin(&lock, [entry], watchdog, sharing),
         guard,
         permits,
+        nested_spec,
     })
 }
 

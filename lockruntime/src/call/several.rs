@@ -86,6 +86,7 @@ struct Taken {
     losses: FuturesUnordered<BoxFuture<LockError>>,
     /// The turns of keys that the call chain already holds.
     permits: Vec<NestedPermit>,
+    nested_spec: Option<Box<CallSpec>>,
     keys: Vec<NewEntry>,
 }
 
@@ -122,13 +123,18 @@ struct Unrenewed {
 pub(crate) async fn enter(watchdog: &Watchdog, several: Several) -> Result<Entered, LockError> {
     let (named, sharing) = (several.named.clone(), several.sharing);
     let Taken {
-        own, permits, keys, ..
+        own,
+        permits,
+        nested_spec,
+        keys,
+        ..
     } = take(watchdog, several, true).await?;
     let lock = arrange(&named, &keys, watchdog);
     Ok(Entered {
         chain: ChainEntry::begin(&lock, keys, watchdog, sharing),
         guard: LockGuard::joined(own),
         permits,
+        nested_spec,
     })
 }
 
@@ -187,6 +193,7 @@ async fn take(
                 Ok((permit, key)) => {
                     let permit_id = Some(permit.id);
                     taken.permits.push(permit);
+                    taken.nested_spec.get_or_insert_with(|| Box::new(spec));
                     taken.keys.push(NewEntry {
                         key,
                         permit: permit_id,

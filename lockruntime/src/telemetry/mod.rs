@@ -1,6 +1,7 @@
 //! Events of locks. All events go through this module, which passes them on to `tracing`, `metrics` and the callback.
 
 mod background_event;
+mod cut_off;
 mod event;
 mod log_limit;
 #[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
@@ -28,6 +29,7 @@ mod trace {
     pub(super) fn background(_: &str, _: &super::BackgroundEvent<'_>) {}
     pub(super) fn mistake(_: &std::panic::Location<'_>, _: &crate::error::LockError) {}
     pub(super) fn possible_deadlock(_: &super::NestedWait<'_>) {}
+    pub(super) fn cut_off(_: super::CutOff, _: super::Subject<'_>, _: &str) {}
     pub(crate) fn not_run(_: &crate::error::LockError) {}
     pub(crate) fn advise(_: &str) {}
     pub(crate) fn resolved(_: &crate::key::LockKey, _: bool) {}
@@ -38,6 +40,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 pub(crate) use background_event::BackgroundEvent;
+pub(crate) use cut_off::CutOff;
 pub use event::{Event, Subject};
 pub(crate) use mistakes::CallSite;
 pub(crate) use nested_wait::NestedWait;

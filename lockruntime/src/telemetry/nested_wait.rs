@@ -1,6 +1,7 @@
 //! The facts of the warning about a possible deadlock.
 
 use crate::key::LockKey;
+use crate::token::OwnerToken;
 
 /// A call that has been queued for a long time, while the functions around it hold other locks.
 #[cfg_attr(
@@ -8,6 +9,7 @@ use crate::key::LockKey;
     expect(dead_code, reason = "only the log shows it")
 )]
 pub(crate) struct NestedWait<'a> {
+    pub(crate) ticket: OwnerToken,
     pub(crate) key: &'a LockKey,
     pub(crate) function: &'a str,
     /// The keys of the innermost function come first.

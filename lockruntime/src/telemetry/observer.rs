@@ -1,5 +1,6 @@
 //! Passes the events of one manager on.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,9 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::log_limit::LogLimit;
-use super::{Event, NestedWait, metrics, trace};
+use super::{CutOff, Event, NestedWait, Subject, metrics, trace};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
+use crate::token::OwnerToken;
 
 /// The shortest time between two warnings about long queues.
 const BETWEEN_WARNINGS: Duration = Duration::from_secs(60);
@@ -33,6 +35,8 @@ pub(crate) struct Observer {
     /// The time of the last warning about a long queue.
     warned: Mutex<Option<Moment>>,
     deadlock_lines: LogLimit<[&'static str; 2]>,
+    deadlock_reporters: Mutex<HashMap<[&'static str; 2], OwnerToken>>,
+    dropped_lines: LogLimit<&'static str>,
     /// When the last large result has arrived, in nanoseconds.
     large_result: AtomicU64,
 }
@@ -51,6 +55,8 @@ impl Observer {
             warn_queue,
             warned: Mutex::default(),
             deadlock_lines: LogLimit::default(),
+            deadlock_reporters: Mutex::default(),
+            dropped_lines: LogLimit::default(),
             large_result: AtomicU64::new(0),
         }
     }
@@ -67,30 +73,46 @@ impl Observer {
         Moment::from_nanos(self.large_result.load(Ordering::Relaxed))
     }
 
-    /// Passes the event on. A panic there doesn't affect the lock.
+    /// Passes the event on.
     pub(crate) fn emit(&self, event: &Event<'_>) {
-        let logged = catch_unwind(AssertUnwindSafe(|| {
-            trace::event(event);
-            metrics::event(event);
-        }));
-        let hooked = catch_unwind(AssertUnwindSafe(|| {
-            if let Some(hook) = &self.hook {
-                hook(event);
-            }
-        }));
-        // dropping the payload could panic again
-        for payload in [logged, hooked].into_iter().filter_map(Result::err) {
-            std::mem::forget(payload);
+        ignore_panic(|| trace::event(event));
+        self.emit_unlogged(event);
+    }
+
+    /// Passes the event to the metrics and the callback, for a caller that logs its own line.
+    pub(crate) fn emit_unlogged(&self, event: &Event<'_>) {
+        ignore_panic(|| metrics::event(event));
+        if let Some(hook) = &self.hook {
+            ignore_panic(|| hook(event));
         }
     }
 
-    /// Logs the wait unless the same code has just done so. A panic there doesn't affect the call.
-    pub(crate) fn warn_of_deadlock(&self, wait: &NestedWait<'_>) {
-        if self.deadlock_lines.claim_line(wait.place)
-            && let Err(payload) = catch_unwind(AssertUnwindSafe(|| trace::possible_deadlock(wait)))
-        {
-            std::mem::forget(payload);
+    /// Logs the line. Clients can cause any number of drops, so those are limited for each `code`.
+    pub(crate) fn log_cut_off(
+        &self,
+        what: CutOff,
+        lock: Subject<'_>,
+        function: &str,
+        code: &'static str,
+    ) {
+        if what != CutOff::Dropped || self.dropped_lines.claim_line(code) {
+            ignore_panic(|| trace::cut_off(what, lock, function));
         }
+    }
+
+    /// Logs the wait unless the same code has just done so. Returns whether it has logged.
+    pub(crate) fn warn_of_deadlock(&self, wait: &NestedWait<'_>) -> bool {
+        let may_log = self.deadlock_lines.claim_line(wait.place);
+        if may_log {
+            lock(&self.deadlock_reporters).insert(wait.place, wait.ticket);
+            ignore_panic(|| trace::possible_deadlock(wait));
+        }
+        may_log
+    }
+
+    /// The ticket of the call that last logged a deadlock for this pair of functions.
+    pub(crate) fn last_deadlock_reporter(&self, place: [&'static str; 2]) -> Option<OwnerToken> {
+        lock(&self.deadlock_reporters).get(&place).copied()
     }
 
     /// Whether to warn now about a queue with this many callers before a new one.
@@ -105,6 +127,14 @@ impl Observer {
             *warned = Some(now);
         }
         again
+    }
+}
+
+/// A panic in the application's subscriber, recorder or callback must not affect a lock.
+fn ignore_panic(report: impl FnOnce()) {
+    if let Err(payload) = catch_unwind(AssertUnwindSafe(report)) {
+        // Dropping the payload could panic again.
+        std::mem::forget(payload);
     }
 }
 

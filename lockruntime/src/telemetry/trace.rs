@@ -3,7 +3,7 @@
 
 use std::panic::Location;
 
-use super::{BackgroundEvent, Event, NestedWait, Subject};
+use super::{BackgroundEvent, CutOff, Event, NestedWait, Subject};
 use crate::error::{BackendErrorKind, LockError};
 use crate::key::LockKey;
 use crate::token::FencingToken;
@@ -36,6 +36,40 @@ pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {
          though the key's holder may only be slow; lock both keys in one call, with `key = […]` \
          or `lock_all`, or give this call a `wait`"
     );
+}
+
+const RUNS_AGAIN: &str = "running the function again after an interrupted attempt, which may have \
+    done some or all of its work; see `guide::once` if that work isn't idempotent";
+
+pub(super) fn cut_off(what: CutOff, lock: Subject<'_>, function: &str) {
+    // Without the attribute, a call usually has no name.
+    let function = Some(function).filter(|name| !name.is_empty());
+    match what {
+        CutOff::AtLimit => log!(
+            warn,
+            lock,
+            function,
+            "lock reached its maximum hold time, which cancels its function at the next `.await`; \
+             check what the function had already done"
+        ),
+        CutOff::Dropped => log!(
+            info,
+            lock,
+            function,
+            "locked function was dropped by its caller before it finished, as after a disconnect \
+             or a timeout, so a write may still be in flight when the next holder starts; to let \
+             it finish, use `RunToEnd` with `for_every_lock`, or spawn the call; see \
+             `guide::cancellation` and `guide::frameworks`"
+        ),
+        CutOff::LeftMark => log!(
+            warn,
+            lock,
+            function,
+            "function with `once` was interrupted, or work inside it was, so its outcome is \
+             unknown and its key stays marked; see `lockctl ls --interrupted`"
+        ),
+        CutOff::RunsAgain => log!(warn, lock, function, "{RUNS_AGAIN}"),
+    }
 }
 
 /// Logs an error that the caller can't return, because its return type has no room for it. The lock isn't just busy.
@@ -148,12 +182,7 @@ pub(super) fn event(event: &Event<'_>) {
             "call refused because an earlier attempt was interrupted; check what that attempt \
              did, and record the answer with `lockctl resolve`"
         ),
-        Event::MarkFound { lock, .. } => log!(
-            info,
-            lock,
-            "running the function again after an interrupted attempt, which may have done some or \
-             all of its work; see `guide::once` if that work isn't idempotent"
-        ),
+        Event::MarkFound { lock, .. } => log!(info, lock, "{RUNS_AGAIN}"),
         Event::Busy { lock, remaining } => log!(debug, lock, ?remaining, "lock busy"),
         Event::Waiting { lock, rank, .. } => log!(debug, lock, rank, "waiting for lock"),
         Event::WaitTimedOut { lock, waited, rank } => {

@@ -114,7 +114,8 @@ impl<R> Plan<R> {
             }
             // The connection has broken. That may be why the function has failed, after it had called its bank. So the mark stays.
             (Ok(Returned::Output(output)), _) => {
-                mark.into_iter().for_each(once::Attempt::interrupt);
+                mark.into_iter()
+                    .for_each(|attempt| attempt.interrupt(false));
                 nesting::interrupted();
                 Ok(output)
             }
@@ -128,7 +129,7 @@ impl<R> Plan<R> {
             }
             // The function may have done work outside of its transaction, so the mark stays.
             (Err(error), _) => {
-                mark.into_iter().for_each(once::Attempt::interrupt);
+                mark.into_iter().for_each(|attempt| attempt.interrupt(true));
                 Err(error)
             }
         }

@@ -23,7 +23,7 @@ use super::table::{Admission, TableState};
 use super::thread::Message;
 use super::window::DirectPermit;
 use crate::acquisition::{
-    AcquirePoll, Acquisition, CallSpec, Input, ReleaseOutcome, Request, watchdog_ended,
+    AcquirePoll, Acquisition, CallSpec, Input, ReleaseOutcome, Reminder, Request, watchdog_ended,
 };
 use crate::backend::{AcquireReply, BackendError, CallerConnection, Patience, Pending, Repeat};
 use crate::clock::{self, Moment};
@@ -42,7 +42,7 @@ impl Watchdog {
         &self,
         mut spec: Box<CallSpec>,
         is_inner_now: impl Fn(&Self) -> bool,
-        on_long_wait: impl Fn(&Self, &CallSpec),
+        on_long_wait: impl Fn(&Self, &Arc<Acquisition>, Reminder),
     ) -> Result<(Arc<Acquisition>, FencingToken), LockError> {
         let mut now = clock::now();
         let mut since = now;
@@ -251,7 +251,7 @@ impl WaitingCaller<'_> {
     fn poll(
         &mut self,
         context: &mut Context<'_>,
-        on_long_wait: impl Fn(&Watchdog, &CallSpec),
+        on_long_wait: impl Fn(&Watchdog, &Arc<Acquisition>, Reminder),
     ) -> Poll<Result<(AcquirePoll, Moment), LockError>> {
         let (shared, acquisition) = (&self.watchdog.0.shared, &self.acquisition);
         if self.watchdog.is_inherited() {
@@ -268,8 +268,10 @@ impl WaitingCaller<'_> {
         let (polled, mut effects) = acquisition.poll_acquire(reply, now, &timing, context.waker());
         self.watchdog.apply(acquisition, &mut effects, now);
         self.waits = polled.is_pending();
-        if self.waits && acquisition.take_long_wait() {
-            on_long_wait(self.watchdog, &acquisition.spec);
+        if self.waits
+            && let Some(reminder) = acquisition.take_long_wait()
+        {
+            on_long_wait(self.watchdog, acquisition, reminder);
         }
         polled.map(|polled| Ok((polled, now)))
     }

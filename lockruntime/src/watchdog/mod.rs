@@ -53,7 +53,7 @@ use crate::identity::Origin;
 use crate::mutex::lock;
 use crate::telemetry::{self, Observer};
 use crate::timing::Timing;
-use crate::token::ProcessId;
+use crate::token::{OwnerToken, ProcessId};
 use drain::Drain;
 use shared::Shared;
 use table::{Changed, TableState};
@@ -290,6 +290,12 @@ impl Watchdog {
     /// Whether a shutdown has used up the time that it gives running functions.
     pub(crate) fn has_stopped_functions(&self) -> bool {
         *self.0.shared.stopped.borrow()
+    }
+
+    /// Whether this ticket's call still waits for its lock.
+    pub(crate) fn is_waiting(&self, ticket: OwnerToken) -> bool {
+        let call = self.0.shared.table.get(ticket);
+        call.is_some_and(|call| call.waits())
     }
 
     /// How many releases the backend hasn't confirmed yet, and how many of those carry a result.

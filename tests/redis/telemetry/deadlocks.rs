@@ -187,6 +187,43 @@ async fn a_wait_that_ends_or_blocks_nobody_logs_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deadlock_whose_line_was_swallowed_logs_it_later_and_only_once() {
+    logs::listen();
+    let process = TestLocks::new();
+    let locks = process.manager();
+    let start = |from, to| tokio::spawn(locks.scope(transfer("swallowed", from, to)));
+    let slow_holder = locks.lock("swallowed:0").acquire().await.unwrap();
+    let slow_call = start(1, 0);
+    sleep(30 * SECOND).await;
+    let _deadlocked = [start(20, 21), start(21, 20)];
+    // While the call that has logged still waits, they may all be in one deadlock.
+    sleep(100 * SECOND).await;
+    assert_eq!(lines_about("swallowed").len(), 1);
+    drop(slow_holder);
+    slow_call.await.unwrap().unwrap();
+    sleep(60 * SECOND).await;
+    assert_eq!(lines_about("key=swallowed:2").len(), 1);
+    sleep(600 * SECOND).await;
+    assert_eq!(lines_about("swallowed").len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_for_permits_logs_nothing() {
+    logs::listen();
+    let process = TestLocks::new();
+    let locks = process.manager();
+    for permits in [1, 2] {
+        let payments = (0..40).map(async |id| {
+            let limiter = locks.lock("limiter").permits(permits);
+            let charge = limiter.run(async { sleep(5 * SECOND).await });
+            locks.lock(&format!("limited:{id}")).run(charge).await?
+        });
+        futures_util::future::try_join_all(payments).await.unwrap();
+    }
+    assert_eq!(lines_about("limiter"), Vec::<String>::new());
+}
+
+#[tokio::test(start_paused = true)]
 async fn both_keys_are_redacted() {
     let process = TestLocks::with(|builder| builder.redact(Redact::VALUES)).unwrap();
     let call = transfer("hidden-name", 1, 0);

@@ -348,6 +348,7 @@ impl<'a> Step<'a> {
                 }
                 self.state.timer = Moment::END;
             }
+            Input::LongWaitUnlogged => self.state.long_wait = LongWait::retry(now),
             Input::WorkStarts => {
                 self.state.works_since = now;
                 if self.acquisition.is_held(now) {
@@ -522,8 +523,10 @@ impl<'a> Step<'a> {
                 if idle && self.state.acquire_again {
                     self.send_acquire(Moment::END, 0);
                 }
-                if now >= self.state.long_wait.wakes_at() {
-                    self.state.long_wait = LongWait::Due;
+                if let LongWait::At(due, reminder) = self.state.long_wait
+                    && now >= due
+                {
+                    self.state.long_wait = LongWait::Due(reminder);
                     self.wake();
                 }
             }

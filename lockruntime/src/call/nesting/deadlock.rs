@@ -3,10 +3,10 @@
 //! We can't tell a deadlock from a slow holder, so the call keeps waiting. `ARCHITECTURE.md` says
 //! why there is no detector.
 
-use std::borrow::Cow;
+use std::sync::Arc;
 
 use super::callers::callers;
-use crate::acquisition::CallSpec;
+use crate::acquisition::{Acquisition, CallSpec, Input, Reminder};
 use crate::clock;
 use crate::guard::KeyHold;
 use crate::options::Mode;
@@ -18,7 +18,8 @@ const MOST_KEYS_LOGGED: usize = 8;
 
 /// Must run in the task of the call that waits.
 #[cold]
-pub(crate) fn warn_of_deadlock(watchdog: &Watchdog, wanted: &CallSpec) {
+pub(crate) fn warn_of_deadlock(watchdog: &Watchdog, call: &Arc<Acquisition>, reminder: Reminder) {
+    let wanted = &call.spec;
     let functions: Vec<_> = callers().collect();
     let held: Vec<&CallSpec> = functions
         .iter()
@@ -30,13 +31,23 @@ pub(crate) fn warn_of_deadlock(watchdog: &Watchdog, wanted: &CallSpec) {
     let Some(innermost) = held.first() else {
         return;
     };
-    watchdog.observer().warn_of_deadlock(&NestedWait {
+    let wait = NestedWait {
+        ticket: call.ticket,
         key: &wanted.key,
         function: &wanted.holder.name_of,
         held: held.iter().map(|spec| &spec.key).collect(),
         held_by: &innermost.holder.name_of,
-        place: [identify_code(wanted), identify_code(innermost)],
-    });
+        place: [wanted.identify_code(), innermost.identify_code()],
+    };
+    let observer = watchdog.observer();
+    // Otherwise a hundred calls in one deadlock would take turns to log it, one each minute.
+    let is_reported = reminder == Reminder::Repeated
+        && observer
+            .last_deadlock_reporter(wait.place)
+            .is_some_and(|ticket| watchdog.is_waiting(ticket));
+    if is_reported || !observer.warn_of_deadlock(&wait) {
+        watchdog.step(call, Input::LongWaitUnlogged);
+    }
 }
 
 /// Nobody who holds another key queues for the lock of a job, a leader or a request.
@@ -45,12 +56,4 @@ fn can_block_others(key: &KeyHold) -> bool {
     let is_harmless = spec.holder.endless || spec.mode == Mode::Skip || spec.is_middleware();
     // A nested function shares the lock of an outer one, which comes later in the chain.
     !is_harmless && !key.is_nested() && key.acquisition.is_held(clock::now())
-}
-
-/// A name that is given at run time may differ for each call, so it would defeat the log's limit.
-fn identify_code(spec: &CallSpec) -> &'static str {
-    match spec.holder.name_of {
-        Cow::Borrowed(function) => function,
-        Cow::Owned(_) => spec.template,
-    }
 }

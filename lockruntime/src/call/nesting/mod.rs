@@ -25,6 +25,7 @@
 //! [`NestedPermit`] ends its turn.
 
 mod callers;
+mod cut_off;
 mod deadlock;
 mod dropped_work;
 mod turns;
@@ -86,6 +87,8 @@ pub(crate) struct ChainEntry {
     dropped_work: Mutex<Vec<Arc<dyn DroppedWork>>>,
     /// The end of the lock no longer stops the function, see [`never_stop`].
     never_stops: AtomicBool,
+    /// The log says why the function was cut off, so the functions inside it add no line.
+    is_logged: AtomicBool,
 }
 
 /// One key of a function that starts.
@@ -117,6 +120,7 @@ impl ChainEntry {
             waker: AtomicUsize::new(0),
             dropped_work: Mutex::default(),
             never_stops: AtomicBool::new(false),
+            is_logged: AtomicBool::new(false),
         };
         let mut keys = keys.into_iter();
         let mut first = entry(keys.next()?);

@@ -6,9 +6,9 @@ use crate::acquisition::Acquisition;
 use crate::call::nesting;
 use crate::call::run_to_end::{self, RunningOnce};
 use crate::clock;
-use crate::error::LockError;
+use crate::error::{LockError, LossReason};
 use crate::stored::{AttemptEnd, OnceCall};
-use crate::telemetry::Event;
+use crate::telemetry::{CutOff, Event};
 
 tokio::task_local! {
     /// The call of the innermost function whose value goes to the lock's storage.
@@ -40,7 +40,11 @@ impl Attempt {
         if call.found_mark() {
             let refused = call.refuses();
             let lock = acquisition.subject();
-            acquisition.emit(&Event::MarkFound { lock, refused });
+            // A refusal and `IdempotencyKeys` have their own warnings.
+            let warns =
+                acquisition.spec.warns_of_marks() && !refused && !call.options.is_middleware;
+            let warning = warns.then_some(CutOff::RunsAgain);
+            acquisition.emit_with_warning(&Event::MarkFound { lock, refused }, warning);
             if refused {
                 let (key, mode) = (lock.key.clone(), lock.mode);
                 return Err(LockError::Interrupted { key, mode });
@@ -77,7 +81,14 @@ impl Attempt {
     pub(crate) fn fail(mut self) {
         let acquisition = self.acquisition.take();
         if !self.call.effects.close() {
-            return self.call.fail();
+            self.call.fail();
+            // An inner call that was interrupted keeps this attempt's mark too.
+            if self.call.end() == AttemptEnd::Interrupted
+                && let Some(acquisition) = acquisition.filter(|own| needs_mark_warning(own))
+            {
+                acquisition.log_cut_off(CutOff::LeftMark, &acquisition.spec);
+            }
+            return;
         }
         if let Some(acquisition) = acquisition.filter(|own| !own.is_inherited()) {
             acquisition.emit(&Event::Interrupted {
@@ -95,32 +106,42 @@ impl Attempt {
     }
 
     /// The function wasn't dropped by its caller, but its work may be half done.
+    /// `has_warning`: the log already says that its transaction has failed.
     #[cfg(feature = "transaction")]
-    pub(crate) fn interrupt(mut self) {
+    pub(crate) fn interrupt(mut self, has_warning: bool) {
         let has_effects = self.call.effects.close();
-        self.report(false, has_effects);
+        self.report(false, has_effects, has_warning);
     }
 
-    fn report(&mut self, may_be_dropped: bool, failed_after_effect: bool) {
+    fn report(&mut self, may_be_dropped: bool, failed_after_effect: bool, has_warning: bool) {
         if let Some(acquisition) = self.acquisition.take_if(|own| !own.is_inherited())
             && self.call.end() != AttemptEnd::Succeeded
         {
             nesting::interrupted();
             let dropped = may_be_dropped && acquisition.is_held(clock::now());
             let lock = acquisition.subject();
-            acquisition.emit(&Event::Interrupted {
+            let event = Event::Interrupted {
                 lock,
                 dropped,
                 failed_after_effect,
-            });
+            };
+            let has_warning = has_warning || dropped || failed_after_effect;
+            let warns = !has_warning && needs_mark_warning(&acquisition);
+            acquisition.emit_with_warning(&event, warns.then_some(CutOff::LeftMark));
         }
     }
+}
+
+/// A lock that was lost or has reached its limit has its own warning.
+fn needs_mark_warning(acquisition: &Acquisition) -> bool {
+    let ended = acquisition.ended(clock::now());
+    acquisition.spec.warns_of_marks() && matches!(ended, None | Some(LossReason::Released))
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
         self.call.effects.close();
-        self.report(!std::thread::panicking(), false);
+        self.report(!std::thread::panicking(), false, false);
     }
 }
 
