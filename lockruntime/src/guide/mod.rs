@@ -6,7 +6,7 @@
 //! | Tasks | [`service`], [`payments`], [`pending`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
 //! | Reference | [`choosing`], [`settings`], [`time_limits`], [`once`], [`outcomes`], [`cancellation`], [`guarantees`], [`comparison`] |
 //! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
-//! | Operations | [`operating`], [`failures`], [`errors`], [`database`] |
+//! | Operations | [`operating`], [`hosts`], [`failures`], [`errors`], [`database`] |
 //! | Internals | [`edge_cases`], [`connections`], [`server_replies`], [`wire`], [`review`] |
 //!
 //! To test your own code, see the `testing` module, behind the feature of that name.
@@ -67,6 +67,7 @@ pages! {
     postgres: "backends/postgres",
 
     operating: "operating",
+    hosts: "hosts",
     failures: "failures",
     errors: "errors",
     database: "database",
