@@ -1,6 +1,7 @@
 //! The second stage: checks that the arguments fit each other and the function, and plans the call.
 
 pub(crate) mod combinations;
+mod deprecation;
 pub(crate) mod key;
 pub(crate) mod kind;
 mod lockable;

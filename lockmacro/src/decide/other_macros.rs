@@ -7,7 +7,7 @@ use proc_macro2::{Span, TokenStream};
 use quote::ToTokens;
 use syn::{Error, Item};
 
-use crate::decide::warnings::warning;
+use crate::decide::deprecation::warning;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::signature::Function;

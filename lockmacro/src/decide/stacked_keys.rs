@@ -7,8 +7,8 @@ use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::LitStr;
 
+use crate::decide::deprecation::warning;
 use crate::decide::key::is_named;
-use crate::decide::warnings::warning;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::template::{self, Field, Piece};

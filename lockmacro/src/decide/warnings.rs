@@ -1,13 +1,11 @@
 //! Warnings for code that compiles, but whose lock doesn't cover its transaction, or whose
 //! attributes are in a harmful order.
-//!
-//! A macro can't emit a warning on stable Rust. So each is the use of a deprecated constant, which `#[allow(deprecated)]` silences.
 
-use proc_macro2::{Ident, Span, TokenStream};
-use quote::quote_spanned;
+use proc_macro2::{Ident, TokenStream};
 use syn::spanned::Spanned;
 use syn::{FnArg, GenericArgument, Pat, PatType, PathArguments, Signature, Type};
 
+use crate::decide::deprecation::warning;
 use crate::decide::validate::is_owned_transaction;
 use crate::decide::{combinations, other_macros, stacked_keys};
 use crate::parse::args::Args;
@@ -186,17 +184,6 @@ fn check_kinds(upper: &Args, lower: &Args) -> Option<TokenStream> {
         &note,
         plain.span(Argument::Key)?,
     ))
-}
-
-pub(super) fn warning(name: &str, note: &str, at: Span) -> TokenStream {
-    let name = Ident::new(name, at);
-    quote_spanned! {Span::mixed_site()=>
-        const _: () = {
-            #[deprecated(note = #note)]
-            const #name: () = ();
-            #name
-        };
-    }
 }
 
 /// The parameters whose type is plainly a database's transaction.

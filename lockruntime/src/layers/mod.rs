@@ -43,13 +43,24 @@ fn modules_import_only_from_those_before_them() {
 
 #[test]
 fn files_do_not_import_each_other_in_a_circle() {
-    let mut imports = Source::read().imports();
+    assert_no_circle(&Source::read(), ["call/run", "call/several"]);
+}
+
+#[test]
+fn the_macros_files_do_not_import_each_other_in_a_circle() {
+    let source = Source::read_folder("../lockmacro/src");
+    assert_no_circle(&source, ["decide/warnings", "decide/stacked_keys"]);
+}
+
+/// One known import shows that the source was understood.
+fn assert_no_circle(source: &Source, [importer, imported]: [&str; 2]) {
+    let mut imports = source.imports();
     // a module and its parts may know each other
     let is_part = |part: &str, whole: &str| part.starts_with(&format!("{whole}/"));
     for (file, imported) in &mut imports {
         imported.retain(|other| !is_part(file, other) && !is_part(other, file));
     }
-    assert!(imports["call/run"].contains("call/several"));
+    assert!(imports[importer].contains(imported));
     // whatever imports nothing that is left, or isn't imported, can't be part of a circle
     loop {
         let before = imports.clone();

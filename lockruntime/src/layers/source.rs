@@ -11,9 +11,13 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn read() -> Self {
+        Self::read_folder("src")
+    }
+
+    pub(super) fn read_folder(folder: &str) -> Self {
         let mut code = BTreeMap::new();
         read(
-            &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join(folder),
             "",
             &mut code,
         );
