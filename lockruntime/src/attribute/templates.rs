@@ -34,9 +34,10 @@ struct Usage {
     site: Site,
     template: &'static str,
     kind: LockKind,
-    /// The key prefix of the first call's manager.
+    /// The key prefix, made of `app` and `env`, of the manager that this function used first.
     prefix: Box<str>,
-    /// The first prefix that differed. Of these two, one differs from any other function's.
+    /// A second prefix, if the function has used a manager with other names. Two are enough to
+    /// find a mismatch, because no other function's prefix can equal both.
     other_prefix: OnceLock<Box<str>>,
 }
 

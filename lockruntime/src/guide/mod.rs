@@ -6,7 +6,7 @@
 //! | Tasks | [`service`], [`payments`], [`pending`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
 //! | Reference | [`choosing`], [`settings`], [`time_limits`], [`once`], [`outcomes`], [`cancellation`], [`guarantees`], [`comparison`] |
 //! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
-//! | Operations | [`operating`], [`hosts`], [`failures`], [`errors`], [`database`] |
+//! | Operations | [`operating`], [`hosts`], [`key_changes`], [`failures`], [`errors`], [`database`] |
 //! | Internals | [`edge_cases`], [`connections`], [`server_replies`], [`wire`], [`review`] |
 //!
 //! To test your own code, see the `testing` module, behind the feature of that name.
@@ -68,6 +68,7 @@ pages! {
 
     operating: "operating",
     hosts: "hosts",
+    key_changes: "guide/key_changes",
     failures: "failures",
     errors: "errors",
     database: "database",

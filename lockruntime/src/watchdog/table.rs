@@ -173,8 +173,9 @@ impl TableInner {
         }
     }
 
-    /// One call more or less holds up the others. Returns those that can start now.
-    fn move_gate(&mut self, acquisition: &Acquisition, blocks_key: bool) -> Vec<Arc<Acquisition>> {
+    /// Notes that a background release of this key has started (`blocks_key`) or finished. Returns
+    /// the new calls that no longer have to wait for one.
+    fn update_gate(&mut self, acquisition: &Acquisition, blocks_key: bool) -> Vec<Arc<Acquisition>> {
         let (record, ticket) = (&acquisition.spec.record, acquisition.ticket);
         let gate = self.gates.entry(Arc::clone(record)).or_default();
         let count = gate.releasing.entry(ticket).or_default();
@@ -265,7 +266,7 @@ impl Table {
             changed.wakes_thread |= inner.change_queue(acquisition, change, (now, timing));
         }
         if let Some(blocks_key) = effects.blocks_key {
-            let started = inner.move_gate(acquisition, blocks_key).into_iter();
+            let started = inner.update_gate(acquisition, blocks_key).into_iter();
             let started = started.map(|acquisition| (acquisition, Input::Started { last: None }));
             changed.others = started.collect();
         }

@@ -68,7 +68,8 @@ pub(crate) async fn explain(work: &dyn DroppedWork, error: LockError) -> LockErr
 }
 
 impl ChainEntry {
-    /// The error of the function's call, which has stopped it with `error`.
+    /// Waits briefly for the cleanup of the cancelled function's transactions. Returns `error`, or
+    /// `CommitUnknown` if one of them may have committed.
     pub(crate) fn explain(&self, mut error: LockError) -> BoxFuture<LockError> {
         let all = std::mem::take(&mut *lock(&self.dropped_work));
         Box::pin(async move {
