@@ -1,4 +1,4 @@
-//! Lets blocking code wait for a future, and async code wait for blocking work.
+//! Blocks a thread until a future has ended, for code that isn't async. The watchdog's thread does the I/O.
 
 use std::future::Future;
 use std::panic::catch_unwind;
@@ -53,33 +53,6 @@ pub(crate) fn block_on<T>(name: &str, future: impl Future<Output = T>) -> T {
             thread::park();
         }
     }
-}
-
-/// Runs blocking work on a new thread. `spawn_blocking` would panic at the limit on threads, which
-/// ends the watchdog, or the whole process with `panic = "abort"`.
-#[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
-pub(crate) async fn run_on_thread<T: Send + 'static>(
-    purpose: &str,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> std::io::Result<T> {
-    /// Work that hangs outlives its connection attempt, so the retries would pile up threads.
-    static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(512);
-
-    let explain = |cause: String| {
-        std::io::Error::other(format!("can't start a thread to {purpose}: {cause}"))
-    };
-    let permit = THREADS
-        .try_acquire()
-        .map_err(|_full| explain("too many name lookups or file reads hang".to_owned()))?;
-    let (sender, output) = tokio::sync::oneshot::channel();
-    thread::Builder::new()
-        .name("lockruntime-io".to_owned())
-        .spawn(move || {
-            drop(sender.send(work()));
-            drop(permit);
-        })
-        .map_err(|error| explain(format!("{error}; check the limit on processes and threads")))?;
-    output.await.map_err(std::io::Error::other)
 }
 
 #[cfg(test)]

@@ -97,6 +97,8 @@ mod guard;
 pub mod guide;
 mod health;
 mod identity;
+#[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
+mod io_thread;
 mod key;
 #[cfg(test)]
 mod layers;

@@ -157,8 +157,6 @@ mod caller_connection;
 mod capability;
 mod interrupted;
 mod listing;
-#[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
-mod lookup;
 pub mod memory;
 pub(crate) mod none;
 mod notifier;

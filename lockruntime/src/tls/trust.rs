@@ -19,8 +19,8 @@ use super::certificate::Certificate;
 use super::provider::provider;
 use super::verifier::{Scrutiny, Verifier};
 use super::{TlsFiles, TlsSettings, pem};
-use crate::blocking::run_on_thread;
 use crate::error::ConfigError;
+use crate::io_thread::run_on_thread;
 use crate::mutex::lock;
 
 /// The trusted certificates and our own, for any server.

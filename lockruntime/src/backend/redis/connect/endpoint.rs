@@ -23,10 +23,10 @@ use super::login::{self, Login, Session};
 use super::plain_connection::{PlainConnection, Socket};
 use super::transport::Transport;
 use crate::backend::BackendErrorKind;
-use crate::backend::lookup::lookup_host;
 use crate::backend::redis::server_error;
 use crate::credentials::Supplier;
 use crate::health::Finding;
+use crate::io_thread::lookup_host;
 #[cfg(feature = "tls-no-provider")]
 use crate::tls::{self, Tls, Trust};
 
