@@ -175,7 +175,11 @@ impl TableInner {
 
     /// Notes that a background release of this key has started (`blocks_key`) or finished. Returns
     /// the new calls that no longer have to wait for one.
-    fn update_gate(&mut self, acquisition: &Acquisition, blocks_key: bool) -> Vec<Arc<Acquisition>> {
+    fn update_gate(
+        &mut self,
+        acquisition: &Acquisition,
+        blocks_key: bool,
+    ) -> Vec<Arc<Acquisition>> {
         let (record, ticket) = (&acquisition.spec.record, acquisition.ticket);
         let gate = self.gates.entry(Arc::clone(record)).or_default();
         let count = gate.releasing.entry(ticket).or_default();

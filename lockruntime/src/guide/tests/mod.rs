@@ -1,5 +1,6 @@
 //! The link tests, and the Markdown parsing that they share.
 
+mod audit_path;
 mod doc_comments;
 mod pages;
 
