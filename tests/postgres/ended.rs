@@ -216,7 +216,10 @@ on_each_driver! {
             fails_with(&format!("DO $$ BEGIN RAISE USING ERRCODE = '{code}'; END $$")).await;
         }
         assert_eq!(bank.locks.interrupted(&bank.key).await.unwrap(), None);
+        tests::logs::listen();
         fails_with("SELECT pg_terminate_backend(pg_backend_pid())").await;
+        let warnings = tests::logs::warnings_about(&[&format!("key={} ", bank.key)]);
+        assert!(matches!(&warnings[..], [line] if line.contains("stays marked")), "{warnings:?}");
         let error = request(&bank, &bank.locks, &bank.db).await.unwrap_err();
         assert!(matches!(error, LockError::Interrupted { .. }), "{error}");
     }

@@ -141,10 +141,16 @@ async fn err_stores_nothing_and_leaves_no_mark() {
 /// The function may have called its bank.
 #[tokio::test]
 async fn a_commit_that_fails_leaves_the_mark() {
+    tests::logs::listen();
     let bank = Bank::new();
     let (_proxy, db) = bank.breaking(Fault::RequestLost).await;
     let error = request(&bank, &bank.locks, &db).await.unwrap_err();
     assert!(error.is_rolled_back(), "{error}");
+    let warnings = tests::logs::warnings_about(&[&format!("key={} ", bank.key)]);
+    assert!(
+        matches!(&warnings[..], [line] if line.contains("transaction failed")),
+        "{warnings:?}"
+    );
     let error = request(&bank, &bank.locks, &db).await.unwrap_err();
     assert!(matches!(error, LockError::Interrupted { .. }), "{error}");
     bank.assert_closed().await;
