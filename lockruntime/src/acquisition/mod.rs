@@ -16,8 +16,9 @@
 //!
 //! - A call that has nothing in the storage skips `Leaving`, for example after a refusal in reject mode.
 //! - `Granted` goes back to `Acquiring` after a reconnect, or if too little of the lease is left to start the function.
-//! - A shutdown refuses all calls before `Held`; those of running functions only at its end. At the end of the shutdown, or of `max_hold`, a guard goes to `Lost`. For a function, see
-//!   invariant 8.
+//! - A shutdown refuses each call that hasn't reached `Held`. If a running function has made that
+//!   call, for another key, it is only refused when the shutdown cancels running functions.
+//! - At that moment, or after `max_hold`, a guard goes to `Lost`. For a function, see invariant 8.
 //! - If the watchdog's thread panics, `Held` goes to `Lost`, and calls that wait or leave go to `Done`.
 //!
 //! Everything that happens is an [`Input`]. [`Acquisition::step`] changes the state and the deadline while it holds a mutex. It does no

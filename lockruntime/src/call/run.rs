@@ -207,7 +207,8 @@ impl LockedCall {
             unreachable!("only a function with a lock is stopped")
         };
         let error = chain.explain(key.ended(reason));
-        // After `max_hold` the key is still locked, and the process may be frozen once it answers.
+        // After `max_hold` the key is still locked. A host such as AWS Lambda freezes the process
+        // once its handler has returned, so a release in the background might never be sent.
         let waits = self.release == Release::Awaited && reason == LossReason::CapReached;
         self.stage = Stage::Stopped(match guard.take_if(|_| waits) {
             Some(guard) => Box::pin(join(guard.release(), error).map(|(_, error)| error)),

@@ -234,9 +234,12 @@ impl Table {
         (Admission::Starts, changed)
     }
 
-    /// Adds an acquisition that only cleans up. Returns `false` unless this manager has withdrawn
-    /// its ticket, because a clone of this process may be using any other one. Also returns `false`
-    /// during a shutdown, when the table forgets tickets whose locks have to stay for `min_hold`.
+    /// Decides whether to release a lock that the backend has handed to a ticket without a call in
+    /// this table. If so, adds `acquisition`, which does that.
+    ///
+    /// That is right if our call has given up, and its withdrawal didn't remove the ticket. Any
+    /// other ticket may belong to a clone of this process, whose function is running. A shutdown
+    /// adopts none, because it also forgets tickets whose locks have to stay for `min_hold`.
     pub(super) fn adopt(&self, acquisition: &Arc<Acquisition>) -> bool {
         let mut inner = lock(&self.inner);
         let is_ours = inner.withdrawn.contains(acquisition.ticket);

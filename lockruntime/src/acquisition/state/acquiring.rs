@@ -64,37 +64,44 @@ impl Step<'_> {
         }
     }
 
+    /// `created` identifies the request, which may have waited in this process until it was `sent`.
     pub(super) fn acquire_reply(
         &mut self,
         reply: AcquireReply,
-        step: Moment,
+        created: Moment,
         sent: Moment,
-        known: bool,
+        has_reached_backend: bool,
     ) {
-        let flight = self.state.acquiring.take_if(|flight| flight.sent == step);
+        let flight = self
+            .state
+            .acquiring
+            .take_if(|flight| flight.sent == created);
         if flight.is_none() {
             // A withdrawal that is under way may have been executed before this request.
             if !matches!(&self.state.phase, Phase::Leaving(leaving) if leaving.awaits_withdrawal())
             {
-                self.state.in_doubt.answered(step);
+                self.state.in_doubt.answered(created);
             }
             return;
         }
         let unserved_since = std::mem::replace(&mut self.state.unserved_since, Moment::END);
         let AcquireReply {
             outcome,
-            last,
+            last: executable_until,
             interrupted,
         } = reply;
         if outcome.is_err() {
             let until = sent + self.acquisition.acquire_timeout(self.timing);
-            self.state.in_doubt.add(last, until);
+            self.state.in_doubt.add(executable_until, until);
         }
-        self.state.stored |=
-            last > 0 || matches!(outcome, Ok(Acquired::Held { .. } | Acquired::Queued { .. }));
+        // That time is 0 if the request was never sent. Otherwise even a failed one may have run.
+        self.state.stored |= executable_until > 0
+            || matches!(outcome, Ok(Acquired::Held { .. } | Acquired::Queued { .. }));
         let waits = self.state.waits();
         match outcome {
-            Err(error) if waits => self.acquire_failed(error, (unserved_since, sent), known),
+            Err(error) if waits => {
+                self.acquire_failed(error, (unserved_since, sent), has_reached_backend)
+            }
             Ok(Acquired::Held { token, lease }) => {
                 self.marked(interrupted);
                 self.acquired(token, sent, lease);
@@ -203,7 +210,7 @@ impl Step<'_> {
         &mut self,
         error: BackendError,
         (unserved_since, sent): (Moment, Moment),
-        known: bool,
+        has_reached_backend: bool,
     ) {
         let spec = &self.acquisition.spec;
         let before = self.state.failures.take();
@@ -218,7 +225,8 @@ impl Step<'_> {
         };
         let unbounded = self.wait().is_none();
         // if the storage has never replied, the address is probably wrong
-        let misconfigured = kind == BackendErrorKind::Unreachable && !known && unbounded;
+        let misconfigured =
+            kind == BackendErrorKind::Unreachable && !has_reached_backend && unbounded;
         let too_long = unbounded && self.now.since(since) >= spec.lease;
         if !kind.is_transient() || misconfigured || too_long {
             let error = spec.failed(error);

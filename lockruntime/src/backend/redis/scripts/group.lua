@@ -6,7 +6,8 @@
 -- A request without a reply of its own has its lock with the clock as its token, or has freed its lock. The reply 'AGAIN' stands for an
 -- error: the caller repeats that request alone.
 -- A group has at most one request for each lock, so no request reads a key whose expiry another one has set: see prelude.lua.
--- The acquire requests come first, because a server without free memory lets a script write whatever follows a DEL.
+-- The acquire requests come first, so that a server without free memory refuses them. After a
+-- release's DEL, it would accept every further write of this script.
 local try, call, K, A = redis.pcall, redis.call, KEYS, ARGV
 local acquires = A[2] + 0
 local time = redis.call('TIME')
@@ -35,7 +36,7 @@ if acquires > 0 then
       are_free = recent or not last or behind and tonumber(last)
       if are_free then
         if not recent then call('PEXPIRE', N, COUNTER_LIFE) end
-        -- with GET the reply is nil; an OK would become a table
+        -- GET only saves time: its nil reply is free, while Lua allocates a table for an OK.
         call('SET', L, '{"owner":"' .. A[a] .. token .. A[a + 1], 'PX', A[a + 2], 'GET')
       elseif type(last) == 'string' then
         call('SET', N, last, 'KEEPTTL')

@@ -45,7 +45,7 @@ end
 
 -- Gives the lock to a waiting ticket. If it belongs to the same process as the ticket `by`, which releases the lock, it gets the lock for its
 -- full lease, and is returned. Any other ticket gets a message, which can be lost. So its lease isn't longer than the presence of its process,
--- until the first renewal.
+-- until its next acquire request sets the whole lease.
 -- Deletes before it writes, so that a server without free memory can't stop a handoff in the middle.
 local function grant(name, arrival, entry, ends, by)
   -- without a pattern, which would read the whole record
