@@ -148,6 +148,9 @@ impl Leaving {
     }
 
     /// The request to send now, if there is one. `until`: when it is late if the caller sends it.
+    ///
+    /// [`Request::WatchDirect`] sends nothing. It tells the watchdog that a request on the caller's
+    /// own connection is late, so that the watchdog repeats it if that connection is dead.
     pub(super) fn request(&mut self, now: Moment, until: Moment) -> Option<Request> {
         if let Some((sent, late)) = &mut self.flight
             && now >= *late

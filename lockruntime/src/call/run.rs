@@ -105,6 +105,7 @@ impl LockedCall {
         let Stage::Running(Entered { chain, .. }) = stage else {
             return Polled::Pending;
         };
+        // `chain` has the keys that the function holds. With `when = false`, it takes no lock.
         let Some(chain) = chain else {
             return match span.run(|| function(context)) {
                 Poll::Ready(()) => Polled::Ended,

@@ -94,7 +94,7 @@ impl Step<'_> {
             let until = sent + self.acquisition.acquire_timeout(self.timing);
             self.state.in_doubt.add(executable_until, until);
         }
-        // That time is 0 if the request was never sent. Otherwise even a failed one may have run.
+        // Unless that time is 0, the backend may execute the request although it has failed here.
         self.state.stored |= executable_until > 0
             || matches!(outcome, Ok(Acquired::Held { .. } | Acquired::Queued { .. }));
         let waits = self.state.waits();

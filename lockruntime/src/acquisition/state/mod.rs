@@ -503,6 +503,7 @@ impl<'a> Step<'a> {
             && now >= flight.until
         {
             flight.until = Moment::END;
+            // The caller's own request is late, so the watchdog checks whether to repeat it.
             self.effects.request = Some(Request::WatchDirect { sent: flight.sent });
         }
         let idle = self.state.acquiring.is_none();

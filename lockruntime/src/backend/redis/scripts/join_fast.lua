@@ -7,8 +7,9 @@ do
   if record and #record == 76 and string.sub(record, 43, 59) == '","fencingToken":' and string.sub(record, 1, 10) == '{"owner":"'
     and string.sub(record, 11, 42) ~= ticket then
     local rank, last = call('ZCARD', Q), call('GET', N)
-    -- Without a queue, the other keys may hold something that isn't ours. With pcall, because a server without free memory refuses the
-    -- SET, and still has to serve a ticket that waits already.
+    -- If W or P exists without a queue, another program may have stored a different type there. A
+    -- write below would then fail halfway, and leave a key without a TTL.
+    -- With pcall, because a server without free memory refuses the SET, and still has to serve a ticket that waits already.
     if last and #last == 16 and last < micros and last > string.sub(micros, 1, EPOCH) and (rank > 0 or call('EXISTS', W, P) == 0)
       and redis.pcall('SET', N, micros, 'KEEPTTL').ok then
       local now, name = string.sub(micros, 1, 13) + 0, caller .. ticket

@@ -4,7 +4,8 @@
 --   KEYS[3] W  hash        name of a waiting ticket -> what is needed to give it the lock: <lease ms> <channel>,"key":...}
 --   KEYS[4] N  string      the last number; arrival numbers and fencing tokens use the same counter
 --   KEYS[5] P  sorted set  process -> until when it counts as alive here, ms of this server: its presence
--- A ticket has 32 hex digits. The first 16 are the id of its process. The name of a ticket ends with the ticket.
+-- A ticket has 32 hex digits. The first 16 are the id of its process. Its name in the queue is
+-- <host>:<task>:<program>:<ticket>, so that an operator can see who waits.
 -- If a script returns {'SHARED'}, several tickets share the lock, or the next ticket wants to share it. Nobody got the lock; the caller has
 -- to call the script of the same name in shared/ instead.
 --

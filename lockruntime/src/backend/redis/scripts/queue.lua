@@ -10,7 +10,8 @@ local function extend_presence(process, presence, waits)
   repeat
     ends, length = string.format('%.0f', now + length), length * 2
     if waits then redis.call('PEXPIREAT', Q, ends) end
-    -- GT, so that a late request can't shorten the presence: a lock that was handed off may rely on it
+    -- GT, so that a request with a shorter presence can't undo a longer one, on which another
+    -- ticket of this process still counts.
     redis.call('ZADD', P, 'GT', now + presence, process)
     redis.call('PEXPIREAT', P, ends)
   until redis.call('EXISTS', P) == 1
