@@ -19,6 +19,7 @@ mod bank;
 mod browser;
 mod cases;
 mod client;
+mod current_manager;
 mod dashboard;
 mod dashboard_scans;
 mod forms;

@@ -95,6 +95,7 @@ use crate::watchdog::Watchdog;
 /// | Create one from a Redis client | [`from_client`] |
 /// | Create one for `within` only | [`without_storage`] |
 /// | Provide it to annotated functions | [`install`], [`scope`] |
+/// | Get the one that they would use | [`current`] |
 /// | Lock without the attribute | [`lock`], [`lock_all`] |
 /// | Run a scheduled job or a leader | [`every`], [`leader`] |
 /// | Let `once` finish if its caller is dropped | [`run_to_end`] |
@@ -107,6 +108,7 @@ use crate::watchdog::Watchdog;
 ///
 /// [`builder`]: Self::builder
 /// [`capabilities`]: Self::capabilities
+/// [`current`]: Self::current
 /// [`every`]: Self::every
 /// [`evict`]: Self::evict
 /// [`forget_result`]: Self::forget_result
@@ -221,6 +223,32 @@ impl LockManager {
     /// [`InstallError`] if the process already has a different default, which stays in place.
     pub fn install(&self) -> Result<(), InstallError> {
         current::install(self.clone())
+    }
+
+    /// Returns the manager that an annotated function would use here, or `None` if there is none.
+    ///
+    /// That is the task's manager, which comes from the innermost [`scope`](Self::scope), job,
+    /// leader, `RunToEnd` or `WithManager`, or else the process's [default](Self::install). A
+    /// `manager` argument only applies to its own attribute, not to the calls inside its function.
+    ///
+    /// Treat `None` as an error, because a new manager may not share your other functions' locks.
+    /// The guide uses it to [lock a `Vec` of keys](crate::guide::frameworks#a-vec-of-keys).
+    /// To get the lock that is held instead, call [`lockruntime::current`](crate::current).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lockruntime::LockManager;
+    ///
+    /// # #[tokio::main] async fn main() {
+    /// assert!(LockManager::current().is_none());
+    /// let locks = LockManager::memory();
+    /// assert!(locks.scope(async { LockManager::current() }).await.is_some());
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn current() -> Option<Self> {
+        current::manager()
     }
 
     /// Runs `future` with this manager, which annotated functions inside it use instead of the

@@ -57,6 +57,10 @@ async fn main() {
         }
         _ => {}
     }
+    assert_eq!(LockManager::current().is_some(), has_manager);
+    if std::env::args().any(|argument| argument == "no-calls") {
+        return;
+    }
     for id in 0..100 {
         assert_eq!(pay(id).await.is_ok(), has_manager);
         assert_eq!(refund(id).await.is_ok(), has_manager);

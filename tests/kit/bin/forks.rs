@@ -158,6 +158,8 @@ fn inherited(url: &str) -> bool {
         own.install().expect("it is the first of this process");
         let runtime = self::runtime();
         let paid = runtime.block_on(async {
+            let current = LockManager::current().expect("it is installed");
+            current.snapshot("boleto:8").await.expect("not inherited");
             let busy = own.lock("boleto:parent").try_acquire().await;
             assert!(busy.is_err_and(|error| error.is_busy()) || url.starts_with("memory"));
             pay("8").await

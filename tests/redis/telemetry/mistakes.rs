@@ -225,6 +225,13 @@ fn a_missing_manager_goes_to_stderr_once_whatever_the_logger() {
 }
 
 #[test]
+fn asking_for_a_missing_manager_logs_nothing() {
+    for logger in ["none", "tracing", "log"] {
+        assert_eq!(run_first_try(logger, "no-calls"), ["", ""], "{logger}");
+    }
+}
+
+#[test]
 fn an_ordinary_call_logs_nothing_at_info() {
     for logger in ["none", "tracing", "log"] {
         assert_eq!(run_first_try(logger, "installed"), ["", ""], "{logger}");
