@@ -9,7 +9,9 @@
 //! | `// On the page: CODE` | the page has this code instead of the next line |
 //!
 //! The comparison ignores what rustfmt changes, `pub(crate)`, `pub(super)`, `//!` and `#![…]`. A
-//! test's `seconds(3)` stands for `Duration::from_secs(3)`.
+//! test's `seconds(3)` stands for a page's `Duration::from_secs(3)`.
+//!
+//! A file may import what its page doesn't, so `tests/pages` also compiles the main pages' text.
 
 use std::fs;
 use std::path::Path;
@@ -43,9 +45,19 @@ struct Token {
     source: String,
 }
 
-impl PartialEq for Token {
-    fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
+/// Single words for the two spellings of `from_secs`, so that `seconds` can match either.
+const QUALIFIED: &str = "StdTimeDurationFromSecs";
+const IMPORTED: &str = "DurationFromSecs";
+const SCALED: &str = "ScaledSeconds";
+
+impl Token {
+    /// Whether this token of a page agrees with that of a file. Only tests have `seconds`.
+    fn matches(&self, code: &Self) -> bool {
+        if code.text == SCALED {
+            self.text == QUALIFIED || self.text == IMPORTED
+        } else {
+            self.text == code.text
+        }
     }
 }
 
@@ -132,7 +144,7 @@ impl Page {
             for token in tokens {
                 let found = rest.split_off_first();
                 assert!(
-                    found == Some(&token),
+                    found.is_some_and(|code| token.matches(code)),
                     "{path} differs from the code that is tested:\n{}\n{}",
                     token.source,
                     found.map_or("the files have no further line", |it| &it.source),
@@ -162,10 +174,18 @@ fn read_lines(path: &str) -> Vec<Line> {
 
 /// Rates how much the code's start resembles a block, so that a failure names the right block.
 fn rate_similarity(block: &[Token], code: &[Token]) -> (bool, usize) {
-    let is_near = |run: &&[Token]| code.windows(4).take(block.len()).any(|it| it == *run);
+    let is_near = |run: &&[Token]| {
+        code.windows(4)
+            .take(block.len())
+            .any(|it| starts_with(it, run))
+    };
     let shared = block.windows(4).filter(is_near).count();
     assert!(!block.is_empty(), "the page has an empty block");
-    (code.starts_with(block), 100 * shared / block.len())
+    (starts_with(code, block), 100 * shared / block.len())
+}
+
+fn starts_with(code: &[Token], block: &[Token]) -> bool {
+    code.len() >= block.len() && block.iter().zip(code).all(|(it, code)| it.matches(code))
 }
 
 /// Leaves out trailing commas and the braces of closures, which rustfmt adds to a long line.
@@ -199,12 +219,48 @@ fn split_words(line: &str) -> Vec<String> {
     let line = line
         .replace("pub(crate) ", "")
         .replace("pub(super) ", "")
-        .replace("std::time::Duration::from_secs(", "seconds(")
-        .replace("Duration::from_secs(", "seconds(");
+        .replace("std::time::Duration::from_secs", QUALIFIED)
+        .replace("Duration::from_secs", IMPORTED)
+        .replace("seconds(", &format!("{SCALED}("));
     let chars: Vec<char> = line.chars().collect();
     chars
         .chunk_by(|one, next| one.is_alphanumeric() && next.is_alphanumeric())
         .map(String::from_iter)
         .filter(|word| !word.trim().is_empty())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn agree(page: &str, file: &str) -> bool {
+        let [page, file] = [page, file].map(|text| {
+            tokenize(&[Line {
+                place: String::new(),
+                text: text.to_owned(),
+            }])
+        });
+        starts_with(&file, &page)
+    }
+
+    #[test]
+    fn only_a_file_can_use_the_seconds_of_the_tests() {
+        for duration in [
+            "Duration::from_secs(20)",
+            "std::time::Duration::from_secs(20)",
+        ] {
+            assert!(agree(duration, "seconds(20)"));
+            assert!(!agree("seconds(20)", duration));
+        }
+        assert!(!agree("seconds(20)", "seconds(20)"));
+    }
+
+    #[test]
+    fn a_page_cannot_shorten_a_path_that_its_file_spells_out() {
+        assert!(!agree(
+            "Duration::from_secs(20)",
+            "std::time::Duration::from_secs(20)"
+        ));
+    }
 }

@@ -1,0 +1,18 @@
+//! Compiles the text of the READMEs and the service page, as a reader pastes it. See `build.rs`.
+
+#![cfg(test)]
+#![expect(dead_code, reason = "other suites run these programs")]
+
+#[expect(clippy::print_stdout, reason = "the reader watches the terminal")]
+mod readme {
+    include!(concat!(env!("OUT_DIR"), "/readme.rs"));
+}
+
+#[expect(clippy::print_stdout, reason = "the reader watches the terminal")]
+mod readme_in_portuguese {
+    include!(concat!(env!("OUT_DIR"), "/pt_br.rs"));
+}
+
+mod service {
+    include!(concat!(env!("OUT_DIR"), "/service.rs"));
+}
