@@ -3,6 +3,8 @@
 #![cfg(test)]
 #![expect(dead_code, reason = "other suites run these programs")]
 
+mod fixture;
+
 #[expect(clippy::print_stdout, reason = "the reader watches the terminal")]
 mod readme {
     include!(concat!(env!("OUT_DIR"), "/readme.rs"));

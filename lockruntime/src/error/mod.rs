@@ -412,7 +412,9 @@ fn how_to_configure(within: bool) -> &'static str {
          router's routes, or the same with `.wrap` inside `HttpServer::new(move || …)`, so that a \
          handler also finishes if its client disconnects; `lockruntime::guide::service` adds a \
          graceful shutdown. In other programs, and for tasks that you spawn, call \
-         `locks.install()` at startup, or run the call in `LockManager::scope`. To see outages, \
+         `locks.install()` at startup, or run the call in `LockManager::scope`. In tests that \
+         can't use `scope`, put `LockManager::memory().install().ok();` in your fixture; they \
+         then share their keys and stored results. To see outages, \
          let your log filter show `lockruntime=warn`"
     }
 }

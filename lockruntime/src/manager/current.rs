@@ -1,5 +1,6 @@
 //! Finds the manager for a call without the `manager` argument: that of its task, or else the default of the process.
 
+use std::fmt;
 use std::future::Future;
 use std::sync::OnceLock;
 
@@ -34,12 +35,21 @@ fn default() -> (
 }
 
 /// The error from [`LockManager::install`] when the process already has a default manager.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[error(
     "a lock manager is already installed in this process; to use a different one, run the call in \
-     LockManager::scope"
+     LockManager::scope. In a test fixture, ignore this error with \
+     `LockManager::memory().install().ok();`. All tests then share the first manager's keys and \
+     stored results"
 )]
 pub struct InstallError(());
+
+// `unwrap` and `main` print this form, so it needs the advice too.
+impl fmt::Debug for InstallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "InstallError({self})")
+    }
+}
 
 pub(crate) fn install(manager: LockManager) -> Result<(), InstallError> {
     let (_, place) = default();

@@ -214,13 +214,16 @@ impl LockManager {
 
     /// Makes this manager the process-wide default.
     ///
-    /// You can install a manager without a backend repeatedly, even a new one with the same names
-    /// and settings, so each of your tests can run your startup code. The first manager remains the
-    /// default.
+    /// Tests share their process, so a [fixture](crate::guide::service#5-test-it) should ignore the
+    /// error: `LockManager::memory().install().ok();`. All tests then share the first manager's
+    /// keys and stored results.
+    ///
+    /// Only a manager for `within` alone, from `without_storage` or `none://`, can be installed
+    /// repeatedly, even a new one with the same names and settings. The first remains the default.
     ///
     /// # Errors
     ///
-    /// [`InstallError`] if the process already has a different default, which stays in place.
+    /// [`InstallError`] if the process already has a default, which stays in place.
     pub fn install(&self) -> Result<(), InstallError> {
         current::install(self.clone())
     }

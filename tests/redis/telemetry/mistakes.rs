@@ -225,6 +225,12 @@ fn a_missing_manager_goes_to_stderr_once_whatever_the_logger() {
 }
 
 #[test]
+fn a_missing_manager_says_what_a_fixture_should_do() {
+    let [_, stderr] = run_first_try("none", "missing");
+    assert!(stderr.contains("memory().install().ok();"), "{stderr}");
+}
+
+#[test]
 fn asking_for_a_missing_manager_logs_nothing() {
     for logger in ["none", "tracing", "log"] {
         assert_eq!(run_first_try(logger, "no-calls"), ["", ""], "{logger}");

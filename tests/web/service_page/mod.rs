@@ -133,6 +133,7 @@ fn all_code_of_the_page_is_tested() {
     let axum = "examples/axum_service.rs";
     let axum_recipes = "tests/web/service_page/on_axum.rs";
     Page::read("lockruntime/src/docs/guide/service.md")
+        .skip_block("fn install_test_locks") // `tests/pages` runs it.
         .excerpt(axum, "use std::time", 1)
         .excerpt(axum, "use lockruntime", 2)
         .excerpt(axum, "let locks", 5)
