@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use reqwest::{Client, StatusCode, redirect, retry};
+use reqwest::{Client, StatusCode, redirect};
 use serde::{Deserialize, Serialize};
 
 /// What a customer asks for. Without a barcode, it is a withdrawal.
@@ -35,8 +35,6 @@ impl Bank {
     pub fn new(url: String, timeout: Duration) -> reqwest::Result<Self> {
         // Following a redirect would send the payment a second time.
         let builder = Client::builder().redirect(redirect::Policy::none());
-        // reqwest only reports its last attempt's error, so `send` needs there to be no other.
-        let builder = builder.retry(retry::never());
         // The overall timeout doesn't say whether a connection was made, so this one comes first.
         let builder = builder.connect_timeout(timeout / 2);
         let client = builder.timeout(timeout).build()?;
@@ -49,7 +47,8 @@ impl Bank {
         let request = self.client.post(format!("{}/payments/{id}", self.url));
         let body = serde_json::json!({ "account": account, "order": order });
         match request.json(&body).send().await {
-            // The row's only request never left. In `find`, this error would prove nothing.
+            // The bank has processed nothing, unless you add a retry policy or HTTP/3, because
+            // reqwest only reports its last attempt. In `find`, this error would prove nothing.
             Err(error) if error.is_connect() => {
                 tracing::warn!(id, ?error, "the bank is unreachable, so the payment fails");
                 Ok(Status::Failed)
