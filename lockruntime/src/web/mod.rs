@@ -42,11 +42,36 @@
 //! `urn:problem-type:lock-half-way`; see [`LockError::is_inner`]. No response says what your
 //! handler did outside its locks.
 //!
-//! The response body follows RFC 9457 (`application/problem+json`), with a different `type` for
-//! each error. The body contains nothing about the backend. It contains the key only if you use
+//! The response body follows RFC 9457 (`application/problem+json`), with one of the
+//! [types below](#problem-types). It says nothing about the backend, and only has the key with
 //! [`Redact::in_problems`](crate::Redact::in_problems). Your middleware finds the error itself in
 //! the response: in axum as an `Arc<LockError>` in the response's extensions, in actix-web with
 //! `HttpResponse::error`.
+//!
+//! # Problem types
+//!
+//! A client can match the body's `type`, which is `urn:problem-type:` and one of these names:
+//!
+//! | Name | Cause |
+//! |---|---|
+//! | `lock-busy` | `Busy` |
+//! | `lock-wait-timed-out` | `WaitTimedOut` |
+//! | `lock-shutting-down` | `ShuttingDown` |
+//! | `lock-unavailable` | `Backend`, `NoQuorum` or `NotReplicated` |
+//! | `lock-half-way` | any of the above with `is_inner` |
+//! | `lock-lost` | `Lost` |
+//! | `lock-hold-cap-reached` | `HoldCapReached` |
+//! | `lock-rolled-back` | an error with `is_rolled_back` |
+//! | `lock-commit-unknown` | `CommitUnknown` |
+//! | `lock-invalid-key` | `InvalidKey`, unless your code has misused the call |
+//! | `lock-other-request` | `OtherRequest` |
+//! | `lock-interrupted` | `Interrupted` |
+//! | `lock-no-result` | `NoResult` or `AlreadyDone` |
+//! | `lock-misconfigured` | any other `LockError` |
+//! | `idempotency-key` | a missing or invalid `Idempotency-Key` (400) |
+//! | `idempotency-no-user` | a request with that header, but without a user (403) |
+//! | `idempotency-too-large` | a body above the limit of [`IdempotencyKeys`] (413) |
+//! | `idempotency-incomplete` | a body that this layer couldn't read to its end (400) |
 //!
 //! # When the client disconnects
 //!

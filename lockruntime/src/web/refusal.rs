@@ -309,6 +309,14 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn the_docs_list_the_problem_type_of_every_error() {
+        for (error, _) in every_error() {
+            let row = format!("//! | `{}` |", Refusal::of(&error).name);
+            assert!(include_str!("mod.rs").contains(&row), "{row}");
+        }
+    }
+
+    #[test]
     fn a_refusal_invites_a_retry_exactly_if_it_tells_the_client_so() {
         for (error, _) in every_error() {
             let refusal = Refusal::of(&error);
