@@ -42,6 +42,7 @@
 //! | To | Read |
 //! | --- | --- |
 //! | Add the lock to your axum or actix-web service | [`guide::service`] |
+//! | Use it with tonic, Rocket or another framework | [`guide::frameworks`] |
 //! | Pay once, even if a client retries | [`guide::payments`], [`guide::pending`] |
 //! | Look up the attribute's arguments | [`distributed_lock`] |
 //! | Write exactly once in your own PostgreSQL transaction | [`guide::within`] |

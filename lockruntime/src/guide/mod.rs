@@ -3,7 +3,7 @@
 //!
 //! | For | Pages |
 //! |---|---|
-//! | Tasks | [`service`], [`payments`], [`pending`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
+//! | Tasks | [`service`], [`frameworks`], [`payments`], [`pending`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
 //! | Reference | [`choosing`], [`settings`], [`time_limits`], [`once`], [`outcomes`], [`cancellation`], [`guarantees`], [`comparison`] |
 //! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
 //! | Operations | [`operating`], [`failures`], [`errors`], [`database`] |
@@ -36,6 +36,7 @@ macro_rules! pages {
 
 pages! {
     service: "guide/service",
+    frameworks: "guide/frameworks",
     payments: "guide/payments" if "axum",
     pending: "guide/pending",
     within: "guide/within" if "axum" && "sqlx-0_9",

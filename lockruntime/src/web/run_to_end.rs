@@ -11,8 +11,11 @@ use crate::call::run_to_end::{Protects, RunsToEnd};
 use crate::manager::{self, LockManager};
 use crate::telemetry::in_current_span;
 
-/// An axum layer and actix-web middleware that lets a function with `once` finish when its client
+/// A tower layer and actix-web middleware that lets a function with `once` finish when its client
 /// disconnects. It also gives handlers their manager, as [`WithManager`](super::WithManager) does.
+///
+/// The tower layer needs our feature `axum`, but it also works with tonic and with axum before 0.8.
+/// See [Other frameworks](crate::guide::frameworks).
 ///
 /// A client that gives up closes its connection, and the server drops the handler. If the handler
 /// has already charged the bank, nothing is stored, and the client's retry charges again. With this

@@ -21,6 +21,18 @@ fn the_code_of_consumers_is_tested() {
 }
 
 #[test]
+fn the_code_of_frameworks_is_tested() {
+    Page::read("lockruntime/src/docs/guide/frameworks.md")
+        .file("examples/frameworks/src/users.rs")
+        .file("examples/frameworks/src/bin/with_tonic.rs")
+        .file("examples/frameworks/src/bin/with_axum_0_5.rs")
+        .file("examples/frameworks/src/bin/with_axum_0_7.rs")
+        .file("examples/frameworks/src/bin/with_rocket.rs")
+        .file("examples/frameworks/src/bin/with_poem.rs")
+        .assert_same();
+}
+
+#[test]
 fn the_code_of_idempotency_is_tested() {
     Page::read("lockruntime/src/docs/guide/idempotency.md")
         .file("tests/postgres/pages/services/payments/layer.rs")
@@ -119,6 +131,11 @@ fn the_code_of_within_is_tested() {
 #[test]
 fn the_code_inside_sentences_is_tested() {
     for (page, file, code) in [
+        (
+            include_str!("../../../lockruntime/src/docs/guide/frameworks.md"),
+            include_str!("../../../examples/frameworks/src/bin/with_tonic.rs"),
+            "users::sign_up(name).await.map_err(to_status)?",
+        ),
         (
             include_str!("../../../lockruntime/src/docs/guide/leaders.md"),
             include_str!("services/worker.rs"),

@@ -1,0 +1,27 @@
+//! A sign-up behind axum 0.7.
+
+use axum::{Router, extract::Path, http::StatusCode, routing::post};
+use frameworks::users;
+
+// Begin frameworks.md
+async fn sign_up(Path(name): Path<String>) -> Result<(), (StatusCode, String)> {
+    let result = users::sign_up(name).await.map_err(users::to_http);
+    result.map_err(|(code, message)| (code.try_into().expect("a valid status"), message))
+}
+// End frameworks.md
+
+#[tokio::main]
+async fn main() -> Result<(), users::Error> {
+    tracing_subscriber::fmt().init();
+    let listener = tokio::net::TcpListener::bind(frameworks::address()).await?;
+    println!("listening on {}", listener.local_addr()?);
+    let app = Router::new().route("/users/:name", post(sign_up));
+
+    let locks = lockruntime::LockManager::from_env()?;
+    let app = app.layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock());
+    let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
+    let signal = lockruntime::web::shutdown_signal();
+    let budget = std::time::Duration::from_secs(20);
+    locks.serve(signal, budget, server).await?;
+    Ok(())
+}

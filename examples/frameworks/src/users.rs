@@ -1,0 +1,44 @@
+//! The locked functions, which don't depend on a framework.
+
+use crate::db;
+
+// Begin frameworks.md
+use lockruntime::{LockError, LockManager, distributed_lock, key};
+use std::time::Duration;
+
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+// Give your database a timeout below `max_hold`, which can't stop a write that was sent.
+#[distributed_lock(key = "user:<name>", wait = "5s", max_hold = "14s")]
+pub async fn sign_up(name: String) -> Result<(), Error> {
+    Ok(db::insert_if_absent(&name).await?)
+}
+
+pub fn to_http(error: Error) -> (u16, String) {
+    tracing::warn!(%error, "the request failed");
+    let Ok(error) = error.downcast::<LockError>() else {
+        return (500, "Internal server error".into());
+    };
+    let (status, message) = (*error).into();
+    (status.as_u16(), message)
+}
+
+pub async fn sign_up_all(names: Vec<String>) -> Result<(), Error> {
+    if names.is_empty() {
+        return Ok(()); // `lock_all` rejects an empty list.
+    }
+    let locks = LockManager::current().ok_or("no lock manager is set")?;
+    let keys: Vec<String> = names.iter().map(|name| key!("user:<name>")).collect();
+    locks
+        .lock_all(keys.iter().map(String::as_str))
+        .wait(Duration::from_secs(5))
+        .max_hold(Duration::from_secs(14))
+        .run(async {
+            for name in &names {
+                db::insert_if_absent(name).await?;
+            }
+            Ok(())
+        })
+        .await?
+}
+// End frameworks.md
