@@ -355,7 +355,7 @@ async fn each_cause_has_its_own_variant() {
             reject, queue, queue, reject, reject, queue, queue, queue, queue, queue, reject
         ]
     );
-    // two warnings: the lost lock, and the poor user's missing rights
-    tidy::end(&server, key, timing::lease(), 2).await;
+    // three warnings: the lost lock, `max_hold`, and the poor user's missing rights
+    tidy::end(&server, key, timing::lease(), 3).await;
     drop::<LockManager>(stopped);
 }
