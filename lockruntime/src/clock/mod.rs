@@ -1,7 +1,9 @@
 //! The only place that reads time or sleeps.
 //!
-//! Lease arithmetic counts the time a machine was suspended (`CLOCK_BOOTTIME` on Linux, elsewhere the standard library's monotonic clock):
-//! when a laptop wakes up, its leases must have aged too.
+//! Lease arithmetic counts the time a machine was suspended: when a laptop wakes up, its leases
+//! must have aged too. `Instant` stops during sleep on Linux and on Apple's systems, so they use
+//! `CLOCK_BOOTTIME` and `CLOCK_MONOTONIC` respectively. Other systems use `Instant`, which counts
+//! sleep on Windows.
 
 #[cfg(feature = "testing")]
 pub(crate) mod virtual_time;
@@ -80,15 +82,19 @@ pub(crate) fn is_virtual() -> bool {
     false
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", target_vendor = "apple"))]
 fn machine_now() -> Moment {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    #[cfg(target_os = "linux")]
+    let clock = rustix::time::ClockId::Boottime;
+    #[cfg(target_vendor = "apple")]
+    let clock = rustix::time::ClockId::Monotonic;
+    let time = rustix::time::clock_gettime(clock);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Moment(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
 #[expect(
     clippy::disallowed_methods,
     reason = "this is the place that reads time"
@@ -158,6 +164,16 @@ mod tests {
             moment.since(moment + Duration::from_secs(1)),
             Duration::ZERO
         );
+    }
+
+    #[test]
+    #[cfg(target_vendor = "apple")]
+    fn a_mac_uses_the_clock_that_counts_sleep() {
+        let read = || {
+            let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+            Moment::ZERO + Duration::try_from(time).unwrap()
+        };
+        assert!([read(), machine_now(), read()].is_sorted());
     }
 
     #[test]
