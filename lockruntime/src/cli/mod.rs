@@ -149,6 +149,16 @@ pub fn run(args: impl IntoIterator<Item = OsString>, mut screen: Screen<'_>) -> 
         }
     };
     screen.json = line.json;
+    // The classic console prints escape sequences as text until a program turns them on. Terminals
+    // such as Git Bash's aren't consoles, but set `TERM`.
+    #[cfg(windows)]
+    if screen.redraws
+        && anstyle_query::windows::enable_ansi_colors() != Some(true)
+        && !anstyle_query::term_supports_ansi_color()
+    {
+        screen.redraws = false;
+        screen.colored = false;
+    }
     match act(line, &mut screen) {
         Ok(code) => code,
         Err(Stop::Closed) => SUCCESS,
