@@ -55,6 +55,23 @@ impl Patience {
     }
 }
 
+/// A lower bound for a backend's timeouts. It is zero except in `lockctl`, which has to wait longer
+/// instead of retrying, because a repeated `release` or `forget` would report that it found nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MinWait(pub(crate) Duration);
+
+impl MinWait {
+    /// Raises a timeout after which a request fails.
+    pub(crate) fn raise(self, timeout: Duration) -> Duration {
+        timeout.max(self.0)
+    }
+
+    /// Raises a timeout after which the backend tries another way, and leaves time for that.
+    pub(crate) fn raise_halfway(self, timeout: Duration) -> Duration {
+        timeout.max(self.0 / 2)
+    }
+}
+
 /// Opens a spare connection with `connect`. The outcome is that of the first attempt, unless a
 /// later one succeeds sooner.
 ///

@@ -24,6 +24,7 @@ mod transactions;
 use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, Write};
+use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 
@@ -42,6 +43,10 @@ pub const USAGE_ERROR: u8 = 2;
 pub const NOT_HELD: u8 = 3;
 /// `doctor` found a problem.
 pub const PROBLEM: u8 = 4;
+
+/// How long a command waits for a connection or a reply. A service's timeouts are too short for an
+/// operator, who may connect through a tunnel, and to a server that is in trouble.
+const MIN_WAIT: Duration = Duration::from_secs(5);
 
 /// What a command that needs a storage says on `none://`.
 const NO_STORAGE: &str = "none:// has no backend, because `within` keeps its locks in PostgreSQL: \
@@ -275,5 +280,5 @@ fn manager(storage: &StorageArguments) -> Result<LockManager, Stop> {
     if let Some(environment) = &storage.env {
         builder = builder.environment(environment);
     }
-    Ok(builder.build()?)
+    Ok(builder.min_wait(MIN_WAIT).build()?)
 }

@@ -8,6 +8,7 @@ use super::args::Answer;
 use super::render::{self, clean};
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::error::LockError;
+use crate::key::LockKey;
 use crate::manager::{LockManager, Resolution, Resolved};
 use crate::stored::LARGEST_VALUE;
 use crate::{clock, report};
@@ -30,15 +31,17 @@ pub(super) async fn resolve(
     };
     let has_value = matches!(resolution, Resolution::Done(Some(_)));
     let stored_key = locks.stored_key_as_listed(key).await?;
-    let mut is_other_mark = false;
-    let is_expected = |_, ttl| {
-        is_other_mark = expires.is_some_and(|time| !ends_at(time, ttl));
-        !is_other_mark
+    // This read fails as soon as a connection is refused, while a lock call would keep trying.
+    locks.mark(stored_key.clone()).await?;
+    let attempt = || try_resolve(locks, &stored_key, resolution.clone(), expires);
+    let resolved = match attempt().await? {
+        // A late reply makes a mark seem to end later. Nothing has changed, so it is safe to look
+        // again, while a wider tolerance would accept the mark of a newer attempt.
+        None => attempt().await?,
+        resolved => resolved,
     };
-    let ask = std::future::ready(Ok::<_, LockError>(resolution));
-    let resolved = locks
-        .resolve_mark(stored_key.clone(), is_expected, ask)
-        .await??;
+    let is_other_mark = resolved.is_none();
+    let resolved = resolved.unwrap_or(Resolved::Busy);
     let (outcome, code) = match resolved {
         Resolved::Done => ("done", SUCCESS),
         Resolved::NotDone => ("notDone", SUCCESS),
@@ -106,6 +109,23 @@ pub(super) async fn resolve(
         }
     }?;
     Ok(code)
+}
+
+/// Resolves the key's mark. Returns `None`, and changes nothing, if it doesn't end at `expires`.
+async fn try_resolve(
+    locks: &LockManager,
+    key: &LockKey,
+    resolution: Resolution<Option<Vec<u8>>>,
+    expires: Option<SystemTime>,
+) -> Result<Option<Resolved>, LockError> {
+    let mut is_other_mark = false;
+    let is_expected = |_, ttl| {
+        is_other_mark = expires.is_some_and(|time| !ends_at(time, ttl));
+        !is_other_mark
+    };
+    let ask = std::future::ready(Ok::<_, LockError>(resolution));
+    let resolved = locks.resolve_mark(key.clone(), is_expected, ask).await??;
+    Ok((!is_other_mark).then_some(resolved))
 }
 
 /// Warns that a mark was cleared without `--expires`, which stays optional for existing scripts.

@@ -65,6 +65,8 @@ pub(super) struct Storage {
     #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
     pub(super) tls: Option<TlsSettings>,
     pub(super) confirm_replicas: Option<usize>,
+    #[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
+    pub(super) min_wait: crate::backend::patience::MinWait,
 }
 
 impl Storage {
@@ -124,6 +126,7 @@ impl Storage {
             #[cfg(feature = "tls-no-provider")]
             tls: self.tls,
             confirm_replicas: self.confirm_replicas,
+            min_wait: self.min_wait,
         };
         redis_url::open(url, settings)
     }
@@ -146,7 +149,12 @@ impl Storage {
                  use synchronous_standby_names to replicate locks",
             ));
         }
-        let backend = PostgresBackend::from_url(url, self.credentials.as_ref(), self.tls.as_ref())?;
+        let backend = PostgresBackend::from_url(
+            url,
+            self.credentials.as_ref(),
+            self.tls.as_ref(),
+            self.min_wait,
+        )?;
         Ok(Arc::new(backend))
     }
 

@@ -145,6 +145,13 @@ impl LockManagerBuilder {
         self.url(url)
     }
 
+    /// Waits at least this long for a connection or a reply.
+    #[cfg(feature = "cli")]
+    pub(crate) fn min_wait(mut self, time: std::time::Duration) -> Self {
+        self.storage.min_wait = crate::backend::patience::MinWait(time);
+        self.release_timeout(time)
+    }
+
     /// Acquires a lock only if at least this many replicas have stored it. Otherwise the lock is
     /// released, and the call returns
     /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the

@@ -10,6 +10,7 @@ mod expiry;
 mod inspecting;
 mod interrupted;
 mod lists;
+mod patience;
 mod program;
 mod releasing;
 mod replacing;

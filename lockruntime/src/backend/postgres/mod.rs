@@ -78,6 +78,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, join4};
 
+use super::patience::MinWait;
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, Capabilities,
     HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
@@ -112,11 +113,12 @@ impl PostgresBackend {
         url: &LockUrl,
         credentials: Option<&CredentialsSource>,
         certificates: Option<&TlsSettings>,
+        min_wait: MinWait,
     ) -> Result<Self, ConfigError> {
         let location = Location::of(url)?;
         let connector = |location: &Location| Connector::new(location, credentials, certificates);
         let direct = |location: &Location| Ok(Route::Direct(Box::new(connector(location)?)));
-        let pool = Pool::new(connector(&location)?, location.connections);
+        let pool = Pool::new(connector(&location)?, location.connections, min_wait);
         let sweeper = Sweeper::new(location.schema.clone());
         let route = match location.listen.clone() {
             Listen::Nowhere => Route::Nowhere,

@@ -109,6 +109,7 @@ struct NoReply {
 impl RedisShared {
     /// The route of a ticket's request. It is late after `limit`, and before that it may connect.
     fn route<'a>(&'a self, record: &'a str, limit: Duration, patience: Patience) -> Route<'a> {
+        let limit = self.topology.min_wait().raise(limit);
         let mut route = Route::new(&self.topology, record, CONNECT_LIMIT, limit);
         route.reply_by = patience.reply_by;
         route
@@ -121,7 +122,7 @@ impl RedisShared {
 
     /// The route of an operator's request, which isn't repeated.
     fn query_route<'a>(&'a self, record: &'a str) -> Route<'a> {
-        Route::new(&self.topology, record, CONNECT_LIMIT, SNAPSHOT_TIMEOUT)
+        self.route(record, SNAPSHOT_TIMEOUT, Patience::default())
     }
 
     /// Calls a script on the server that has these keys. Returns the connection that was used, and the reply.

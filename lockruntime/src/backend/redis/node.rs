@@ -13,6 +13,7 @@ use super::text::Text;
 use super::{
     CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, no_reply, operating, reply, trial,
 };
+use crate::backend::patience::MinWait;
 use crate::backend::{AcquireRequest, Backend, BackendError, Renewed};
 use crate::clock::{self, Moment, millis_up};
 use crate::health::Finding;
@@ -89,6 +90,10 @@ impl Node {
         self.backend.shared.topology.name()
     }
 
+    pub(crate) fn min_wait(&self) -> MinWait {
+        self.backend.shared.topology.min_wait()
+    }
+
     /// A lower and an upper bound of the server's clock, in microseconds.
     pub(crate) fn server_micros(&self) -> Option<(u64, u64)> {
         let connection = self.backend.shared.topology.single()?.current()?;
@@ -123,6 +128,7 @@ impl Node {
     pub(crate) async fn try_lock(
         nodes: &[Self],
         quorum: &dyn Backend,
+        min_wait: MinWait,
     ) -> Result<Option<Finding>, BackendError> {
         let supervisors = || {
             nodes
@@ -132,7 +138,7 @@ impl Node {
         let Some(record) = supervisors().find_map(|it| it.unused_record(&trial::name())) else {
             return Ok(None);
         };
-        let tried = trial::run(quorum, &record).await;
+        let tried = trial::run(quorum, &record, min_wait).await;
         let connections: Vec<_> = supervisors().filter_map(|it| it.current()).collect();
         let each = connections
             .iter()

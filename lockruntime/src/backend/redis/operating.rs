@@ -109,7 +109,7 @@ impl RedisShared {
         };
         let record = record.ok_or_else(left)?;
         let shared = Arc::clone(self);
-        let tried = trial::run(&RedisBackend { shared }, &record).await;
+        let tried = trial::run(&RedisBackend { shared }, &record, connection.min_wait).await;
         forget_counter(connection, &record).await;
         tried
     }

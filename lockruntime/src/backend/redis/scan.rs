@@ -242,7 +242,10 @@ async fn read_reply(
         Some(Ok(value)) => Ok(Some(value)),
         Some(Err(error)) if server_error::is_elsewhere(&error) => Ok(None),
         Some(Err(error)) => Err(server_error::failed(connection.address(), error)),
-        None => Err(no_reply(connection, SNAPSHOT_TIMEOUT)),
+        None => Err(no_reply(
+            connection,
+            connection.min_wait.raise(SNAPSHOT_TIMEOUT),
+        )),
     }
 }
 

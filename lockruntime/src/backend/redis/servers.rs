@@ -13,6 +13,7 @@ use super::connect::Cluster;
 use super::connect::Sentinels;
 use super::connect::{Endpoint, Source, Topology};
 use super::replicas::Replicas;
+use crate::backend::patience::MinWait;
 use crate::credentials::{CredentialsSource, Supplier};
 use crate::error::ConfigError;
 #[cfg(feature = "tls-no-provider")]
@@ -30,6 +31,7 @@ pub(crate) struct Servers {
     pub(crate) counter_life: Option<Duration>,
     /// Whether to subscribe to handoff messages.
     pub(crate) subscribe: bool,
+    pub(crate) min_wait: MinWait,
 }
 
 impl Servers {
@@ -51,6 +53,7 @@ impl Servers {
             replicas: None,
             counter_life: None,
             subscribe: true,
+            min_wait: MinWait::default(),
         })
     }
 
@@ -127,6 +130,7 @@ impl Servers {
     ) -> Result<Endpoint, ConfigError> {
         let mut endpoint = Endpoint::new(info, supplier);
         endpoint.subscribes = self.subscribe;
+        endpoint.min_wait = self.min_wait;
         endpoint.confirms_replicas = self.replicas.is_some();
         #[cfg(feature = "tls-no-provider")]
         if let Some(trust) = &self.trust {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::backend::patience::MinWait;
 use crate::backend::{
     AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture, HeartbeatRequest,
     Holder, Patience, ReleaseRequest, Released, RenewRequest, Renewed, Replies, WithdrawRequest,
@@ -35,7 +36,12 @@ pub(crate) fn finding(error: BackendError) -> Result<Finding, BackendError> {
 }
 
 /// Runs the trial on a record that nobody else uses. Only the counter of its fencing tokens is left.
-pub(crate) async fn run(backend: &dyn Backend, record: &str) -> Result<(), BackendError> {
+pub(crate) async fn run(
+    backend: &dyn Backend,
+    record: &str,
+    min_wait: MinWait,
+) -> Result<(), BackendError> {
+    let timeout = min_wait.raise(TIMEOUT);
     let (record, process): (Arc<str>, _) = (record.into(), ProcessId::random());
     let request = |mode| AcquireRequest {
         record: Arc::clone(&record),
@@ -48,7 +54,7 @@ pub(crate) async fn run(backend: &dyn Backend, record: &str) -> Result<(), Backe
         mark: None,
         lease: LEASE,
         presence_timeout: LEASE,
-        valid: TIMEOUT,
+        valid: timeout,
         channel: "".into(),
         holder: Holder::default(),
         patience: Patience::default(),
@@ -60,7 +66,7 @@ pub(crate) async fn run(backend: &dyn Backend, record: &str) -> Result<(), Backe
             ticket: request.ticket,
             sharing: Sharing::Alone,
             unmark: false,
-            timeout: TIMEOUT,
+            timeout,
             holder: Holder::default(),
             patience: Patience::default(),
         })
@@ -93,7 +99,7 @@ async fn hold_and_wait(
         process: waiter.ticket.process(),
         shares: false,
         presence_timeout: LEASE,
-        timeout: TIMEOUT,
+        timeout: holder.valid,
     };
     reply(|replies| backend.heartbeat(vec![heartbeat], replies)).await?;
     let renew = RenewRequest {
@@ -102,7 +108,7 @@ async fn hold_and_wait(
         sharing: Sharing::Alone,
         token,
         lease: LEASE,
-        timeout: TIMEOUT,
+        timeout: holder.valid,
     };
     if reply(|replies| backend.renew(vec![renew], replies)).await? != Renewed::Renewed {
         return Err(wrong(backend, "lost a test lock before its first renewal"));
@@ -115,7 +121,7 @@ async fn hold_and_wait(
         result: None,
         attempt: None,
         patience: Patience::default(),
-        timeout: TIMEOUT,
+        timeout: holder.valid,
     };
     if backend.release(release).await? == Released::NotHeld {
         return Err(wrong(backend, "lost a test lock before its release"));

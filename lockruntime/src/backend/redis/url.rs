@@ -12,6 +12,7 @@ use super::RedisBackend;
 use super::quorum::QuorumBackend;
 use super::servers::Servers;
 use crate::backend::Backend;
+use crate::backend::patience::MinWait;
 use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
 use crate::lock_url::{self, LockUrl, number};
@@ -26,6 +27,7 @@ pub(crate) struct Settings {
     #[cfg(feature = "tls-no-provider")]
     pub(crate) tls: Option<TlsSettings>,
     pub(crate) confirm_replicas: Option<usize>,
+    pub(crate) min_wait: MinWait,
 }
 
 /// Creates the backend for a URL. It connects when it runs.
@@ -246,6 +248,7 @@ impl Location {
     fn of_servers(&self, mut servers: Servers) -> Result<Arc<dyn Backend>, ConfigError> {
         servers.counter_life = self.counter_life;
         servers.subscribe = self.subscribe;
+        servers.min_wait = self.settings.min_wait;
         servers.replicas = self.confirm_replicas.filter(|replicas| *replicas > 0);
         match &self.kind {
             Kind::One => {

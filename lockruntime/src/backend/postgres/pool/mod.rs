@@ -20,6 +20,7 @@ use super::queue::{Kind, Queue};
 use super::server_clock::ServerClock;
 use super::value::{Id, Row, Value, odd};
 use crate::backend::Notifier;
+use crate::backend::patience::MinWait;
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind};
@@ -42,6 +43,7 @@ pub(super) struct Pool {
     connector: Connector,
     /// Without the one that is reserved for renewals and heartbeats.
     size: usize,
+    min_wait: MinWait,
     queue: Mutex<Queue>,
     /// Wakes the idle connections.
     work: Notify,
@@ -69,10 +71,11 @@ struct State {
 }
 
 impl Pool {
-    pub(super) fn new(connector: Connector, size: usize) -> Self {
+    pub(super) fn new(connector: Connector, size: usize, min_wait: MinWait) -> Self {
         Self {
             connector,
             size,
+            min_wait,
             queue: Mutex::default(),
             work: Notify::new(),
             state: watch::Sender::default(),

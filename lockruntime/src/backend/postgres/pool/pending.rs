@@ -50,6 +50,7 @@ impl<'a> Pending<'a> {
         let sent = Arc::default();
         let queued = clock::now();
         let limit = wait.timeout.max(wait.reply_by.since(queued));
+        let limit = pool.min_wait.raise(limit);
         lock(&pool.queue).push(Job {
             kind,
             id,

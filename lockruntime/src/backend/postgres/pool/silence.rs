@@ -147,6 +147,7 @@ impl Pool {
     ) -> Result<T, Dead> {
         let mut reply = pin!(reply);
         let limit = statement.limit.max(self.round_trip() * 2);
+        let limit = self.min_wait.raise_halfway(limit);
         if let Some(reply) = clock::within(limit, &mut reply).await {
             return Ok(reply);
         }

@@ -19,7 +19,7 @@ use super::slowdown::{Slowdown, nanos};
 use super::strict_proxy::StrictProxy;
 use super::transport::Transport;
 use super::wait_connection::WaitConnection;
-use crate::backend::patience::SHORT_SILENCE_LIMIT;
+use crate::backend::patience::{MinWait, SHORT_SILENCE_LIMIT};
 use crate::backend::redis::server_error;
 use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind};
@@ -59,6 +59,7 @@ pub(in crate::backend::redis) struct Connection {
     /// Notified when the server refuses a write, on this connection or a sibling.
     refused: Arc<Notify>,
     pub(super) proxy: StrictProxy,
+    pub(in crate::backend::redis) min_wait: MinWait,
     /// Whether a new connection may get other credentials.
     pub(super) has_supplier: bool,
     /// Whether scripts may use keys that a request doesn't name. Only known for the connection of a runtime.
@@ -99,6 +100,7 @@ impl Connection {
             subscribed,
             refused: Arc::default(),
             proxy: StrictProxy::new(None),
+            min_wait: MinWait::default(),
             has_supplier: false,
             takes_few_keys: false,
             findings,

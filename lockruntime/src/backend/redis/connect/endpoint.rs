@@ -23,6 +23,7 @@ use super::login::{self, Login, Session};
 use super::plain_connection::{PlainConnection, Socket};
 use super::transport::Transport;
 use crate::backend::BackendErrorKind;
+use crate::backend::patience::MinWait;
 use crate::backend::redis::server_error;
 use crate::credentials::Supplier;
 use crate::health::Finding;
@@ -61,6 +62,7 @@ pub(in crate::backend::redis) struct Endpoint {
     pub(in crate::backend::redis) subscribes: bool,
     /// Whether to open a second connection for `WAIT`.
     pub(in crate::backend::redis) confirms_replicas: bool,
+    pub(in crate::backend::redis) min_wait: MinWait,
     #[cfg(feature = "tls-no-provider")]
     tls: Option<Tls>,
 }
@@ -84,6 +86,7 @@ impl Endpoint {
             login: Login { settings, supplier },
             subscribes: true,
             confirms_replicas: false,
+            min_wait: MinWait::default(),
             #[cfg(feature = "tls-no-provider")]
             tls: None,
         }

@@ -57,6 +57,7 @@ impl Connection {
         limit: Duration,
         call: impl Future<Output = T>,
     ) -> impl Future<Output = Option<T>> {
+        let limit = self.min_wait.raise(limit);
         let wait = Wait {
             silence_limit: REPORT_AFTER,
             allowance: limit,
@@ -156,6 +157,7 @@ impl Connection {
     /// Reports that the request of `sent` has no reply yet. A slow network lengthens the `limit`.
     fn report_silence(&self, sent: Moment, limit: Duration) {
         let limit = limit.max(self.round_trip() * 2);
+        let limit = self.min_wait.raise_halfway(limit);
         self.liveness.silence.report(sent, limit);
     }
 

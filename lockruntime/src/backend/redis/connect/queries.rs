@@ -6,6 +6,9 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::failure::Failure;
+use crate::backend::BackendErrorKind;
+use crate::backend::patience::MinWait;
+use crate::backend::redis::server_error::kind_of;
 use crate::clock;
 use crate::mutex::lock;
 
@@ -37,12 +40,17 @@ impl Queries {
         &self,
         mut queries: FuturesUnordered<impl Future<Output = Result<T, Failure>>>,
         stragglers: Duration,
+        min_wait: MinWait,
     ) -> (Vec<T>, Option<Failure>) {
         let (majority, begin, limit) = (queries.len() / 2 + 1, clock::now(), self.timeout());
-        let mut until = begin + limit;
+        let mut until = begin + min_wait.raise(limit).min(LONGEST);
         let (mut replies, mut failure, mut fastest) = (Vec::new(), None, None);
         while let Some(Some(reply)) = clock::within(until.since(clock::now()), queries.next()).await
         {
+            // `min_wait` ends with the first answer, or a frozen server would use it all up.
+            if reply.as_ref().err().is_none_or(is_denied) {
+                until = until.min(clock::now() + limit);
+            }
             match reply {
                 Ok(reply) => {
                     fastest.get_or_insert(clock::now().since(begin));
@@ -68,6 +76,10 @@ impl Queries {
     }
 }
 
+fn is_denied(failure: &Failure) -> bool {
+    matches!(failure, Failure::Redis(error) if kind_of(error) == BackendErrorKind::Permission)
+}
+
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
@@ -75,11 +87,29 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn a_frozen_server_does_not_use_up_the_minimum_wait() {
+        let denied = redis::RedisError::from((redis::ErrorKind::AuthenticationFailed, "denied"));
+        for answer in [Ok(()), Err(Failure::Redis(denied))] {
+            let both = [
+                std::future::ready(answer).boxed(),
+                std::future::pending().boxed(),
+            ];
+            let queries = Queries::default();
+            let run = queries.run(both.into_iter().collect(), Duration::ZERO, MinWait(LONGEST));
+            assert!(clock::within(LONGEST / 2, run).await.is_some());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn far_servers_are_reached_after_the_near_one_has_gone() {
         let queries = Queries::default();
         let replies = async |time| {
             let one = FuturesUnordered::from_iter([clock::sleep(time).map(Ok)]);
-            !queries.run(one, Duration::ZERO).await.0.is_empty()
+            !queries
+                .run(one, Duration::ZERO, MinWait::default())
+                .await
+                .0
+                .is_empty()
         };
         assert!(replies(Duration::ZERO).await);
         let far = queries.timeout() * 5 / 4;

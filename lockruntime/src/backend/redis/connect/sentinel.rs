@@ -299,7 +299,8 @@ impl Sentinels {
     async fn query_all(&self) -> Result<Vec<Reply>, Failure> {
         let sentinels = self.sentinels();
         let queries = sentinels.iter().map(|one| self.query(one)).collect();
-        let (replies, failure) = self.queries.run(queries, STRAGGLERS).await;
+        let min_wait = self.sentinel.min_wait;
+        let (replies, failure) = self.queries.run(queries, STRAGGLERS, min_wait).await;
         let replied = replies.len();
         let masters: Vec<_> = replies.into_iter().flatten().collect();
         if masters.is_empty() {

@@ -115,7 +115,8 @@ pub(super) async fn subscribe_separately(
     notifier: &Notifier,
     liveness: &Arc<Liveness>,
 ) -> Subscriber {
-    let first = clock::within(SILENCE, open_second(endpoint, channel)).await;
+    let limit = endpoint.min_wait.raise_halfway(SILENCE);
+    let first = clock::within(limit, open_second(endpoint, channel)).await;
     let first = first.and_then(Result::ok);
     let refused = first
         .as_ref()

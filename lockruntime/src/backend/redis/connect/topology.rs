@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, slot_of};
 use super::connection::Addressed;
 use super::supervisor::{Source, Supervisor};
+use crate::backend::patience::MinWait;
 use crate::backend::{BackendError, Notifier};
 use crate::health::Health;
 
@@ -42,6 +43,14 @@ impl Topology {
             Self::Single(supervisor) => supervisor.name(),
             #[cfg(feature = "cluster")]
             Self::Cluster(cluster) => cluster.name(),
+        }
+    }
+
+    pub(in crate::backend::redis) fn min_wait(&self) -> MinWait {
+        match self {
+            Self::Single(supervisor) => supervisor.min_wait(),
+            #[cfg(feature = "cluster")]
+            Self::Cluster(cluster) => cluster.min_wait(),
         }
     }
 

@@ -20,7 +20,7 @@ impl Quorum {
     /// Lists the locks that are held on a majority, and those that somebody waits for. If only a minority reports a holder, nobody holds
     /// the lock: a request is still running, or has left something behind.
     pub(super) async fn list(&self, listing: &Listing) -> Result<Vec<Listed>, BackendError> {
-        let until = clock::now() + LIST;
+        let until = clock::now() + LIST + self.min_wait().0;
         let round = self.all(|node| node.backend.list(listing.clone()));
         let inventories = self.collect(round, until).await?;
         let mut locks: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
@@ -37,7 +37,7 @@ impl Quorum {
 
     /// The checks of each node, including those that don't reply.
     pub(super) async fn server_info(self: &Arc<Self>, listing: &Listing) -> Vec<ServerInfo> {
-        let until = clock::now() + LIST;
+        let until = clock::now() + LIST + self.min_wait().0;
         let mut round = self.all(|node| node.backend.server_info(listing.clone()));
         let mut replies = BTreeMap::new();
         while let Some((node, reply)) = round.next(until).await {
@@ -64,7 +64,7 @@ impl Quorum {
     }
 
     pub(super) async fn snapshot(&self, record: String) -> Result<Snapshot, BackendError> {
-        let until = clock::now() + SNAPSHOT;
+        let until = clock::now() + SNAPSHOT + self.min_wait().0;
         let round = self.all(|node| node.backend.snapshot(&record));
         let seen = self.collect(round, until).await?;
         let owner = |snapshot: &Snapshot| Some(snapshot.held.as_ref()?.owner);

@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use crate::backend::patience::MinWait;
 use crate::backend::redis::Node;
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
@@ -131,6 +132,10 @@ impl QuorumBackend {
 }
 
 impl Quorum {
+    fn min_wait(&self) -> MinWait {
+        self.nodes.first().map(Node::min_wait).unwrap_or_default()
+    }
+
     /// Calls all nodes.
     fn all<T, F>(&self, call: impl Fn(Node) -> F) -> Round<T>
     where
@@ -213,6 +218,7 @@ impl Quorum {
         keep: Option<Duration>,
         timeout: Duration,
     ) -> Result<Released, BackendError> {
+        let timeout = self.min_wait().raise(timeout);
         let until = clock::now() + timeout;
         let mut round = self.all(|node| {
             let (record, name) = (Arc::clone(record), name.clone());
@@ -393,7 +399,7 @@ impl Quorum {
     /// Tries a lock on the quorum. It can fail although each node works, because nodes that lost their data don't count.
     async fn try_lock(self: &Arc<Self>) -> Result<Option<Finding>, BackendError> {
         let shared = Arc::clone(self);
-        Node::try_lock(&self.nodes, &QuorumBackend { shared }).await
+        Node::try_lock(&self.nodes, &QuorumBackend { shared }, self.min_wait()).await
     }
 }
 

@@ -33,6 +33,7 @@ use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::supervisor::{Source, Supervisor};
 use super::watchers::Watchers;
+use crate::backend::patience::MinWait;
 use crate::backend::{BackendError, BackendErrorKind, Notification, Notifier};
 use crate::backoff::Backoff;
 use crate::clock;
@@ -46,6 +47,8 @@ use topology_probe::TopologyProbe;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_millis(250);
 const QUIET_PAUSE: Duration = Duration::from_secs(10);
+/// How often `lockctl` checks whether the first query for the map has finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many keys to try to find one in a slot of a given server.
 const PROBES: u32 = 50_000;
 
@@ -98,6 +101,10 @@ impl Cluster {
         &self.name
     }
 
+    pub(super) fn min_wait(&self) -> MinWait {
+        self.server.min_wait
+    }
+
     /// The slot's range of 1,024. Where another master begins within a range, its slots go with the
     /// next one, because requests to a silent master would keep that range's window full.
     pub(super) fn part(&self, slot: u16) -> usize {
@@ -118,6 +125,7 @@ impl Cluster {
         let master = match known {
             Some(master) => master,
             None => {
+                self.await_first_query().await;
                 let found = async {
                     let mut found = pin!(self.watchers.find(&self.slots, master_of));
                     loop {
@@ -127,11 +135,22 @@ impl Cluster {
                         }
                     }
                 };
-                let found = clock::within(limit, found).await;
+                let found = clock::within(until.since(clock::now()), found).await;
                 found.ok_or_else(|| self.no_master(slot))?
             }
         };
         self.connection_to(&master, until.since(clock::now())).await
+    }
+
+    /// Gives the first query for the map the time of [`MinWait`] to succeed or fail.
+    async fn await_first_query(&self) {
+        let until = clock::now() + self.min_wait().0;
+        while clock::now() < until
+            && lock(&self.failure).is_none()
+            && self.slots.borrow().masters().is_empty()
+        {
+            clock::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// The connection to one server.

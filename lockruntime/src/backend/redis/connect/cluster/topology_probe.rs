@@ -48,7 +48,7 @@ impl TopologyProbe {
             .iter()
             .map(|address| self.query_one(address, server))
             .collect();
-        let (maps, failure) = self.queries.run(queries, STRAGGLERS).await;
+        let (maps, failure) = self.queries.run(queries, STRAGGLERS, server.min_wait).await;
         Slots::of_most(&maps).ok_or_else(|| failure.unwrap_or_else(|| server.no_reply()))
     }
 

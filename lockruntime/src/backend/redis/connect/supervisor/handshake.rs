@@ -152,6 +152,7 @@ impl Supervisor {
             no_handoff_messages(rights.unpublished, subscription.refused),
         );
         (connection.proxy, connection.has_supplier) = (proxy, endpoint.has_supplier());
+        connection.min_wait = endpoint.min_wait;
         connection.clock.set(rights.now.unwrap_or(0), received);
         #[cfg(feature = "quorum")]
         connection.clock.bound(rights.now.unwrap_or(0), sent);

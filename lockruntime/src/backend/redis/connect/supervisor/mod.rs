@@ -43,6 +43,7 @@ use super::failure::Failure;
 use super::liveness::Liveness;
 use super::watchers::Watchers;
 use super::{health_check, upkeep};
+use crate::backend::patience::MinWait;
 use crate::backend::redis::rights;
 use crate::backend::{BackendError, Notifier};
 use crate::backoff::Backoff;
@@ -149,6 +150,14 @@ impl Supervisor {
         }
     }
 
+    pub(super) fn min_wait(&self) -> MinWait {
+        match &self.source {
+            Source::Server(endpoint) => endpoint.min_wait,
+            #[cfg(feature = "sentinel")]
+            Source::Master(sentinels) => sentinels.logins()[0].min_wait,
+        }
+    }
+
     /// The server, if it is always the same one.
     pub(in crate::backend::redis) fn endpoint(&self) -> Option<&Endpoint> {
         match &self.source {
@@ -193,7 +202,7 @@ impl Supervisor {
     /// Like [`connection`](Self::connection), but returns the failure itself.
     pub(in crate::backend::redis) async fn try_connection(
         &self,
-        limit: Duration,
+        mut limit: Duration,
     ) -> Result<Arc<Connection>, Failure> {
         let before = match &*self.state.borrow() {
             // Requests would fail at once, and their calls would spin until it is replaced.
@@ -201,6 +210,10 @@ impl Supervisor {
             ConnectionState::Up(connection) => return Ok(Arc::clone(connection)),
             ConnectionState::Down { attempts, .. } => *attempts,
         };
+        // A server that is known to be down must not delay each further request for that long.
+        if before == 0 {
+            limit = self.min_wait().raise(limit);
+        }
         self.demand.notify_one();
         let outcome = self.watchers.find(&self.state, |state| match state {
             ConnectionState::Up(connection) if connection.is_closed() => None,
@@ -305,7 +318,7 @@ impl Supervisor {
         loop {
             let attempt = self.connect(channel, notifier, false);
             attempts.push(clock::within(LONGEST_ATTEMPT, attempt));
-            let first = clock::within(CONNECT_TIMEOUT, attempts.next());
+            let first = clock::within(self.min_wait().raise(CONNECT_TIMEOUT), attempts.next());
             let first = self.while_following(current, first).await;
             let failure = match first.flatten().flatten() {
                 Some(Ok(connected)) => return connected,
