@@ -2,7 +2,6 @@
 
 use std::future::ready;
 use std::io::{self, Write};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -273,7 +272,7 @@ async fn a_response_of_1_gb_passes_in_a_process_below_100_mb() {
     // The other tests of this process need memory too, so this test starts itself again.
     if std::env::var_os(ALONE).is_none() {
         let name = "idempotency_bodies::a_response_of_1_gb_passes_in_a_process_below_100_mb";
-        let mut alone = Command::new(std::env::current_exe().unwrap());
+        let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
         let output = alone.args([name, "--nocapture"]).env(ALONE, "1").output();
         let output = output.unwrap();
         let log = String::from_utf8_lossy(&output.stderr);

@@ -88,7 +88,6 @@ fn read_waits(process: &Path, waits: &mut HashMap<PathBuf, u64>) {
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
-    use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;
 
@@ -111,6 +110,8 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn more_busy_threads_than_processors_are_starved() {
+        use std::sync::atomic::{AtomicBool, Ordering};
+
         let (mut look, stop) = (starved_threads(), AtomicBool::new(false));
         let found = std::thread::scope(|scope| {
             for _ in 0..std::thread::available_parallelism().unwrap().get() * 3 {

@@ -117,6 +117,7 @@ fn text(ahead: Duration) -> String {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::time::Duration;
 
