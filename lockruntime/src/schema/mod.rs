@@ -83,9 +83,9 @@ mod tests {
     #[test]
     fn the_file_for_within_never_changes() {
         assert_eq!(
-            const_hex::encode(Sha256::digest(WITHIN.replace('\r', ""))),
+            const_hex::encode(Sha256::digest(WITHIN)),
             "f121afa97bd25579543b0c35d6820c14bf6ef2ba2fcf5cb7cc39377c1c36b0f6",
-            "put the change into a new file"
+            "put the change into a new file, and keep this one's line endings as LF"
         );
     }
 
