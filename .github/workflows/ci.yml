@@ -77,3 +77,33 @@ jobs:
           key: ${{ matrix.command }}
       - uses: mamba-org/setup-micromamba@v3
       - run: ${{ matrix.command }}
+
+  platforms:
+    name: .ci/platforms
+    runs-on: ubuntu-latest
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@v6
+      - uses: dtolnay/rust-toolchain@1.95.0
+        with:
+          components: clippy
+          targets: aarch64-apple-darwin, x86_64-pc-windows-msvc
+      - uses: Swatinem/rust-cache@v2
+      - run: .ci/platforms
+
+  readme:
+    name: the README's commands on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    steps:
+      - uses: actions/checkout@v6
+      - uses: dtolnay/rust-toolchain@1.95.0
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo run -p examples --example quickstart
+      # On Windows, the tests need WSL.
+      - if: runner.os == 'macOS'
+        run: ./tests/run
