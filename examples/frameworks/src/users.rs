@@ -3,8 +3,7 @@
 use crate::db;
 
 // Begin frameworks.md
-use lockruntime::{LockError, LockManager, distributed_lock, key};
-use std::time::Duration;
+use lockruntime::{LockError, distributed_lock};
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -22,6 +21,9 @@ pub fn to_http(error: Error) -> (u16, String) {
     let (status, message) = (*error).into();
     (status.as_u16(), message)
 }
+
+use lockruntime::{LockManager, key};
+use std::time::Duration;
 
 pub async fn sign_up_all(names: Vec<String>) -> Result<(), Error> {
     if names.is_empty() {

@@ -411,11 +411,13 @@ fn how_to_configure(within: bool) -> &'static str {
          `.layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock())` after the \
          router's routes, or the same with `.wrap` inside `HttpServer::new(move || …)`, so that a \
          handler also finishes if its client disconnects; `lockruntime::guide::service` adds a \
-         graceful shutdown. In other programs, and for tasks that you spawn, call \
+         graceful shutdown. In any other web framework, follow `lockruntime::guide::frameworks`, \
+         or a disconnect can release the lock during a write. \
+         In other programs, and for tasks that you spawn, call \
          `locks.install()` at startup, or run the call in `LockManager::scope`. In tests that \
          can't use `scope`, put `LockManager::memory().install().ok();` in your fixture; they \
-         then share their keys and stored results. To see outages, \
-         let your log filter show `lockruntime=warn`"
+         then share their keys and stored results. To see outages and cancelled functions, \
+         let your log filter show `lockruntime=info`"
     }
 }
 

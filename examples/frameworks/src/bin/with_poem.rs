@@ -10,9 +10,11 @@ async fn sign_up(
     Path(name): Path<String>,
     locks: Data<&lockruntime::LockManager>,
 ) -> poem::Result<()> {
-    let task = tokio::spawn(locks.scope(users::sign_up(name)));
-    let result = task.await.unwrap_or_else(|panic| Err(panic.into()));
-    result.map_err(users::to_http).map_err(|(code, message)| {
+    // `to_http` runs in the task, so that it also logs an error after a disconnect.
+    let call = async { users::sign_up(name).await.map_err(users::to_http) };
+    let joined = tokio::spawn(locks.scope(call)).await;
+    let result = joined.unwrap_or_else(|panic| Err(users::to_http(panic.into())));
+    result.map_err(|(code, message)| {
         poem::Error::from_string(message, code.try_into().expect("a valid status"))
     })
 }
