@@ -459,8 +459,8 @@ impl LockManager {
     ///
     /// This returns when the manager has no work left or the budget runs out, even if the backend
     /// doesn't reply. If an acquire request has had no reply, its work lasts until that request has
-    /// expired, which takes up to 5 s. It logs a warning if the backend hasn't confirmed a release
-    /// or a result of `once` by then.
+    /// expired, which takes up to 5 s. It logs a warning if the backend hasn't confirmed a result
+    /// of `once` by then, or unless the budget is zero, any other release.
     ///
     /// You can call it more than once. Each call waits for at most its own `budget`, and the
     /// earliest deadline applies to running functions.
