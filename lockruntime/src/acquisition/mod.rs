@@ -259,6 +259,7 @@ impl Acquisition {
     }
 
     /// Why the lock is no longer held: it was lost, reached its limit, or was released. `None` while it is held.
+    #[inline]
     pub(crate) fn ended(&self, now: Moment) -> Option<LossReason> {
         if self.is_inherited() {
             return Some(LossReason::WatchdogEnded);

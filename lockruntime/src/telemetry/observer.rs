@@ -80,6 +80,7 @@ impl Observer {
     }
 
     /// Passes the event to the metrics and the callback, for a caller that logs its own line.
+    #[inline]
     pub(crate) fn emit_unlogged(&self, event: &Event<'_>) {
         ignore_panic(|| metrics::event(event));
         if let Some(hook) = &self.hook {

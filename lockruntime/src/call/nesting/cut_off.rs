@@ -16,7 +16,15 @@ use crate::telemetry::CutOff;
 impl ChainEntry {
     /// Runs however the function ends, because a transaction or a nested call can notice the limit
     /// first, and return it as the function's own error.
+    #[inline]
     pub(crate) fn warn_if_at_limit(&self) {
+        // A call's own keys all have the same limits, and most calls have none.
+        if self.key.is_nested() || self.key.acquisition.spec.warns_at_limit() {
+            self.warn_of_first_key_at_limit();
+        }
+    }
+
+    fn warn_of_first_key_at_limit(&self) {
         for key in self.keys() {
             let call = &key.acquisition;
             if call.spec.warns_at_limit()
