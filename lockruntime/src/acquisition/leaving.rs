@@ -61,6 +61,9 @@ pub(super) struct Leaving {
     /// lock by itself. A release at that moment hands the lock to the next ticket without delay.
     keep_until: Option<Moment>,
     kept: bool,
+    /// A healthy backend may free the key before the release arrives, because the lease was left to
+    /// run out, after a limit or for `min_hold`.
+    pub(super) may_expire: bool,
     /// Until when the caller waits for the reply.
     pub(super) awaited_until: Option<Moment>,
     /// When to report a release that still has no reply. Its request fails much later.
@@ -90,6 +93,7 @@ impl Leaving {
             needed_until: Moment::ZERO,
             keep_until: None,
             kept: false,
+            may_expire: false,
             awaited_until: None,
             warn_at: match cleanup {
                 Cleanup::Release => now + REPORT_AFTER,
@@ -206,6 +210,7 @@ impl Leaving {
     pub(super) fn mark_kept(&mut self) {
         self.flight = None;
         self.kept = true;
+        self.may_expire = true;
         self.delivery = None;
         self.needed_until = Moment::ZERO;
         self.tries = 0;

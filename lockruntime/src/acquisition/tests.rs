@@ -303,6 +303,45 @@ fn a_requeued_ticket_is_remembered_even_if_its_cleanup_stays_a_release() {
     assert!(bench.done && bench.may_stay_queued);
 }
 
+fn held_after_handoff(spec: CallSpec) -> Bench {
+    let mut bench = Bench::new(spec);
+    bench.reply(queued(5), 0, 1);
+    bench.handoff(5, 9, 2, 3);
+    assert!(matches!(bench.poll(3), Poll::Ready(AcquirePoll::Held(_))));
+    bench.step(Input::WorkStarts, 3);
+    bench
+}
+
+#[test]
+fn a_ticket_is_withdrawn_if_its_release_shows_that_its_handoff_was_lost() {
+    for min_hold in [0, 1_000] {
+        let mut bench = held_after_handoff(capped(None, min_hold));
+        bench.leave(5);
+        assert_eq!(
+            bench.released(Released::NotHeld, 6),
+            Some(Request::Withdraw)
+        );
+        assert_eq!(bench.acquisition.outcome(), Some(ReleaseOutcome::NotHeld));
+    }
+}
+
+#[test]
+fn a_lock_that_was_left_to_expire_needs_no_withdrawal() {
+    let mut kept = held_after_handoff(capped(None, 1_000));
+    kept.leave(5);
+    kept.released(Released::Kept, 6);
+    assert_eq!(kept.tick(1_003), RELEASE);
+    assert_eq!(kept.released(Released::NotHeld, 1_004), None);
+
+    let mut unrenewed = held_after_handoff(CallSpec {
+        watchdog: false,
+        ..spec(Mode::Queue, None)
+    });
+    assert_eq!(unrenewed.leave(31_000), RELEASE);
+    assert_eq!(unrenewed.released(Released::NotHeld, 31_001), None);
+    assert!(kept.done && unrenewed.done);
+}
+
 #[test]
 fn the_lock_lasts_until_its_deadline_and_renewals_move_it() {
     let mut bench = Bench::held(spec(Mode::Queue, None));

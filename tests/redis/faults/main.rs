@@ -17,6 +17,7 @@ mod killed;
 mod killed_sharing;
 mod long_body;
 mod loss;
+mod lost_handoff;
 mod many_locks;
 mod min_hold;
 mod network;

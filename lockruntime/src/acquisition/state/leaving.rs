@@ -53,6 +53,7 @@ impl Step<'_> {
             Phase::Done(_) => return,
         };
         let lost = matches!(self.state.phase, Phase::Lost { .. });
+        let is_at_limit = lost && may_keep;
         let held = now.since(self.state.held_since);
         let keep_until = self.state.works_since + spec.min_hold;
         // a call that has refused to begin has done no work
@@ -66,6 +67,7 @@ impl Step<'_> {
             leaving.held = held;
             leaving.dropped = !awaited;
             leaving.reported = lost;
+            leaving.may_expire = is_at_limit;
             if may_keep && self.state.works_since > Moment::ZERO && keep_until > now {
                 leaving.keep_until(keep_until, self.timing.request_timeout(spec.lease));
             }
@@ -165,6 +167,11 @@ impl Step<'_> {
                 } else if !was_ours && !leaving.reported {
                     self.effects.event = Some(PendingEvent::NotOurs);
                 }
+                // If a failover has lost the handoff, the ticket is still queued. Without a
+                // withdrawal it would get the lock again, and keep it for a whole lease.
+                if released == Released::NotHeld && (leaving.repeated || !leaving.may_expire) {
+                    self.state.requeued |= self.state.was_queued();
+                }
                 self.settled(if was_ours {
                     ReleaseOutcome::Released
                 } else {
@@ -232,7 +239,7 @@ impl Step<'_> {
             return;
         };
         let outcome = *leaving.outcome.get_or_insert(outcome);
-        // the release has stored a result, and the ticket is in the queue again
+        // A release doesn't remove a ticket from the queue.
         let queued = self.state.requeued && leaving.cleanup == Cleanup::Release;
         if self.state.in_doubt.is_empty() && !queued {
             return self.finish(outcome);
