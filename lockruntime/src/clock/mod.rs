@@ -27,7 +27,11 @@ impl Moment {
 
     /// The latest multiple of `step` that is not later.
     pub(crate) fn floor(self, step: Duration) -> Self {
-        Self(self.0 - self.0 % nanos(step).max(1))
+        #[cfg(feature = "testing")]
+        let counted = virtual_time::count_from_switch(self);
+        #[cfg(not(feature = "testing"))]
+        let counted = self.0;
+        Self(self.0 - counted % nanos(step).max(1))
     }
 
     pub(crate) fn as_nanos(self) -> u64 {

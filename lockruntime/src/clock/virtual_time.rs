@@ -52,6 +52,14 @@ pub(crate) fn now() -> Option<Moment> {
     Some(now)
 }
 
+/// The nanoseconds from the switch to `moment`, or from the machine's start without a switch.
+/// Heartbeats and renewals are rounded from there, so that they fall alike in each run of a test.
+#[inline]
+pub(super) fn count_from_switch(moment: Moment) -> u64 {
+    let switch = BEGIN.get().map_or(Moment::ZERO, |begin| begin.moment);
+    moment.as_nanos().saturating_sub(switch.as_nanos())
+}
+
 /// In microseconds since 1970.
 pub(crate) fn wall_micros() -> Option<u64> {
     let (begin, passed) = passed()?;
