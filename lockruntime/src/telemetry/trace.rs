@@ -32,9 +32,9 @@ pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {
         function = wait.function,
         held = %held.join(", "),
         held_by = wait.held_by,
-        "possible deadlock: this call has waited for 10 s while its caller holds another lock, \
-         though the key's holder may only be slow; lock both keys in one call, with `key = […]` \
-         or `lock_all`, or give this call a `wait`"
+        "possible deadlock: this call has waited for at least 10 s while its caller holds another \
+         lock, though the key's holder may only be slow; lock both keys in one call, with \
+         `key = […]` or `lock_all`, or give this call a `wait`"
     );
 }
 
