@@ -10,6 +10,7 @@ mod backend;
 mod chaos;
 mod commits;
 mod current_schema;
+mod cut_off;
 mod drivers;
 mod dropped;
 mod effects;

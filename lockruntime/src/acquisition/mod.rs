@@ -267,6 +267,12 @@ impl Acquisition {
         (!self.is_held(now)).then(|| lock(&self.state).loss(&self.spec, now))
     }
 
+    /// With `watchdog = false`, whether the lease has run out. That ends a function with the same
+    /// reason as `max_hold`, but the backend frees the key without a release.
+    pub(crate) fn is_unrenewed_lease_over(&self, now: Moment) -> bool {
+        !self.spec.watchdog && !lock(&self.state).has_lease(now)
+    }
+
     /// Why the function has to be dropped now. `None` if it may run: the lock is held, the function released it early, or `on_lost` allows
     /// it to continue after a loss.
     pub(crate) fn stops(&self, now: Moment) -> Option<LossReason> {

@@ -10,6 +10,8 @@
 //!
 //! 1. The function is dropped before its lock is released, however the call ends. So the call can be dropped at any point.
 //! 2. The function is dropped inside its own call chain. So a locked call in a destructor is nested, and doesn't wait for its own lock.
+//! 3. The callers learn of a stop before the call waits for anything, because they may drop it
+//!    during that wait, and those with `once` must still keep their marks.
 //!
 //! The generic code here is compiled once per annotated function, so it is small: it only handles the function and its value. Everything
 //! else is in [`LockedCall`], which is compiled once.
@@ -112,7 +114,8 @@ impl LockedCall {
                 Poll::Pending => Polled::Pending,
             };
         };
-        // invariant 1 of `acquisition`: check the deadline, because after a pause somebody else may have the lock
+        // We check the deadline before each poll, because after a pause somebody else may have the
+        // lock ("Stopped before replaced" in `acquisition`).
         let now = clock::now();
         for key in chain.keys() {
             if let Some(reason) = key.stops(now)
@@ -207,10 +210,14 @@ impl LockedCall {
         else {
             unreachable!("only a function with a lock is stopped")
         };
+        // Invariant 3.
+        nesting::interrupted();
         let error = chain.explain(key.ended(reason));
         // After `max_hold` the key is still locked. A host such as AWS Lambda freezes the process
         // once its handler has returned, so a release in the background might never be sent.
-        let waits = self.release == Release::Awaited && reason == LossReason::CapReached;
+        let waits = self.release == Release::Awaited
+            && reason == LossReason::CapReached
+            && !key.acquisition.is_unrenewed_lease_over(clock::now());
         self.stage = Stage::Stopped(match guard.take_if(|_| waits) {
             Some(guard) => Box::pin(join(guard.release(), error).map(|(_, error)| error)),
             None => error,

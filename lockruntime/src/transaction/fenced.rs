@@ -57,9 +57,17 @@ impl<D: Driver> FencedTransaction<'_, D> {
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
         decide: impl FnOnce(&R) -> Decision,
     ) -> Result<Returned<R>, LockError> {
+        if self.is_whole_call {
+            nesting::set_preparing(true);
+        }
         (self.lock.keys()).try_for_each(|key| check(&key.acquisition.spec))?;
         let steps = Box::pin(self.steps(begin, function, decide));
-        match self.while_held(steps).await {
+        // A caller's timeout can drop this call while it waits for the cleanup or the release.
+        match self
+            .while_held(steps)
+            .await
+            .inspect_err(nesting::note_error)
+        {
             // The function was stopped. It may have committed some writes by itself before, and the cleanup finds that out.
             Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => {
                 Err(nesting::explain(self.progress, error).await)
@@ -124,6 +132,9 @@ impl<D: Driver> FencedTransaction<'_, D> {
             }
 
             // Step 3: run.
+            if self.is_whole_call {
+                nesting::set_preparing(false);
+            }
             let rows_with = |result| statements.rows(session.as_ref(), result);
             let claim = (self.once).map(|once| Some(once.kept(once.claim_text(), clock::now())));
             let output = tx.run(id, claim.map(rows_with), function).await;

@@ -98,7 +98,8 @@ pub(super) struct State {
     rank: Option<u64>,
     /// The ticket's number in the table of queues.
     listed: Option<u64>,
-    /// The server has added the ticket to the queue again, after it had the lock.
+    /// The ticket may be in the queue although it had the lock: a late request has added it again,
+    /// or a failover has lost its handoff.
     requeued: bool,
     /// The error for the caller when it is polled next.
     refusal: Option<Box<LockError>>,
@@ -194,6 +195,11 @@ impl State {
             Some(most) if self.works_since > Moment::ZERO => self.works_since + most,
             _ => Moment::END,
         }
+    }
+
+    /// Whether the lease still runs, even if the function has to stop.
+    pub(super) fn has_lease(&self, now: Moment) -> bool {
+        matches!(&self.phase, Phase::Held { renewals, .. } if now < renewals.lease.deadline())
     }
 
     /// Whether the call still needs the lock.

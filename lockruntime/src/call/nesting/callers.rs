@@ -1,5 +1,6 @@
 //! What a call has to know about the functions around it, and what it tells them when it fails.
 
+use std::iter::successors;
 use std::sync::{Arc, Weak};
 
 use super::{ChainEntry, entries, innermost};
@@ -21,6 +22,8 @@ tokio::task_local! {
 /// Where a future was made.
 struct Maker {
     function: Weak<ChainEntry>,
+    /// If `function` runs in such a future itself: the function that has made that one, and so on.
+    earlier: Box<[Weak<ChainEntry>]>,
     /// The [`marked_calls`] at that place. `function` doesn't lead to them once it has ended.
     marked: Box<[Weak<OnceCall>]>,
 }
@@ -53,13 +56,26 @@ fn caller() -> Option<Arc<ChainEntry>> {
 
 /// That function, and those around it.
 pub(super) fn callers() -> impl Iterator<Item = Arc<ChainEntry>> {
-    std::iter::successors(caller(), |entry| entry.outer.clone())
+    successors(caller(), |entry| entry.outer.clone())
+}
+
+/// The function that has made this future, the one that has made that function's, and so on. The
+/// list ends before the first that has finished, because its task is then part of nobody's work.
+fn running_makers() -> Vec<Arc<ChainEntry>> {
+    let upgrade = |maker: &Maker| {
+        let all = std::iter::once(&maker.function).chain(&maker.earlier);
+        all.map_while(Weak::upgrade).collect()
+    };
+    PART_OF.try_with(upgrade).unwrap_or_default()
 }
 
 /// Makes a future a part of the running function's work, even if it is spawned. It stays one until that function ends.
 pub(crate) fn as_part<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    let running = innermost().into_iter().chain(running_makers());
+    let mut functions = running.map(|function| Arc::downgrade(&function));
     let maker = Maker {
-        function: caller().as_ref().map(Arc::downgrade).unwrap_or_default(),
+        function: functions.next().unwrap_or_default(),
+        earlier: functions.collect(),
         marked: marked_calls().map(|call| Arc::downgrade(&call)).collect(),
     };
     PART_OF.scope(maker, future)
@@ -112,6 +128,13 @@ pub(crate) fn failed(mut error: LockError) -> LockError {
     if has_begun && !error.is_rolled_back() {
         error.set_inner();
     }
+    note_error(&error);
+    error
+}
+
+/// Tells the callers if this error is an interruption. A call that waits before it returns the
+/// error must do so first, because it may be dropped meanwhile.
+pub(crate) fn note_error(error: &LockError) {
     if let LockError::Lost { .. }
     | LockError::HoldCapReached { .. }
     | LockError::CommitUnknown { .. }
@@ -119,12 +142,13 @@ pub(crate) fn failed(mut error: LockError) -> LockError {
     {
         interrupted();
     }
-    error
 }
 
-/// Work of this call chain was interrupted. Its functions with `once` leave a mark, even if they return an error.
+/// Work of this call chain was interrupted. The functions with `once` around it, and around its
+/// [`running_makers`], leave a mark even if they return an error.
 pub(crate) fn interrupted() {
-    for entry in callers() {
+    let chains = innermost().into_iter().chain(running_makers());
+    for entry in chains.flat_map(|first| successors(Some(first), |entry| entry.outer.clone())) {
         if let Some(once) = &entry.key.acquisition.spec.once {
             once.interrupt_inside();
         }

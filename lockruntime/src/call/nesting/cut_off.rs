@@ -13,6 +13,14 @@ use crate::error::LossReason;
 use crate::guard::KeyHold;
 use crate::telemetry::CutOff;
 
+/// While a call waits for its transaction, there is no function to cut off, and so no line.
+#[cfg(feature = "transaction")]
+pub(crate) fn set_preparing(is_preparing: bool) {
+    if let Some(call) = super::innermost() {
+        call.is_preparing.store(is_preparing, Relaxed);
+    }
+}
+
 impl ChainEntry {
     /// Runs however the function ends, because a transaction or a nested call can notice the limit
     /// first, and return it as the function's own error.
@@ -25,6 +33,9 @@ impl ChainEntry {
     }
 
     fn warn_of_first_key_at_limit(&self) {
+        if self.is_preparing.load(Relaxed) {
+            return;
+        }
         for key in self.keys() {
             let call = &key.acquisition;
             if call.spec.warns_at_limit()
@@ -44,6 +55,9 @@ impl ChainEntry {
     /// Must run before the function is dropped. A nested call passes its own spec.
     #[cold]
     pub(crate) fn log_drop(&self, nested_spec: Option<&CallSpec>) {
+        if self.is_preparing.load(Relaxed) {
+            return;
+        }
         let call = &self.lock.first().acquisition;
         let spec = nested_spec.unwrap_or(&call.spec);
         let now = clock::now();

@@ -49,7 +49,9 @@ use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
 pub(crate) use callers::{as_part, failed, interrupted, is_inner, marked_calls};
 #[cfg(feature = "transaction")]
-pub(crate) use callers::{run_within, within_chain};
+pub(crate) use callers::{note_error, run_within, within_chain};
+#[cfg(feature = "transaction")]
+pub(crate) use cut_off::set_preparing;
 pub(crate) use deadlock::warn_of_deadlock;
 pub(crate) use dropped_work::{BRIEFLY, DroppedWork, explain, leave_behind};
 pub(crate) use turns::NestedPermit;
@@ -89,6 +91,8 @@ pub(crate) struct ChainEntry {
     never_stops: AtomicBool,
     /// The log says why the function was cut off, so the functions inside it add no line.
     is_logged: AtomicBool,
+    /// The call is still opening its transaction, so the user's function hasn't started.
+    is_preparing: AtomicBool,
 }
 
 /// One key of a function that starts.
@@ -121,6 +125,7 @@ impl ChainEntry {
             dropped_work: Mutex::default(),
             never_stops: AtomicBool::new(false),
             is_logged: AtomicBool::new(false),
+            is_preparing: AtomicBool::new(false),
         };
         let mut keys = keys.into_iter();
         let mut first = entry(keys.next()?);
