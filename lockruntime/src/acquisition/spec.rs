@@ -174,7 +174,7 @@ impl CallSpec {
             Some(Err(Mismatch::Function(function))) => {
                 let reason = format!(
                     "it was stored by {function}, and each function with `once` needs its own key \
-                     (if you renamed the function, set `result_name` to the old name)"
+                     (if you renamed the function, see `result_name` in `guide::key_changes`)"
                 );
                 LockError::NoResult {
                     key,

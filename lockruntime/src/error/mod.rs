@@ -147,7 +147,7 @@ pub enum LockError {
     /// `access = "read"`.
     #[error(
         "lock {key:?} is held with {present}, but this call uses {requested}; all callers of a \
-         key must use the same setting"
+         key must use the same setting (to change it, see `guide::key_changes`)"
     )]
     #[non_exhaustive]
     PermitsDiffer {
