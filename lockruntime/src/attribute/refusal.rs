@@ -57,7 +57,8 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
                doesn't",
     label = "`{Self}` doesn't implement `From<LockError>`",
     note = "if the type is yours, add `impl From<lockruntime::LockError>` for it; otherwise, add \
-            `or_else = |error| Err(…)` to the attribute",
+            `or_else = |error| Err(…)` to the attribute. In skip mode, `or_else` also gets \
+            skipped calls, so check `error.is_busy()`",
     note = "don't send the error's `Display` text to a client, because it can contain the key and \
             the backend's address"
 )]
