@@ -2,6 +2,7 @@
 
 mod service;
 mod service_layer;
+mod websocket;
 
 use std::time::Duration;
 

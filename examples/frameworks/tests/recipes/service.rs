@@ -35,9 +35,9 @@ pub struct Service {
     /// A manager on the service's Redis, like that of a second instance.
     pub locks: LockManager,
     pub redis: Child,
-    process: Child,
+    pub process: Child,
     folder: PathBuf,
-    port: u16,
+    pub port: u16,
     is_grpc: bool,
     is_poem: bool,
 }

@@ -1,0 +1,72 @@
+//! One WebSocket for each user, across all instances, in axum 0.8.
+
+use axum_0_8 as axum;
+
+// Begin guards.md
+use std::time::Duration;
+
+use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::extract::{Path, State};
+use axum::response::Response;
+use lockruntime::{LockError, LockManager, key};
+use tokio::time::timeout;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+async fn connect(
+    State(locks): State<LockManager>,
+    Path(user): Path<u64>, // In a real service, this comes from your authentication.
+    upgrade: WebSocketUpgrade,
+) -> Result<Response, LockError> {
+    let key = key!("session:<user>");
+    let request = locks.lock(&key).endless();
+    // After a page reload, the last connection may still be releasing the key.
+    let guard = request.wait(Duration::from_secs(2)).acquire().await?;
+    Ok(upgrade.on_upgrade(async move |socket| {
+        tokio::select! {
+            biased;
+            _ = guard.lost() => {}
+            () = talk(socket, &locks) => {}
+        }
+    }))
+}
+
+async fn talk(mut socket: WebSocket, locks: &LockManager) {
+    let mut awaits_pong = false;
+    loop {
+        let received = tokio::select! {
+            biased;
+            () = locks.shutdown_requested() => return,
+            received = timeout(TIMEOUT, socket.recv()) => received,
+        };
+        let was_pinged = std::mem::replace(&mut awaits_pong, received.is_err());
+        let reply = match received {
+            Ok(Some(Ok(Message::Text(text)))) => Message::Text(text), // your work, with a timeout
+            Ok(Some(Ok(_))) => continue,
+            Err(_) if !was_pinged => Message::Ping("".into()),
+            _ => return, // The client has disconnected, or is silent.
+        };
+        // A client that stops reading would otherwise block this forever.
+        let Ok(Ok(())) = timeout(TIMEOUT, socket.send(reply)).await else {
+            return;
+        };
+    }
+}
+// End guards.md
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    tracing_subscriber::fmt().init();
+    let listener = tokio::net::TcpListener::bind(frameworks::address()).await?;
+    println!("listening on {}", listener.local_addr()?);
+
+    let locks = LockManager::from_env()?;
+    let app = axum::Router::new()
+        .route("/sessions/{user}", axum::routing::any(connect))
+        .layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock())
+        .with_state(locks.clone());
+    let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
+    let signal = lockruntime::web::shutdown_signal();
+    locks.serve(signal, Duration::from_secs(20), server).await?;
+    Ok(())
+}
