@@ -13,6 +13,7 @@ mod payments;
 
 mod banks;
 mod boletos;
+mod changes;
 mod consumer_example;
 mod elections;
 mod first_hour;

@@ -33,6 +33,13 @@ fn the_code_of_frameworks_is_tested() {
 }
 
 #[test]
+fn the_code_of_guards_is_tested() {
+    Page::read("lockruntime/src/docs/guide/guards.md")
+        .file("examples/frameworks/src/bin/websocket.rs")
+        .assert_same();
+}
+
+#[test]
 fn the_code_of_idempotency_is_tested() {
     Page::read("lockruntime/src/docs/guide/idempotency.md")
         .file("tests/postgres/pages/services/payments/layer.rs")
@@ -45,6 +52,20 @@ fn the_code_of_jobs_is_tested() {
         .skip_block("job:report:<day>")
         .file("tests/postgres/pages/services/worker.rs")
         .file("tests/postgres/pages/code/batch.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_key_changes_is_tested() {
+    Page::read("lockruntime/src/docs/guide/key_changes.md")
+        .file("tests/postgres/deploys/changes/plain.rs")
+        .file("tests/postgres/deploys/changes/once/refuse.rs")
+        .file("tests/postgres/deploys/changes/once/lookup.rs")
+        .file("tests/postgres/deploys/changes/rows.rs")
+        .file("tests/postgres/deploys/changes/background.rs")
+        .file("tests/postgres/pages/boletos/moving/mod.rs")
+        .file("tests/postgres/pages/boletos/moving/refuse.rs")
+        .file("tests/postgres/pages/boletos/moving/lookup.rs")
         .assert_same();
 }
 

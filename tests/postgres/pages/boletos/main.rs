@@ -1,4 +1,4 @@
-//! The service of `examples/boletos`, with shorter times. Its argument is the framework.
+//! The service of `examples/boletos`, with shorter times. Its argument is the framework, or `moving`.
 
 #![expect(unreachable_pub, reason = "the files are those of the guide")]
 
@@ -8,6 +8,7 @@ mod actix_routes;
 mod axum_routes;
 #[path = "../../../../examples/boletos/bank.rs"]
 mod bank;
+mod moving;
 mod on_actix;
 mod on_axum;
 mod payments;
@@ -37,6 +38,7 @@ fn main() -> Result<(), BankError> {
     match std::env::args().nth(1).as_deref() {
         Some("axum") => on_axum::main(),
         Some("actix") => on_actix::main(),
+        Some("moving") => moving::main(),
         other => Err(format!("there is no service {other:?}").into()),
     }
 }

@@ -1,0 +1,63 @@
+//! The payment with a lookup, while its backend changes.
+
+use lockruntime::distributed_lock;
+
+use super::NEW_LOCKS;
+use crate::bank::{Bank, Receipt};
+use crate::payments::PayError;
+
+// Begin key_changes.md
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "7d",
+    guard = lock,
+    wait = "8s"
+)]
+pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
+    charge_slip(bank, id, cents, lock.was_interrupted()).await
+}
+
+#[distributed_lock(
+    // On the page: key = "slip:<id>",
+    key = "boleto:<id>",
+    // Not on the page:
+    manager = NEW_LOCKS,
+    once = "7d",
+    guard = lock,
+    wait = "8s",
+    result_name = "charge_once"
+)]
+async fn charge_slip(
+    bank: &Bank,
+    id: u64,
+    cents: u64,
+    has_old_mark: bool,
+) -> Result<Receipt, PayError> {
+    if has_old_mark || lock.was_interrupted() {
+        let receipt = bank.find_charge(id).await?;
+        return receipt.ok_or(PayError::Unknown("no charge was found".into()));
+    }
+    // On the page: // The rest of the old body goes here, with its `start_effect`.
+    super::charge(bank, id, cents).await
+}
+// End key_changes.md
+
+/// The guide's function, before and after the change.
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "7d",
+    guard = lock,
+    wait = "8s",
+    result_name = "charge_once"
+)]
+pub(super) async fn charge_with_one_key(
+    bank: &Bank,
+    id: u64,
+    cents: u64,
+) -> Result<Receipt, PayError> {
+    if lock.was_interrupted() {
+        let receipt = bank.find_charge(id).await?;
+        return receipt.ok_or(PayError::Unknown("no charge was found".into()));
+    }
+    super::charge(bank, id, cents).await
+}

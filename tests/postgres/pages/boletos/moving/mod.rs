@@ -1,0 +1,85 @@
+//! The service while it moves to another backend. A request's path chooses the payment's variant
+//! and version, so one process can stand for any instance.
+
+mod lookup;
+mod refuse;
+
+use std::time::Duration;
+
+use axum::extract::{Path, State};
+use axum::{Json, Router, routing::post};
+use lockruntime::web::{RunToEnd, shutdown_signal};
+
+use crate::LEASE;
+use crate::bank::{Bank, BankError, Charge, Receipt};
+use crate::payments::PayError;
+
+// Begin key_changes.md
+use lockruntime::LockManager;
+use std::sync::LazyLock;
+
+pub static NEW_LOCKS: LazyLock<LockManager> = LazyLock::new(|| {
+    let url = std::env::var("NEW_LOCK_URL").expect("NEW_LOCK_URL is set");
+    // On the page: LockManager::from_url(&url).expect("NEW_LOCK_URL is valid")
+    build_manager(&url).expect("NEW_LOCK_URL is valid")
+});
+// End key_changes.md
+
+fn build_manager(url: &str) -> Result<LockManager, lockruntime::ConfigError> {
+    LockManager::builder().url(url).lease(LEASE).build()
+}
+
+/// The body of the guide's function.
+async fn charge(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
+    let effect = lockruntime::start_effect();
+    match bank.charge(id, cents).await? {
+        Charge::Paid(receipt) => Ok(receipt),
+        Charge::Declined => {
+            effect.did_not_happen();
+            Err(PayError::Declined)
+        }
+    }
+}
+
+async fn handle(
+    State(bank): State<Bank>,
+    Path((variant, version, id)): Path<(String, String, u64)>,
+) -> Result<Json<Receipt>, PayError> {
+    let call = async {
+        match (variant.as_str(), version.as_str()) {
+            ("refuse", "Middle") => refuse::charge_once(&bank, id, 990).await,
+            ("refuse", _) => refuse::charge_with_one_key(&bank, id, 990).await,
+            (_, "Middle") => lookup::charge_once(&bank, id, 990).await,
+            _ => lookup::charge_with_one_key(&bank, id, 990).await,
+        }
+    };
+    if version == "New" {
+        NEW_LOCKS.scope(call).await.map(Json)
+    } else {
+        call.await.map(Json)
+    }
+}
+
+#[tokio::main]
+pub(crate) async fn main() -> Result<(), BankError> {
+    let locks = build_manager(&std::env::var("LOCK_URL")?)?;
+    // Begin key_changes.md
+    let wait = Duration::from_secs(5);
+    let inner = NEW_LOCKS.lock("startup").wait(wait).run(async {});
+    locks.lock("startup").wait(wait).run(inner).await??;
+    // End key_changes.md
+
+    let bank = Bank::new(std::env::var("BANK_URL")?, tests::timing::timeout())?;
+    let app = Router::new().route("/{variant}/{version}/{id}", post(handle));
+    let app = app
+        .with_state(bank)
+        .layer(RunToEnd::new(locks.clone()).for_every_lock());
+    let listener = tokio::net::TcpListener::bind(std::env::var("ADDRESS")?).await?;
+    let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
+    let budget = Duration::from_secs(20);
+    // Begin key_changes.md
+    let served = locks.serve(shutdown_signal(), budget, server).await;
+    NEW_LOCKS.shutdown(budget / 4).await;
+    Ok(served?)
+    // End key_changes.md
+}

@@ -1,0 +1,56 @@
+//! The payment with `"refuse"`, while its backend changes.
+
+use lockruntime::distributed_lock;
+
+use super::NEW_LOCKS;
+use crate::bank::{Bank, Receipt};
+use crate::payments::PayError;
+
+// Begin key_changes.md
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "7d",
+    on_interrupted = "refuse",
+    wait = "8s"
+)]
+pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
+    // The inner function's effect only marks the new key, which old instances don't see.
+    let effect = lockruntime::start_effect();
+    let outcome = charge_slip(bank, id, cents).await;
+    if matches!(outcome, Err(PayError::Declined)) {
+        effect.did_not_happen();
+    }
+    outcome
+}
+
+#[distributed_lock(
+    // On the page: key = "slip:<id>",
+    key = "boleto:<id>",
+    // Not on the page:
+    manager = NEW_LOCKS,
+    once = "7d",
+    on_interrupted = "refuse",
+    wait = "8s",
+    result_name = "charge_once"
+)]
+async fn charge_slip(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
+    // On the page: // The old body goes here, with its own `start_effect`.
+    super::charge(bank, id, cents).await
+}
+// End key_changes.md
+
+/// The guide's function, before and after the change.
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "7d",
+    on_interrupted = "refuse",
+    wait = "8s",
+    result_name = "charge_once"
+)]
+pub(super) async fn charge_with_one_key(
+    bank: &Bank,
+    id: u64,
+    cents: u64,
+) -> Result<Receipt, PayError> {
+    super::charge(bank, id, cents).await
+}
