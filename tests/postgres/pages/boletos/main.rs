@@ -1,4 +1,4 @@
-//! The service of `examples/boletos`, with shorter times. Its argument is the framework, or `moving`.
+//! The service of `examples/boletos`, with shorter times. Its argument is a framework or `moving`.
 
 #![expect(unreachable_pub, reason = "the files are those of the guide")]
 
