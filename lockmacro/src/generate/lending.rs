@@ -67,8 +67,9 @@ pub(crate) fn outlasts_body(expression: &Expr, function: &Function) -> bool {
     } else {
         root.to_string()
     };
-    // Locking consumes a client that is passed by value. A body that uses the variable proves that
-    // it isn't such a client, and any other body can't have ended the transaction.
+    // If `within` takes its client by value, locking moves the variable, and a check after the body
+    // wouldn't compile. A body that uses the variable shows that it wasn't moved. A body that
+    // doesn't use it can't have ended the transaction through it, so it needs no check.
     mentions(block.clone(), &|word| *word == name) && only_borrows(block, &name, is_self_reference)
 }
 

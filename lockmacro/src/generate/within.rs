@@ -152,7 +152,8 @@ impl Within {
         }
     }
 
-    /// Without `once`, this evaluates the expression only once, so it may consume its client.
+    /// Generates the code that takes the lock before the body. Without `once`, that code evaluates
+    /// the `within` expression a single time, so the expression may move its client.
     fn before_body(&self, once: bool) -> TokenStream {
         let mixed = Span::mixed_site();
         let client = self.client_with_cache();

@@ -114,7 +114,8 @@ pub(crate) use spec::CallSpec;
 pub(crate) use state::watchdog_ended;
 use state::{State, Step};
 
-/// When an acquire request is late that the caller sends itself at `sent`. Rounded up, so that many timers are due together.
+/// Returns when the reply to an acquire request on the caller's own connection is overdue: `valid`
+/// after `sent`. The time is rounded up, so that the watchdog wakes once for many such timers.
 fn times_out(sent: Moment, valid: Duration) -> Moment {
     let step = Duration::from_millis(20);
     (sent + valid + (step - Duration::from_nanos(1))).floor(step)
@@ -202,7 +203,9 @@ impl Acquisition {
         step.end()
     }
 
-    /// The limits of an acquire request that is sent now. The backend last served another at `served`.
+    /// Returns how long to wait for the reply to an acquire request that is sent now, and until
+    /// when the backend may execute it. `served` is when the backend last answered another request,
+    /// so the time before it doesn't count as an outage.
     pub(crate) fn patience(&self, served: Moment, now: Moment, timing: &Timing) -> Patience {
         Step::new(self, &mut lock(&self.state), now, timing).patience(served)
     }

@@ -99,8 +99,9 @@ impl Renewals {
         self.watchdog || self.lease.length < self.full
     }
 
-    /// When the next step is due if nothing else happens: the next renewal, or the end of the lease. While a renewal is under way, the next
-    /// one is already known if this one succeeds. So its timer needn't be replaced.
+    /// Returns when the watchdog must wake: for the next renewal, or at the deadline if that comes
+    /// first. While a renewal is in flight, this assumes that it succeeds and returns the time of
+    /// the following one, so that a successful reply doesn't have to replace the timer.
     pub(super) fn due(&self, now: Moment) -> Moment {
         let due = match self.under_way {
             Some(renewal) => {

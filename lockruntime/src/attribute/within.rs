@@ -12,7 +12,9 @@ use crate::within::{Caller, Ending, ErrorRoute, TransactionClient, WithinCall};
 
 /// Has a method, so that the compiler borrows and dereferences the argument `within` until it finds a client.
 pub trait Lend<Marker>: Sized {
-    /// The client. For a type with a lifetime, the compiler's error has this name and not the message of [`TransactionClient`].
+    /// Returns the client unchanged. The name is an error message: if the argument isn't a client
+    /// and its type has a lifetime, rustc prints this name instead of the diagnostic of
+    /// [`TransactionClient`].
     fn within_needs_a_transaction_of_an_enabled_client(self) -> Self {
         self
     }

@@ -118,7 +118,7 @@ pub struct Held {
     pub version: u32,
 }
 
-/// After this time a lock that was handed off has had its first renewal.
+/// By this age, the new holder of a handoff has sent the acquire request that sets its whole lease.
 const SETTLED: Duration = Duration::from_secs(10);
 
 impl Held {
@@ -160,7 +160,7 @@ impl Held {
         let Some(lease) = self.lease.filter(|_| !self.is_of_several()) else {
             return RenewalState::Unknown;
         };
-        // after a handoff the lease is short until the first renewal
+        // A handoff's lease is short until the new holder's next acquire request.
         let settled = self.age >= (lease / 2).min(SETTLED);
         if settled && self.left < lease / 2 {
             RenewalState::Overdue {

@@ -364,7 +364,8 @@ impl State {
     }
 }
 
-/// One miss is an ordinary rotation.
+/// Returns how long to wait before asking for credentials again, after `misses` failed fetches or
+/// refused credentials. The first retry is immediate, because one refusal is normal in a rotation.
 fn pause_after(misses: u32) -> Duration {
     match misses.checked_sub(2) {
         Some(more) => Backoff::new(FIRST_PAUSE, LAST_PAUSE).after(more),

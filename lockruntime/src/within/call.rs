@@ -161,7 +161,8 @@ impl WithinCall {
         self.first().once.as_ref().expect("the call has `once`")
     }
 
-    /// The end of the claim. `lockruntime.claim` puts the transaction's id before it.
+    /// Returns this call's part of its claim, the placeholder that the key's row holds until the
+    /// result replaces it. The SQL function `lockruntime.claim` prepends the transaction's id.
     pub(super) fn claim_text(&self) -> String {
         format!("{}\n", self.claim)
     }

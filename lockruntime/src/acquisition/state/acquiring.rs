@@ -94,7 +94,8 @@ impl Step<'_> {
             let until = sent + self.acquisition.acquire_timeout(self.timing);
             self.state.in_doubt.add(executable_until, until);
         }
-        // Unless that time is 0, the backend may execute the request although it has failed here.
+        // A request that has failed here may still reach the backend and store the ticket. Only an
+        // `executable_until` of 0 rules that out.
         self.state.stored |= executable_until > 0
             || matches!(outcome, Ok(Acquired::Held { .. } | Acquired::Queued { .. }));
         let waits = self.state.waits();

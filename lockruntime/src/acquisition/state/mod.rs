@@ -84,7 +84,9 @@ pub(super) struct State {
     in_doubt: InDoubt,
     /// The server may have stored this ticket.
     stored: bool,
-    /// The ticket has a mark, or has had the lock without one. Even if it is refused later, it has to be withdrawn.
+    /// Whether the backend has granted the lock to this call with `once`, by a request that set its
+    /// mark or by a handoff. The ticket must then be withdrawn even if a later request is refused,
+    /// because a leftover mark would report an attempt that never started.
     marked: bool,
     /// A message arrived during a request: the ticket may have the lock, so send another request after the reply.
     acquire_again: bool,

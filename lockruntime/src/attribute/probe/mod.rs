@@ -148,7 +148,8 @@ impl NoRoomForError for TypeOf<()> {}
 impl NoRoomForError for TypeOf<bool> {}
 impl<T> NoRoomForError for TypeOf<Option<T>> {}
 
-/// A type whose `Deref` is known to work whatever the function has done.
+/// A pointer that the generated code can safely dereference after the function has run. A user's
+/// wrapper isn't one, because its `Deref` may panic once the function has committed through it.
 pub trait Pointer<Marker = ()>: Deref {}
 
 impl<T: ?Sized> Pointer for &T {}

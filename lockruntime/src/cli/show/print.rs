@@ -246,7 +246,7 @@ fn write_held(held: &Held, screen: &mut Screen<'_>) -> io::Result<()> {
         match held.renewal_state() {
             RenewalState::Renewed => {
                 let renewed = held.lease.unwrap_or_default().saturating_sub(held.left);
-                // after a handoff, the lease is short until the first renewal
+                // A handoff's lease is short until the new holder's next acquire request.
                 let renewed = renewed.min(held.age);
                 let text = format!("last renewed {} ago; renewals are on time", time(renewed));
                 toned(&text, Tone::Good)

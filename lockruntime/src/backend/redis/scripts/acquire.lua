@@ -12,7 +12,7 @@
 --          {'SHARED', now}                            see the prelude
 -- A reply that decides a call names its ticket, so that no other call takes it for its own if a proxy has lost a message.
 -- acquire_unheld.lua follows, for a lock that nobody has.
-clock(time) -- of acquire_fast.lua
+clock(time) -- acquire_fast.lua, which runs first in this script, has already read TIME into `time`
 if now >= latest + 0 then return { 'STALE', now } end -- as acquire_fast.lua compares it
 
 local record = redis.call('GETRANGE', L, '0', '75')

@@ -29,7 +29,8 @@ if acquires > 0 then
   for i = 1, acquires do
     local L, N, a = K[3 * i - 2], K[3 * i], 4 * i - 1
     if are_free and micros < A[a + 3] then
-      -- As acquire_fast.lua. An error is an empty table.
+      -- This updates the counter as acquire_fast.lua does. If SET fails, `last` is an error table,
+      -- whose length is 0, so `are_free` becomes false and the request runs alone.
       local last = try('SET', N, micros, 'KEEPTTL', 'GET')
       local behind = last and #last == 16 and last < micros
       local recent = behind and last > epoch

@@ -14,9 +14,11 @@
 --   queue.lua    joining the queue, and staying in it
 --   handoff.lua  giving the lock to the next ticket
 --
--- Inside a script, Redis 6.2 and 7.0 expire keys by the time at which the script began, but TIME, PX and PEXPIRE read the clock. If the clock
--- was set back meanwhile, a new expiry can lie before the script's beginning, and the next command on that key deletes it. So a script either
--- doesn't use a key again after it has set its expiry, or it doubles the key's life until the key is there: see `store`.
+-- A key can expire in the script that has just written it. Redis 6.2 and 7.0 compare a key's expiry
+-- with the time at which the script started, while TIME, PX and PEXPIRE use the current time. If
+-- the clock is set back by 10 s during a script, a new TTL of 5 s therefore counts as over, and the
+-- next command on that key deletes it. So a script either leaves a key alone after setting its TTL,
+-- or writes it again with a doubled TTL until the key survives, as `store` does.
 local L, Q, W, N, P = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local ALL = '00000000000000000000000000000000' -- the owner in the record of a lock with several holders, see shared/prelude.lua
 local DROPS = 64 -- the largest number of dead tickets that one call removes
@@ -29,8 +31,11 @@ local function clock(known)
   now = string.sub(micros, 1, 13) + 0 -- `tonumber` would parse it twice
 end
 
--- The next number. It is never used twice, even if the counter was lost, because it follows the clock.
-local recent -- the counter is behind the clock, and in the same epoch: see counter.lua
+-- Whether the counter's last number is behind the clock, but from the current epoch (counter.lua).
+-- Its TTL was then already set in this epoch. `next_number` sets this for `keep_number`.
+local recent
+-- Returns the next arrival number or fencing token: the clock, or the last number plus one if that
+-- is greater. Without a counter, only the clock keeps it growing: see Fencing in guarantees.md.
 local function next_number()
   local last = redis.call('GET', N)
   local behind = last and #last == 16 and last < micros
@@ -54,7 +59,8 @@ local function keep_number(number)
   if recent then
     redis.call('SET', N, number, 'KEEPTTL')
   else
-    store(N, number, COUNTER_LIFE) -- after that, the clock is greater than the counter
+    -- The clock passes this number before the counter expires, unless it was set back too far.
+    store(N, number, COUNTER_LIFE)
   end
 end
 
