@@ -9,7 +9,8 @@ use crate::timing::Timing;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Mode {
-    /// Wait for the lock. Callers get it in FIFO order, across all processes.
+    /// Wait for the lock. Callers get it in [FIFO order](crate::guide::guarantees), across all
+    /// processes.
     #[default]
     Queue,
     /// Return [`LockError::Busy`](crate::LockError::Busy) immediately.

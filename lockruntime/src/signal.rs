@@ -1,8 +1,9 @@
 //! Waits for the signals that ask a process to exit.
 
 /// Completes at SIGTERM, which containers and systemd send, or at Ctrl-C. On Windows, it completes
-/// at Ctrl-C, at Ctrl-Break, when the console closes, or when the system shuts down. Pass it to
-/// [`LockManager::serve`](crate::LockManager::serve), as [the guide](crate::guide::shutdown) shows.
+/// at Ctrl-C, at Ctrl-Break, when the console closes, or at the system's shutdown event, which only
+/// services receive. Pass it to [`LockManager::serve`](crate::LockManager::serve), as
+/// [the guide](crate::guide::shutdown) shows.
 ///
 /// Once it has been polled, these signals no longer kill the process on Unix, even if you drop the
 /// future. Windows still ends the process at a second event, or about 5 s after its console closes.

@@ -136,8 +136,8 @@ impl fmt::Debug for OwnerToken {
 
 /// A number that increases with each new holder of a key.
 ///
-/// It keeps increasing even after the server has lost its data, unless the server's clock was set
-/// back, or a new master's clock is behind the old master's clock.
+/// It keeps increasing even after the server has lost its data, but it relies on the server's
+/// clock: see *Fencing* in the [guarantees](crate::guide::guarantees).
 ///
 /// Store the token next to the data that the lock protects, and reject writes with a token that is
 /// smaller than the stored token. Then a holder that lost its lock can't overwrite the data of a

@@ -170,8 +170,9 @@ impl LockManagerBuilder {
     /// Sets how soon a waiting call must be polled after it is granted the lock.
     ///
     /// It must be at least 100 ms, and defaults to 2 s. If the runtime is blocked for longer, the
-    /// lock goes to the next caller, and the blocked call rejoins the queue. This doesn't limit how
-    /// long your function runs.
+    /// lock goes to the next caller, the blocked call rejoins the queue, and that runtime's other
+    /// waiters get [less time](crate::guide::time_limits). This doesn't limit how long your
+    /// function runs.
     pub fn claim_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.claim_timeout = timeout;
         self
