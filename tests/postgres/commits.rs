@@ -20,8 +20,12 @@ fn assert_rolled_back(error: &LockError) {
 everywhere! {
     async fn a_commit_whose_reply_is_lost_returns_its_value(bank: Bank) {
         let (proxy, db) = bank.breaking(Fault::ReplyLost).await;
-        let receipt = pay(&bank, &bank.guard().await, &db).await.unwrap();
-        assert_eq!((bank.receipts().await, proxy.faults()), (vec![receipt], 1));
+        let paid = pay(&bank, &bank.guard().await, &db).await;
+        let receipts = bank.receipts().await;
+        if paid.as_ref().is_err_and(LockError::is_rolled_back) {
+            assert!(receipts.is_empty(), "a commit is reported as rolled back");
+        }
+        assert_eq!((receipts, proxy.faults()), (vec![paid.unwrap()], 1));
     }
 
     async fn a_commit_that_never_arrives_is_reported_as_rolled_back(bank: Bank) {

@@ -25,15 +25,17 @@ everywhere! {
         let open = bank.open(&old, ROLE).await;
         let new = bank.successor(timing::long_lease()).await;
         let db = bank.db.database().evict(false);
-        let all = format!("SELECT string_agg(receipt::text, ' ') FROM ledger WHERE payment = '{}'", bank.key);
+        let all = format!("SELECT coalesce(string_agg(receipt::text, ' '), '') FROM ledger WHERE payment = '{}'", bank.key);
         let reads = new.transaction_in(&db, async |tx| tx.value(&all).await);
         let (seen, receipt) = tokio::join!(reads, async {
             timing::until("the call has connected", timing::timeout(), || bank.db.size() == 1).await;
             // the pool has one connection, so the call that waits can't keep it
             bank.db.run("SELECT").await.unwrap();
-            open.end().await.unwrap()
+            open.end().await
         });
-        assert_eq!(seen.unwrap().unwrap(), receipt.to_string());
+        let seen = seen.unwrap().unwrap();
+        assert_ne!(seen, "", "it ran before the open transaction had committed");
+        assert_eq!(seen, receipt.unwrap().to_string());
     }
 
     async fn a_paused_holder_is_evicted_and_cannot_commit(bank: Bank) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lockruntime::LockError;
+use lockruntime::transaction::AsDatabase;
 use tests::timing;
 use tests_postgres::{Fault, ROLE, Tx};
 use tokio::sync::oneshot;
@@ -31,6 +32,7 @@ everywhere! {
         let replicas = [(); 4].map(|()| (bank.forgetful(), bank.pool_of(ROLE)));
         let all = join_all(replicas.iter().map(|(locks, db)| pay(locks, db, &bank.key))).await;
         let receipts = bank.receipts().await;
+        assert_eq!(receipts.len(), 1, "the number of committed payments");
         assert!(all.iter().all(|paid| receipts == [*paid.as_ref().unwrap()]), "{all:?}");
     }
 
@@ -136,6 +138,19 @@ async fn err_stores_nothing_and_leaves_no_mark() {
     assert!(matches!(declined.await, Ok(Err(Failure::Declined))));
     let done = request(&bank, &bank.locks, &bank.db).await.unwrap();
     assert_eq!(bank.receipts().await, [done.value]);
+}
+
+#[tokio::test]
+async fn the_result_of_a_commit_that_fails_is_never_replayed() {
+    for copies_results in [false, true] {
+        let bank = Bank::new();
+        let (_proxy, pool) = bank.breaking(Fault::RequestLost).await;
+        let db = pool.database().copy_results(copies_results);
+        pay(&bank.locks, &db, &bank.key).await.unwrap_err();
+        let receipt = pay(&bank.locks, &db, &bank.key).await.unwrap();
+        let committed = bank.receipts().await;
+        assert_eq!(committed, [receipt], "the retry's receipt isn't committed");
+    }
 }
 
 /// The function may have called its bank.

@@ -20,6 +20,13 @@ async fn a_call_locks_ten_thousand_keys_and_no_more() {
         .unwrap();
     assert_eq!((outer.len(), &nested.unwrap()), (10_000, &outer));
 
+    let one_more = keys.iter().map(String::as_str).chain(["item:last"]);
+    let too_many = locks.lock_all(one_more).run(async {}).await;
+    assert!(
+        matches!(too_many, Err(LockError::InvalidKey { .. })),
+        "10,001 keys: {too_many:?}"
+    );
+
     let endless = locks
         .lock_all(std::iter::repeat("item:0"))
         .acquire()
@@ -47,6 +54,11 @@ async fn calls_nest_256_deep_and_no_more() {
     let locks = LockManager::memory();
     for step in [0, 1] {
         locks.scope(descend(0, step, 256)).await.unwrap();
+        let too_deep = locks.scope(descend(0, step, 257)).await;
+        assert!(
+            matches!(too_deep, Err(LockError::InvalidKey { .. })),
+            "257 levels: {too_deep:?}"
+        );
         let error = locks.scope(descend(0, step, u32::MAX)).await.unwrap_err();
         assert!(error.to_string().contains("256 deep"), "{error}");
         assert!(locks.list("*").await.unwrap().locks.is_empty());

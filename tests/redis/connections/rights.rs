@@ -60,6 +60,23 @@ async fn the_documented_line_is_enough() {
     tidy::end(&server, "boleto:least", timing::lease(), 0).await;
 }
 
+/// Acquiring a free lock needs no `DEL`, so only the manager's own check can refuse this call.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_that_cannot_release_gets_no_lock() {
+    let server = server(&rights());
+    server.raw().run::<()>(&["ACL", "SETUSER", "locks", "-del"]);
+    let locks = patient(manager_builder(&url(&server))).build().unwrap();
+    let mut has_run = false;
+    let call = locks.lock("boleto:no-del").run(async { has_run = true });
+    let outcome = timing::soon("the call returns", call).await;
+    assert!(!has_run, "it ran under a lock that it can't release");
+    assert!(
+        matches!(outcome, Err(LockError::Permission { .. })),
+        "{outcome:?}"
+    );
+    assert_eq!(tidy::left_behind(&server.raw()), Vec::<String>::new());
+}
+
 /// If a right is missing, both modes fail with an error that names it, and no body runs. The health check reports it too. Calls succeed
 /// once the user has the right.
 #[tokio::test(flavor = "multi_thread")]

@@ -6,8 +6,10 @@ use std::task::{Context, Waker};
 
 use lockruntime::LockManager;
 use lockruntime::backend::memory::MemoryBackend;
+use lockruntime::testing::TestLocks;
 use tests::server::RedisServer;
 use tests::timing;
+use tokio::time::Instant;
 
 /// Polls a future once, and never again.
 fn begin<F: Future>(future: Pin<&mut F>) {
@@ -73,4 +75,36 @@ async fn it_is_passed_over_in_memory() {
 async fn many_waiters_of_a_blocked_runtime_cost_one_claim_timeout() {
     let redis = RedisServer::start();
     are_passed_over(60, &redis.manager(), &redis.manager()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_waiters_are_skipped_on_time_and_queue_again() {
+    let test = TestLocks::new();
+    let other = test.another_process();
+    let holder = other.manager().lock("k").acquire().await.unwrap();
+    let mut stalled = [(); 2].map(|()| Box::pin(test.manager().lock("k").acquire()));
+    for call in &mut stalled {
+        begin(call.as_mut());
+    }
+    let both_wait = async || other.manager().snapshot("k").await.unwrap().waiting.len() == 2;
+    timing::until_async("both calls wait", both_wait).await;
+
+    let start = Instant::now();
+    holder.release().await.unwrap();
+    let next = other.manager().lock("k").acquire().await.unwrap();
+    // The first waiter gets the default `claim_timeout` of 2 s, and the second one 50 ms.
+    let waited = start.elapsed().as_millis();
+    assert!(
+        (2_050..2_070).contains(&waited),
+        "the lock moved on after {waited} ms"
+    );
+
+    for call in &mut stalled {
+        begin(call.as_mut());
+    }
+    timing::until_async("both calls wait again", both_wait).await;
+    next.release().await.unwrap();
+    for call in stalled {
+        call.await.unwrap().release().await.unwrap();
+    }
 }

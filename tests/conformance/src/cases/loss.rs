@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use lockruntime::{LockError, LossReason};
 use tokio::time::Instant;
@@ -54,9 +54,14 @@ pub async fn a_function_is_stopped_before_it_is_replaced(scene: Scene) {
     // The function counts as running from the moment at which its call is polled. The call checks the lease after that, so a pause of this
     // thread can't make a timely poll look late.
     let (polled, ran) = (Mutex::new(Instant::now()), Mutex::new(None));
+    let replaced = OnceLock::new();
     let body = async {
         loop {
-            *ran.lock().unwrap() = Some(*polled.lock().unwrap());
+            let now = *polled.lock().unwrap();
+            *ran.lock().unwrap() = Some(now);
+            // A function that is never stopped would not reach the comparison at the end.
+            let overlaps = replaced.get().is_some_and(|since| now >= *since);
+            assert!(!overlaps, "it ran after the next holder had started");
             timing::pass(timing::millis(1)).await;
         }
     };
@@ -71,7 +76,8 @@ pub async fn a_function_is_stopped_before_it_is_replaced(scene: Scene) {
         })
         .await;
         connection.cut();
-        other.lock(&scene.key).run(async { Instant::now() }).await
+        let body = async { *replaced.get_or_init(Instant::now) };
+        other.lock(&scene.key).run(body).await
     };
     let both = async { tokio::join!(first, second) };
     let (first, entered) = timing::soon("both calls return", both).await;

@@ -19,7 +19,9 @@ pub async fn a_wait_ends_at_its_limit(scene: Scene) {
         .lock(&scene.key)
         .wait(limit)
         .run(async { ran.store(true, Ordering::SeqCst) });
-    let error = timing::soon("the wait ends", call).await.unwrap_err();
+    let outcome = timing::soon("the wait ends", call).await;
+    assert!(!ran.load(Ordering::SeqCst), "it ran without the lock");
+    let error = outcome.unwrap_err();
     let took = start.elapsed();
     scene.assert_at(took, limit);
     let LockError::WaitTimedOut { waited, .. } = &error else {
@@ -29,7 +31,7 @@ pub async fn a_wait_ends_at_its_limit(scene: Scene) {
         *waited >= limit && *waited <= took,
         "{waited:?} of {took:?}"
     );
-    assert!(error.is_busy() && !ran.load(Ordering::SeqCst));
+    assert!(error.is_busy());
     scene.until_waiting(0).await;
     guard.release().await.unwrap();
     scene.end(0).await;
