@@ -2,19 +2,11 @@
 //! page for a private function or a script.
 
 use std::collections::BTreeSet;
-use std::fs;
 
-use super::in_crate;
+use super::proofs::{mutant_runs, test_exists};
+use super::{code_spans, read, table_rows};
 
 const PAGE: &str = include_str!("../../docs/review.md");
-
-fn read(path: &str) -> String {
-    fs::read_to_string(in_crate(path)).unwrap_or_default()
-}
-
-fn code_spans(text: &str) -> impl Iterator<Item = &str> {
-    text.split('`').skip(1).step_by(2)
-}
 
 /// Returns the path of a file in `src`, or `None` for the name of a function.
 fn locate(name: &str) -> Option<String> {
@@ -33,11 +25,8 @@ fn defines(source: &str, function: &str) -> bool {
 
 /// Returns the code and the proof of each promise.
 fn rows(page: &str) -> Vec<(&str, &str)> {
-    let lines = page.lines().skip_while(|line| !line.starts_with("|---"));
-    let rows = lines.skip(1).take_while(|line| line.starts_with('|'));
-    rows.map(|row| row.split('|').collect::<Vec<_>>())
-        .map(|cells| (cells[3], cells[4]))
-        .collect()
+    let rows = table_rows(page, "Promise");
+    rows.iter().map(|cells| (cells[2], cells[3])).collect()
 }
 
 fn find_missing(page: &str) -> Vec<&str> {
@@ -55,11 +44,9 @@ fn find_missing(page: &str) -> Vec<&str> {
         let [test, command] = code_spans(proof).collect::<Vec<_>>()[..] else {
             panic!("expected a test and a command: {proof}");
         };
-        let path: Vec<&str> = test.split("::").collect();
-        let cases = read(&format!("../tests/conformance/src/cases/{}.rs", path[1]));
-        missing.extend((!defines(&cases, path[2])).then_some(test));
-        let mutant = read(&format!("../{}", command.replace("/run ", "/bugs/")));
-        let runs_test = mutant.contains(&format!("test conformance {test}\n"));
+        missing.extend((!test_exists(test)).then_some(test));
+        let mutant = command.strip_prefix("tests/deep/mutants/run ");
+        let runs_test = mutant.is_some_and(|mutant| mutant_runs(mutant, test));
         missing.extend((!runs_test).then_some(command));
     }
     missing

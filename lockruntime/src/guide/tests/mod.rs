@@ -1,8 +1,9 @@
-//! The link tests, and the Markdown parsing that they share.
+//! The tests of the manual, and the Markdown parsing that they share.
 
 mod audit_path;
 mod doc_comments;
 mod pages;
+mod proofs;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,23 @@ const SHARED: &str = include_str!("../../docs/links.md");
 
 fn in_crate(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(in_crate(path)).unwrap_or_default()
+}
+
+fn code_spans(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+/// Returns the cells of each row, from all tables whose first column has this heading.
+fn table_rows<'a>(page: &'a str, heading: &str) -> Vec<Vec<&'a str>> {
+    page.split("\n\n")
+        .filter(|block| block.starts_with(&format!("| {heading} |")))
+        .flat_map(|table| table.lines().skip(2))
+        .map(|row| row.trim_matches('|').split('|').map(str::trim).collect())
+        .collect()
 }
 
 fn files_in(path: PathBuf, extension: &str) -> Vec<PathBuf> {
