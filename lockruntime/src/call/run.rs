@@ -210,8 +210,7 @@ impl LockedCall {
         else {
             unreachable!("only a function with a lock is stopped")
         };
-        // Invariant 3.
-        nesting::interrupted();
+        nesting::interrupted(); // Invariant 3.
         let error = chain.explain(key.ended(reason));
         // After `max_hold` the key is still locked. A host such as AWS Lambda freezes the process
         // once its handler has returned, so a release in the background might never be sent.
@@ -248,6 +247,10 @@ impl LockedCall {
             && self.is_suspended
             && !std::thread::panicking()
         {
+            // A `select!` can drop the call before the poll that would have stopped it.
+            if chain.is_due_to_stop() {
+                nesting::interrupted();
+            }
             chain.log_drop(entered.nested_spec.as_deref());
         }
         self.drop_function(drop);

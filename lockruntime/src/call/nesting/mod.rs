@@ -166,6 +166,16 @@ impl ChainEntry {
         !self.never_stops.load(Ordering::Relaxed)
     }
 
+    /// Whether a lost lock, a limit or a shutdown would stop the user's function at its next poll.
+    #[cold]
+    pub(crate) fn is_due_to_stop(&self) -> bool {
+        let now = clock::now();
+        let mut reasons = self.keys().filter_map(|key| key.stops(now));
+        self.may_stop()
+            && !self.is_preparing.load(Ordering::Relaxed)
+            && reasons.any(|reason| reason != LossReason::Released)
+    }
+
     /// The token of the first key.
     pub(crate) fn token(&self) -> FencingToken {
         self.lock.fencing_token()
