@@ -79,7 +79,7 @@ pub(crate) async fn lead_in_terms(locks: LockManager, db: Db) {
 // Begin leaders.md
 async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
     let limit = seconds(10);
-    let mut feed = timeout(limit, Feed::subscribe()).await??; // dropped before the next leader starts
+    let mut feed = timeout(limit, Feed::subscribe()).await??; // dropped before the lock is released
     loop {
         let event = tokio::select! {
             biased;
