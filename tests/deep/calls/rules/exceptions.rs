@@ -1,0 +1,47 @@
+//! The documented limits that excuse a broken rule. Each has a ceiling on the percentage of
+//! programs that need it, so that it can't hide a new fault by becoming common.
+
+use super::Statement;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Exception {
+    pub(crate) limit: Statement,
+    pub(crate) most_percent: f64,
+}
+
+macro_rules! exceptions {
+    ($($constant:ident: $name:literal, up to $most:literal %, $page:literal says $quote:literal;)*) => {
+        $(pub(super) const $constant: Exception = Exception {
+            limit: Statement { name: $name, page: $page, quote: $quote },
+            most_percent: $most,
+        };)*
+        pub(crate) const EXCEPTIONS: &[Exception] = &[$($constant),*];
+    };
+}
+
+exceptions! {
+    LOST_DATA: "an overlap after the backend lost the lock", up to 0.15%,
+        "guarantees.md" says "The backend loses the lock";
+    CONTINUES: "an overlap with a function that continues after a loss", up to 0.05%,
+        "guarantees.md" says "A function with `on_lost = \"continue\"`";
+    RELEASED_EARLY: "an overlap after an early release", up to 0.6%,
+        "guarantees.md" says "Somebody releases the lock manually";
+    ENDED_GUARD: "an overlap with code whose guard has ended", up to 1.2%,
+        "guide/cancellation.md" says "can't stop your code";
+    DEADLOCK: "a deadlock of inner calls without a `wait`", up to 2.0%,
+        "guarantees.md" says "so lock both in one call, or set `wait`";
+    LATE_RESULT: "a result that didn't reach the backend in time", up to 0.15%,
+        "guarantees.md" says "So after a success, the function only runs again if";
+    LATE_RELEASE: "a mark whose release didn't arrive", up to 0.35%,
+        "guide/once.md" says "or its release never arrived";
+    KEPT_FOR_WAITERS: "a mark that outlasts its TTL for waiting calls", up to 0.45%,
+        "guide/once.md" says "even if its TTL is over";
+    LAPSED_LEASE: "a lease that ran out before `min_hold`", up to 0.05%,
+        "guarantees.md" says "before the lease runs out";
+    LIST_GIVES_UP: "a list that gives up the end of its `wait`", up to 0.15%,
+        "guarantees.md" says "last 20 ms";
+    LIST_STARTS_LATE: "a list that had its keys before a shutdown", up to 0.05%,
+        "guide/shutdown.md" says "already has all its keys";
+    UNLOGGED_MARK: "a mark without a warning", up to 0.05%,
+        "operating.md" says "in the instant";
+}

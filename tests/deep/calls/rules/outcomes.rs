@@ -1,0 +1,105 @@
+//! What a call returns is true, and each of its errors has a cause.
+
+use super::exceptions::LIST_GIVES_UP;
+use super::facts::{HEARTBEAT, TICK};
+use super::{Verdict, rules};
+use crate::history::{Body, Call, Error, History, Outcome};
+use crate::program::Mode;
+
+rules! {
+    TRUE_OUTCOME: "a call's outcome says what its function did",
+        "guide/cancellation.md" says "| what happens | the function | the call |";
+    NO_PANIC: "a call only panics if its function does",
+        "guide/cancellation.md" says "| the function panics | unwinds | panics |";
+    CAUSE: "an error has the cause that it names",
+        "guarantees.md" says "the function doesn't run, and the error says why";
+    WHOLE_WAIT: "a call only times out after its `wait`",
+        "time_limits.md" says "How long a call waits in the queue";
+    INNER: "`is_inner` says whether a function around the call had started",
+        "../error/mod.rs" says "after the locked function that made it had started";
+}
+
+pub(super) fn check(history: &History, verdict: &mut Verdict) {
+    verdict.require(NO_PANIC, None, history.panics == 0);
+    for call in &history.calls {
+        verdict.require(TRUE_OUTCOME, call, is_outcome_true(history, call));
+        if call.outcome == Outcome::Skipped {
+            verdict.require(CAUSE, call, is_contended(history, call));
+        }
+        let Outcome::Failed(error) = call.outcome else {
+            continue;
+        };
+        verdict.require(CAUSE, call, has_cause(history, call, error));
+        if let (Error::WaitTimedOut, Some(wait)) = (error, call.lock.wait) {
+            let rest = (call.called.ms + wait).saturating_sub(call.returned.ms);
+            let holds = rest == 0 || verdict.excuse(LIST_GIVES_UP, call.is_list() && rest <= 20);
+            verdict.require(WHOLE_WAIT, call, holds);
+        }
+        if let Error::Busy | Error::WaitTimedOut | Error::Backend | Error::ShuttingDown = error {
+            let is_inside = history.is_inside_function(call, call.returned);
+            // In a handler, a function with `once` that has finished counts too.
+            if is_inside || call.place.handler.is_none() {
+                verdict.require(INNER, call, call.is_error_inner == is_inside);
+            }
+        }
+    }
+}
+
+fn is_outcome_true(history: &History, call: &Call) -> bool {
+    match call.outcome {
+        Outcome::Ok => call.body == Body::Ok,
+        Outcome::Err => call.body == Body::Err,
+        Outcome::Replayed(index) => {
+            let first = &history.calls[index];
+            call.has_once() && !call.has_run() && first.body == Body::Ok && first.has_key_of(call)
+        }
+        Outcome::Failed(_) if call.is_cut_off() => !call.has_finished(),
+        Outcome::Failed(_) | Outcome::Skipped => !call.has_run(),
+        Outcome::Dropped | Outcome::Panicked => true,
+        Outcome::Pending => false,
+    }
+}
+
+fn has_cause(history: &History, call: &Call, error: Error) -> bool {
+    let now = call.returned.ms;
+    let mut holders = history
+        .callers(call)
+        .chain([call])
+        .filter(|other| other.has_key_of(call));
+    match error {
+        Error::Busy => call.lock.mode != Mode::Queue && is_contended(history, call),
+        // After a loss of data nobody hands the lock on, so a waiter needs its next heartbeat.
+        Error::WaitTimedOut => {
+            call.lock.wait.is_some()
+                && (is_contended(history, call)
+                    || history.was_disturbed(call, now)
+                    || history.was_forgotten(call, now))
+        }
+        Error::Backend => history.was_disturbed(call, now),
+        Error::HoldCapReached => holders.any(|holder| history.may_be_at_limit(holder, now)),
+        Error::Lost(_) => holders.any(|holder| history.may_have_lost(holder, now)),
+        Error::CannotNest => history.is_reentrant(call),
+        // `marks.rs` and `shutdown.rs` say more about these two.
+        Error::Interrupted => call.lock.refuses,
+        Error::ShuttingDown => history.shutdown.is_some(),
+    }
+}
+
+/// Whether another call can have held or awaited one of the keys when this one gave up.
+fn is_contended(history: &History, call: &Call) -> bool {
+    let now = call.returned.ms;
+    // A list releases its other keys before it returns, and a fault delays the backend's answer.
+    let is_delayed = call.is_list() || history.was_disturbed(call, now);
+    let refused = if is_delayed { call.called.ms } else { now };
+    history.calls.iter().any(|other| {
+        // After a shutdown nobody hands the lock on at the end of its `min_hold`.
+        let unnoticed = history.shutdown_of(other).map_or(0, |_| HEARTBEAT);
+        let kept_until =
+            other.decided().ms + other.lock.min_hold.map_or(0, |time| time + unnoticed);
+        let has_left = other.returned.ms.max(kept_until) + TICK < refused;
+        !other.is(call)
+            && other.has_key_of(call)
+            && other.called < call.returned
+            && (!has_left || history.was_disturbed(other, now))
+    })
+}
