@@ -50,7 +50,9 @@ impl Shared {
     pub(super) fn new(settings: Settings, backend: &dyn Backend) -> Self {
         let connections = backend.caller_connections();
         // only the backends of this crate have connections for callers; another one may just have left out the capability
-        let in_memory = connections.is_some() && !backend.capabilities().across_processes;
+        // A ticket decides the jitter of its retries, which has to repeat in a test's virtual time.
+        let may_count = connections.is_some() || clock::is_virtual();
+        let in_memory = may_count && !backend.capabilities().across_processes;
         Self {
             connections: connections.filter(|_| settings.direct),
             late_direct: Arc::default(),
