@@ -70,6 +70,18 @@ pub(crate) fn generate(seed: u64) -> Step {
     generator.draw_program()
 }
 
+/// The first `max_hold` or `wait` in these steps.
+fn find_limit(steps: &[Step]) -> Option<u64> {
+    steps.iter().find_map(|step| {
+        let own = if let Action::Call(lock) = &step.action {
+            lock.max_hold.or(lock.wait)
+        } else {
+            None
+        };
+        own.or_else(|| find_limit(&step.children))
+    })
+}
+
 impl Generator {
     fn draw_program(&mut self) -> Step {
         self.times = [self.pick(&[500, 1_000, 1_000, 2_000, 3_000]); 2];
@@ -134,9 +146,16 @@ impl Generator {
             let action = self.draw_leaf(in_function);
             return self.make_step(action, Vec::new());
         }
-        let action = self.draw_branch(in_function);
+        let mut action = self.draw_branch(in_function);
         let is_function = matches!(&action, Action::Call(lock) if lock.form != Form::Guard);
         let mut children = self.draw_steps(depth + 1, in_function || is_function);
+        // A timeout is most likely to do harm just when something inside it ends.
+        if let Action::Timeout(time) = &mut action
+            && let Some(limit) = find_limit(&children)
+            && self.happens(70)
+        {
+            *time = limit + self.pick(&[0, 1, 1, 1, 2, 50]);
+        }
         if action.is_concurrent() {
             let both = [children, self.draw_steps(depth + 1, in_function)];
             children = both

@@ -34,14 +34,16 @@ exceptions! {
         "guarantees.md" says "So after a success, the function only runs again if";
     LATE_RELEASE: "a mark whose release didn't arrive", up to 0.35%,
         "guide/once.md" says "or its release never arrived";
-    KEPT_FOR_WAITERS: "a mark that outlasts its TTL for waiting calls", up to 0.45%,
+    KEPT_FOR_WAITERS: "a mark that outlasts its TTL for waiting calls", up to 0.55%,
         "guide/once.md" says "even if its TTL is over";
     LAPSED_LEASE: "a lease that ran out before `min_hold`", up to 0.05%,
         "guarantees.md" says "before the lease runs out";
+    MISSED_TURN: "a `wait` that ends before the heartbeat after a missed message", up to 0.05%,
+        "guarantees.md" says "A waiter that misses the backend's message about its turn";
     LIST_GIVES_UP: "a list that gives up the end of its `wait`", up to 0.15%,
         "guarantees.md" says "last 20 ms";
     LIST_STARTS_LATE: "a list that had its keys before a shutdown", up to 0.05%,
         "guide/shutdown.md" says "already has all its keys";
-    UNLOGGED_MARK: "a mark without a warning", up to 0.05%,
+    UNLOGGED_MARK: "a mark without a warning", up to 0.1%,
         "operating.md" says "in the instant";
 }

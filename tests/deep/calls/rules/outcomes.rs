@@ -1,6 +1,6 @@
 //! What a call returns is true, and each of its errors has a cause.
 
-use super::exceptions::LIST_GIVES_UP;
+use super::exceptions::{LIST_GIVES_UP, MISSED_TURN};
 use super::facts::{HEARTBEAT, TICK};
 use super::{Verdict, rules};
 use crate::history::{Body, Call, Error, History, Outcome};
@@ -29,7 +29,10 @@ pub(super) fn check(history: &History, verdict: &mut Verdict) {
         let Outcome::Failed(error) = call.outcome else {
             continue;
         };
-        verdict.require(CAUSE, call, has_cause(history, call, error));
+        let holds = has_cause(history, call, error)
+            || (error == Error::WaitTimedOut
+                && verdict.excuse(MISSED_TURN, may_have_missed_turn(history, call)));
+        verdict.require(CAUSE, call, holds);
         if let (Error::WaitTimedOut, Some(wait)) = (error, call.lock.wait) {
             let rest = (call.called.ms + wait).saturating_sub(call.returned.ms);
             let holds = rest == 0 || verdict.excuse(LIST_GIVES_UP, call.is_list() && rest <= 20);
@@ -92,14 +95,32 @@ fn is_contended(history: &History, call: &Call) -> bool {
     let is_delayed = call.is_list() || history.was_disturbed(call, now);
     let refused = if is_delayed { call.called.ms } else { now };
     history.calls.iter().any(|other| {
-        // After a shutdown nobody hands the lock on at the end of its `min_hold`.
-        let unnoticed = history.shutdown_of(other).map_or(0, |_| HEARTBEAT);
-        let kept_until =
-            other.decided().ms + other.lock.min_hold.map_or(0, |time| time + unnoticed);
+        let kept_until = other.decided().ms + other.lock.min_hold.unwrap_or(0);
         let has_left = other.returned.ms.max(kept_until) + TICK < refused;
         !other.is(call)
             && other.has_key_of(call)
             && other.called < call.returned
             && (!has_left || history.was_disturbed(other, now))
+    })
+}
+
+/// Whether the key became free within the last heartbeat, in a way that sends the call no message.
+fn may_have_missed_turn(history: &History, call: &Call) -> bool {
+    let is_recent = |ms: u64| (ms..=ms + HEARTBEAT + TICK).contains(&call.returned.ms);
+    let mut others = history
+        .calls
+        .iter()
+        .filter(|other| !other.is(call) && other.has_key_of(call));
+    others.any(|other| {
+        // A manager that has shut down can't hand its lock on at the end of `min_hold`.
+        let has_expired = history.shutdown_of(other).is_some()
+            && other
+                .lock
+                .min_hold
+                .is_some_and(|time| is_recent(other.started.ms + time));
+        // The message about a result can go to a waiter that gives up in that instant.
+        let has_given_up =
+            call.has_once() && other.has_once() && !other.has_run() && is_recent(other.returned.ms);
+        has_expired || has_given_up
     })
 }
