@@ -71,7 +71,12 @@ impl Timing {
     /// received.
     pub(crate) fn presence(&self) -> Duration {
         // invariant 6 of `acquisition`
-        let least = self.heartbeat * 3 + self.heartbeat.max(self.round_trip * 5);
+        let least = if self.round_trip.is_zero() {
+            // This is the same value, but cheaper, and each call needs it several times.
+            self.heartbeat * 4
+        } else {
+            self.heartbeat * 3 + self.heartbeat.max(self.round_trip * 5)
+        };
         self.presence_timeout.max(least).min(LONGEST_PRESENCE)
     }
 

@@ -20,6 +20,8 @@ struct Begin {
 
 thread_local! {
     static BEGIN: Cell<Option<Begin>> = const { Cell::new(None) };
+    /// The `moment` of `BEGIN`, which is cheaper to read from here.
+    static SWITCH: Cell<Moment> = const { Cell::new(Moment::ZERO) };
     static LAST: Cell<Moment> = const { Cell::new(Moment::ZERO) };
 }
 
@@ -27,11 +29,13 @@ thread_local! {
 #[expect(clippy::disallowed_methods, reason = "this is a place that reads time")]
 pub(crate) fn begin() {
     // each runtime of the thread has its own time, so continue where the last one ended
-    BEGIN.set(Some(Begin {
+    let begin = Begin {
         instant: Instant::now(),
         moment: super::now(),
         wall: super::wall_micros(),
-    }));
+    };
+    BEGIN.set(Some(begin));
+    SWITCH.set(begin.moment);
 }
 
 /// The time since the switch. `None` on a thread with the machine's clock.
@@ -56,8 +60,7 @@ pub(crate) fn now() -> Option<Moment> {
 /// Heartbeats and renewals are rounded from there, so that they fall alike in each run of a test.
 #[inline]
 pub(super) fn count_from_switch(moment: Moment) -> u64 {
-    let switch = BEGIN.get().map_or(Moment::ZERO, |begin| begin.moment);
-    moment.as_nanos().saturating_sub(switch.as_nanos())
+    moment.as_nanos().saturating_sub(SWITCH.get().as_nanos())
 }
 
 /// In microseconds since 1970.
