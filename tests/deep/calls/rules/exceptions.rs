@@ -38,6 +38,8 @@ exceptions! {
         "guide/once.md" says "even if its TTL is over";
     LAPSED_LEASE: "a lease that ran out before `min_hold`", up to 0.05%,
         "guarantees.md" says "before the lease runs out";
+    LATE_RENEWAL: "a key that outlives `min_hold` after a shutdown", up to 0.05%,
+        "guarantees.md" says "a renewal that crossed the release";
     MISSED_TURN: "a `wait` that ends before the heartbeat after a missed message", up to 0.05%,
         "guarantees.md" says "A waiter that misses the backend's message about its turn";
     LIST_GIVES_UP: "a list that gives up the end of its `wait`", up to 0.15%,

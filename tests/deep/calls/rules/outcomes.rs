@@ -1,6 +1,6 @@
 //! What a call returns is true, and each of its errors has a cause.
 
-use super::exceptions::{LIST_GIVES_UP, MISSED_TURN};
+use super::exceptions::{LATE_RENEWAL, LIST_GIVES_UP, MISSED_TURN};
 use super::facts::{HEARTBEAT, TICK};
 use super::{Verdict, rules};
 use crate::history::{Body, Call, Error, History, Outcome};
@@ -24,14 +24,18 @@ pub(super) fn check(history: &History, verdict: &mut Verdict) {
     for call in &history.calls {
         verdict.require(TRUE_OUTCOME, call, is_outcome_true(history, call));
         if call.outcome == Outcome::Skipped {
-            verdict.require(CAUSE, call, is_contended(history, call));
+            let holds = is_contended(history, call)
+                || verdict.excuse(LATE_RENEWAL, may_be_renewed_late(history, call));
+            verdict.require(CAUSE, call, holds);
         }
         let Outcome::Failed(error) = call.outcome else {
             continue;
         };
         let holds = has_cause(history, call, error)
             || (error == Error::WaitTimedOut
-                && verdict.excuse(MISSED_TURN, may_have_missed_turn(history, call)));
+                && verdict.excuse(MISSED_TURN, may_have_missed_turn(history, call)))
+            || (matches!(error, Error::Busy | Error::WaitTimedOut)
+                && verdict.excuse(LATE_RENEWAL, may_be_renewed_late(history, call)));
         verdict.require(CAUSE, call, holds);
         if let (Error::WaitTimedOut, Some(wait)) = (error, call.lock.wait) {
             let rest = (call.called.ms + wait).saturating_sub(call.returned.ms);
@@ -122,5 +126,16 @@ fn may_have_missed_turn(history: &History, call: &Call) -> bool {
         let has_given_up =
             call.has_once() && other.has_once() && !other.has_run() && is_recent(other.returned.ms);
         has_expired || has_given_up
+    })
+}
+
+/// Whether a manager has left one of the keys to its `min_hold` within the last lease, and shut down.
+fn may_be_renewed_late(history: &History, call: &Call) -> bool {
+    history.runs().any(|other| {
+        let noticed = other.ended.ms + other.lock.lease + HEARTBEAT + TICK;
+        other.has_key_of(call)
+            && other.lock.min_hold.is_some()
+            && history.shutdown_of(other).is_some()
+            && (other.ended.ms..=noticed).contains(&call.returned.ms)
     })
 }
