@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::testing::FaultyBackend;
@@ -104,9 +105,12 @@ on_each_driver! {
         });
         let waiters = async {
             has_connection.notified().await;
-            let limited = request(&capped).max_hold(timing::tick());
-            let outcome = limited.transaction_in(&bank.db, async |_| Ok::<_, ()>(())).await;
-            assert!(matches!(outcome, Err(LockError::WaitTimedOut { .. })), "{outcome:?}");
+            // The first limit passes even before the call asks the pool.
+            for limit in [Duration::from_nanos(1), timing::tick()] {
+                let limited = request(&capped).max_hold(limit);
+                let outcome = limited.transaction_in(&bank.db, async |_| Ok::<_, ()>(())).await;
+                assert!(matches!(outcome, Err(LockError::WaitTimedOut { .. })), "{outcome:?}");
+            }
             let call = request(&dropped).transaction_in(&bank.db, async |_| Ok::<_, ()>(()));
             tokio::time::timeout(timing::lease() / 2, call).await.unwrap_err();
         };

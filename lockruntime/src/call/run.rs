@@ -122,6 +122,9 @@ impl LockedCall {
                 && chain.may_stop()
             {
                 chain.note_logged();
+                if !self.is_suspended {
+                    chain.note_never_polled();
+                }
                 return Polled::Stopped(key.clone(), reason);
             }
         }

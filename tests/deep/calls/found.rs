@@ -9,6 +9,7 @@ use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::Level;
 
 use crate::recorder::record;
 
@@ -40,6 +41,11 @@ async fn run_locked<T>(
 #[distributed_lock(key = "account", max_hold = "14s")]
 async fn charge() -> Done {
     pending().await
+}
+
+async fn succeed_after(ms: u32) -> Done {
+    sleep(ms * MILLI).await;
+    Ok(())
 }
 
 fn spawn_in_scope(work: impl Future<Output = Done> + Send + 'static) -> JoinHandle<Done> {
@@ -164,6 +170,52 @@ async fn an_unrenewed_call_only_waits_for_its_release_if_max_hold_has_ended_it()
             assert_eq!(start.elapsed().as_secs(), seconds, "{max_hold:?} {keys:?}");
         }
     }
+}
+
+#[test]
+fn a_limit_that_passes_before_the_first_poll_leaves_no_warning_and_no_mark() {
+    let history = record(async {
+        let process = TestLocks::new();
+        let locks = process.manager();
+        let request = locks.lock("order").max_hold(Duration::from_nanos(1));
+        let outcome = request.once(60 * SECOND).run(succeed_after(0)).await;
+        assert!(matches!(outcome, Err(LockError::HoldCapReached { .. })));
+        assert!(locks.interrupted("order").await.unwrap().is_none());
+    });
+    let has_warning = history.lines.iter().any(|line| line.level == Level::WARN);
+    assert!(!has_warning, "{history}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_misses_the_end_of_its_lease_refuses_a_waiter_and_is_still_stored() {
+    let process = TestLocks::new();
+    let other = process.another_process();
+    let request = process.manager().lock("order");
+    let request = request.lease(SECOND).watchdog(false).once(60 * SECOND);
+    let retry = async || {
+        let work = async { panic!("it ran twice") };
+        other.manager().scope(checkout(work)).await
+    };
+    let waiter = async {
+        sleep(100 * MILLI).await;
+        process.slow_down(50 * MILLI);
+        retry().await
+    };
+    let (first, second) = tokio::join!(request.run(succeed_after(980)), waiter);
+    first.unwrap().unwrap();
+    let error = second.unwrap_err();
+    assert!(
+        matches!(error.downcast_ref(), Some(LockError::Interrupted { .. })),
+        "{error}"
+    );
+    assert!(
+        other
+            .manager()
+            .stored_result("order")
+            .await
+            .unwrap()
+            .is_some()
+    );
 }
 
 #[test]

@@ -52,6 +52,11 @@ impl ChainEntry {
         self.is_logged.store(true, Relaxed);
     }
 
+    /// On a busy machine, a short limit can pass before the first poll, which cuts nothing off.
+    pub(crate) fn note_never_polled(&self) {
+        self.is_preparing.store(true, Relaxed);
+    }
+
     /// Must run before the function is dropped. A nested call passes its own spec.
     #[cold]
     pub(crate) fn log_drop(&self, nested_spec: Option<&CallSpec>) {

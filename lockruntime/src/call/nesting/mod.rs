@@ -91,7 +91,8 @@ pub(crate) struct ChainEntry {
     never_stops: AtomicBool,
     /// The log says why the function was cut off, so the functions inside it add no line.
     is_logged: AtomicBool,
-    /// The call is still opening its transaction, so the user's function hasn't started.
+    /// The user's function hasn't started: the call is still opening its transaction, or was
+    /// stopped before its first poll.
     is_preparing: AtomicBool,
 }
 
