@@ -33,7 +33,7 @@ exceptions! {
     LATE_RESULT: "a result that didn't reach the backend in time", up to 0.15%,
         "guarantees.md" says "So after a success, the function only runs again if";
     LATE_RELEASE: "a mark whose release didn't arrive", up to 0.35%,
-        "guide/once.md" says "or its release never arrived";
+        "guide/once.md" says "or its release didn't arrive within the lease";
     KEPT_FOR_WAITERS: "a mark that outlasts its TTL for waiting calls", up to 0.55%,
         "guide/once.md" says "even if its TTL is over";
     LAPSED_LEASE: "a lease that ran out before `min_hold`", up to 0.05%,

@@ -195,6 +195,16 @@ impl History {
         call.is_at_max_hold(ms) || self.may_have_expired(call, ms)
     }
 
+    /// Whether the call's release can have missed its lease. At the very end of a lease with
+    /// `watchdog = false`, even a delay that is otherwise harmless is enough.
+    pub(super) fn may_release_late(&self, call: &Call, until: u64) -> bool {
+        let ended = call.ended.ms;
+        let is_too_slow = ended <= until
+            && self.was_disturbed(call, ended)
+            && self.may_have_expired(call, ended + HARMLESS_DELAY);
+        is_too_slow || self.had_outage(call, until) || self.cancels_from(call) <= until
+    }
+
     pub(super) fn may_have_lost(&self, call: &Call, until: u64) -> bool {
         self.had_outage(call, until)
             || self.was_forgotten(call, until)

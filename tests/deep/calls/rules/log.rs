@@ -69,7 +69,8 @@ fn check_warnings(history: &History, verdict: &mut Verdict, call: &Call) {
         verdict.require(AFTER_MARK, call, is_logged(REFUSED));
     }
     if call.has_once() && history.why_marked(call).is_some() {
-        let is_race = call.body == Body::Dropped && history.may_be_at_limit(call, call.ended.ms);
+        let is_race = matches!(call.body, Body::Dropped | Body::Err | Body::Panicked)
+            && history.may_be_at_limit(call, call.ended.ms);
         let holds =
             warnings().any(|line| line.at > call.started) || verdict.excuse(UNLOGGED_MARK, is_race);
         verdict.require(MARK, call, holds);

@@ -68,8 +68,7 @@ fn check_cause(history: &History, verdict: &mut Verdict, key: char, sighting: &S
     };
     let may_be_unreleased = |attempt: &Call| {
         let until = attempt.returned.ms.min(sighting.to.ms) + TICK;
-        attempt.called < sighting.to
-            && (history.had_outage(attempt, until) || history.cancels_from(attempt) <= until)
+        attempt.called < sighting.to && history.may_release_late(attempt, until)
     };
     let holds = causes().any(is_within_ttl)
         || verdict.excuse(KEPT_FOR_WAITERS, causes().any(is_kept_for_waiters))

@@ -53,8 +53,7 @@ fn check_later_call(
     // A refused call returns after its release, so it may have had the lock before the success.
     let is_refused = later.failed_with(Error::Interrupted) && success.ended < later.called;
     if decided + TICK < expires {
-        let may_be_late =
-            history.had_outage(success, decided) || history.cancels_from(success) <= decided;
+        let may_be_late = history.may_release_late(success, decided);
         let is_told = is_refused || later.found_mark || history.mark_may_expire(success) <= decided;
         let is_elsewhere = later.place.manager != success.place.manager;
         let holds = !(later.has_run() || is_refused)
