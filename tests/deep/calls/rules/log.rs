@@ -93,6 +93,13 @@ fn check_drop(history: &History, verdict: &mut Verdict, call: &Call) {
     }
 }
 
+/// A lease can run out between a function's end and its release. Only the log shows that.
+pub(super) fn is_lost_at_end(history: &History, call: &Call) -> bool {
+    history.lines.iter().any(|line| {
+        line.at.ms == call.ended.ms && is_about(line, call) && line.text.starts_with(LOST)
+    })
+}
+
 fn is_about(line: &Line, call: &Call) -> bool {
     call.called < line.at
         && line.key.is_some_and(|key| call.has_key(key))

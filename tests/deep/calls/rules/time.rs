@@ -2,6 +2,7 @@
 
 use super::exceptions::DEADLOCK;
 use super::facts::{RELEASE_TIMEOUT, REQUEST_VALIDITY, TICK};
+use super::log::is_lost_at_end;
 use super::{Verdict, rules};
 use crate::history::{Call, Error, History, NEVER, Outcome};
 use crate::program::{Fault, Mode};
@@ -104,6 +105,7 @@ fn check_return(history: &History, verdict: &mut Verdict, call: &Call) {
     // Only a slow backend shows whether the call has waited.
     let is_locked = call.is_held_at_end || (is_at_limit && !history.may_have_expired(call, ended));
     if is_locked
+        && !is_lost_at_end(history, call)
         && !is_prompt
         && history.has_own_lock(call)
         && let [outage] = &history.outages[..]
