@@ -76,9 +76,11 @@ fn check_admission(history: &History, verdict: &mut Verdict, shutdown: &Shutdown
     let now = call.decided();
     let is_same_manager = |other: &Call| other.place.manager == shutdown.manager;
     let has_work_started = history.is_inside_function(call, call.called)
-        || history
-            .runs()
-            .any(|other| other.started < now && history.share_a_handler(call, other));
+        || history.calls.iter().any(|other| {
+            history.may_start_handler(other)
+                && other.decided() < now
+                && history.share_a_handler(call, other)
+        });
     if now.ms > shutdown.refuses_from() + TICK && !has_work_started {
         let was_renewing = call.is_list()
             && call.called.ms <= shutdown.refuses_from()
@@ -118,13 +120,22 @@ impl History {
             .is_some_and(|outer| outer.runs_at(at))
     }
 
+    /// With `for_every_lock`, "a handler that has acquired a lock" has started, and a call that a
+    /// mark refuses has acquired one.
+    fn may_start_handler(&self, call: &Call) -> bool {
+        let mut handlers = self.handlers_around(call);
+        let any_lock_counts = handlers.any(|index| self.handlers[index].every_lock);
+        call.has_run() || (any_lock_counts && call.failed_with(Error::Interrupted))
+    }
+
+    fn handlers_around(&self, call: &Call) -> impl Iterator<Item = usize> {
+        successors(call.place.handler, |index| {
+            self.handlers[*index].place.handler
+        })
+    }
+
     fn share_a_handler(&self, one: &Call, other: &Call) -> bool {
-        let outermost = |call: &Call| {
-            successors(call.place.handler, |index| {
-                self.handlers[*index].place.handler
-            })
-            .last()
-        };
+        let outermost = |call: &Call| self.handlers_around(call).last();
         outermost(one).is_some() && outermost(one) == outermost(other)
     }
 }
