@@ -46,6 +46,8 @@ exceptions! {
         "guarantees.md" says "last 20 ms";
     LIST_STARTS_LATE: "a list that had its keys before a shutdown", up to 0.05%,
         "guide/shutdown.md" says "already has all its keys";
+    REJOINS_LATE: "a `wait` that ends while a shutdown requeues its call", up to 0.05%,
+        "guide/shutdown.md" says "it returns `Backend` instead of `WaitTimedOut`";
     UNLOGGED_MARK: "a mark without a warning", up to 0.1%,
         "operating.md" says "in the instant";
 }

@@ -1,6 +1,6 @@
 //! What a call returns is true, and each of its errors has a cause.
 
-use super::exceptions::{LATE_RENEWAL, LIST_GIVES_UP, MISSED_TURN};
+use super::exceptions::{LATE_RENEWAL, LIST_GIVES_UP, MISSED_TURN, REJOINS_LATE};
 use super::facts::{HEARTBEAT, TICK};
 use super::{Verdict, rules};
 use crate::history::{Body, Call, Error, History, Outcome};
@@ -32,6 +32,8 @@ pub(super) fn check(history: &History, verdict: &mut Verdict) {
             continue;
         };
         let holds = has_cause(history, call, error)
+            || (error == Error::Backend
+                && verdict.excuse(REJOINS_LATE, may_rejoin_late(history, call)))
             || (error == Error::WaitTimedOut
                 && verdict.excuse(MISSED_TURN, may_have_missed_turn(history, call)))
             || (matches!(error, Error::Busy | Error::WaitTimedOut)
@@ -127,6 +129,19 @@ fn may_have_missed_turn(history: &History, call: &Call) -> bool {
             call.has_once() && other.has_once() && !other.has_run() && is_recent(other.returned.ms);
         has_expired || has_given_up
     })
+}
+
+/// Whether the `wait` of a handler's call has ended together with the drain.
+fn may_rejoin_late(history: &History, call: &Call) -> bool {
+    let is_now = |ms: u64| (ms..=ms + TICK).contains(&call.returned.ms);
+    call.place.handler.is_some()
+        && call
+            .lock
+            .wait
+            .is_some_and(|wait| is_now(call.called.ms + wait))
+        && history
+            .shutdown_of(call)
+            .is_some_and(|shutdown| is_now(shutdown.refuses_from()))
 }
 
 /// Whether a manager has left one of the keys to its `min_hold` within the last lease, and shut down.
