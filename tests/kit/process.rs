@@ -140,6 +140,8 @@ pub struct Schedule {
 /// An instruction to a process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Instruction {
+    /// Connect to the backend.
+    Connect,
     /// Start a call.
     Call(Call),
     /// End the function of this call.
@@ -179,6 +181,8 @@ pub enum Instruction {
 pub enum Report {
     /// The process accepts instructions.
     Ready,
+    /// The manager has connected.
+    Connected,
     /// A function began.
     Entered {
         /// The call's name.
@@ -270,6 +274,14 @@ impl Holder {
     pub fn send(&mut self, instruction: &Instruction) {
         let line = serde_json::to_string(instruction).expect("plain data");
         writeln!(self.instructions, "{line}").expect("the process reads its instructions");
+    }
+
+    /// Waits until the manager has connected. On PostgreSQL, that includes its listener.
+    pub fn connect(&mut self) {
+        self.send(&Instruction::Connect);
+        self.wait_for("it connects", |report| {
+            (*report == Report::Connected).then_some(())
+        });
     }
 
     /// Starts a call.

@@ -109,6 +109,9 @@ impl Scene {
         for api in shared.chain([Api::Queue]) {
             let first = self.manager.lock(KEY).acquire().await.unwrap();
             let mut dead = self.process(LONG);
+            // A ticket repeats its request if PostgreSQL's listener has started meanwhile. If the
+            // server executed that after the release, the dead process would get a whole lease.
+            dead.connect();
             for call in 0..WAITERS {
                 dead.call(&call.to_string(), "42", api, Body::UntilFinish);
             }

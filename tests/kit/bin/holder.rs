@@ -47,6 +47,11 @@ async fn main() {
     // the tests have ended if standard input ends
     while let Ok(Some(line)) = lines.next_line().await {
         match serde_json::from_str(&line).expect("an order, as tests::process::Holder writes it") {
+            Instruction::Connect => {
+                let is_connected = async || shared.manager.health().await.is_ok();
+                timing::until_async("it connects", is_connected).await;
+                report(&Report::Connected);
+            }
             Instruction::Call(call) => {
                 let (finish, finished) = watch::channel(false);
                 let name = call.name.clone();

@@ -119,6 +119,10 @@ pub async fn a_dropped_waiter_leaves_the_queue(scene: Scene) {
 pub async fn dead_waiters_cost_one_presence_together(scene: Scene) {
     let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    // A ticket may repeat its request while its manager connects. If the backend executed that
+    // after the release, the dead waiter would get a whole lease. `health` waits for PostgreSQL's
+    // listener, and its result isn't the subject of this case.
+    drop(timing::soon("it connects", fragile.health()).await);
     let mut dead = JoinSet::new();
     for _ in 0..10 {
         let (fragile, key) = (fragile.clone(), scene.key.clone());
