@@ -114,7 +114,9 @@ impl Cluster {
                     let nodes: String = raw.attempt(&["CLUSTER", "NODES"]).unwrap_or_default();
                     let replication: String =
                         raw.attempt(&["INFO", "replication"]).unwrap_or_default();
+                    // Full coverage isn't required, so the state is "ok" while slots are missing.
                     info.contains("cluster_state:ok")
+                        && info.contains(&format!("cluster_slots_assigned:{SLOTS}"))
                         && nodes.matches("slave ").count() == MASTERS
                         && !nodes.contains("fail")
                         && (replication.contains("master_link_status:up")
