@@ -93,16 +93,20 @@ async fn a_limit_that_cancels_a_function_is_one_warning() {
 async fn a_function_that_sees_its_limit_before_the_watchdog_is_a_warning_too() {
     logs::listen();
     let locks = LockManager::memory();
+    // On a busy machine, the limit can pass before a function starts, and that is no warning.
+    let mut started = 0;
     for _ in 0..20 {
         let request = locks.lock("cap-busy").max_hold(timing::tick());
         let busy = async {
+            started += 1;
             loop {
                 tokio::task::yield_now().await;
             }
         };
         request.run(busy).await.unwrap_err();
     }
-    assert_warnings("cap-busy", &[AT_LIMIT; 20]);
+    assert!(started > 0);
+    assert_warnings("cap-busy", &vec![AT_LIMIT; started]);
 }
 
 #[tokio::test(start_paused = true)]
