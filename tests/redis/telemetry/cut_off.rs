@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use lockruntime::testing::TestLocks;
@@ -95,7 +95,9 @@ async fn a_function_that_sees_its_limit_before_the_watchdog_is_a_warning_too() {
     let locks = LockManager::memory();
     // On a busy machine, the limit can pass before a function starts, and that is no warning.
     let mut started = 0;
-    for _ in 0..20 {
+    let deadline = Instant::now() + timing::timeout();
+    while started < 20 {
+        assert!(Instant::now() < deadline, "only {started} have started");
         let request = locks.lock("cap-busy").max_hold(timing::tick());
         let busy = async {
             started += 1;
@@ -105,8 +107,7 @@ async fn a_function_that_sees_its_limit_before_the_watchdog_is_a_warning_too() {
         };
         request.run(busy).await.unwrap_err();
     }
-    assert!(started > 0);
-    assert_warnings("cap-busy", &vec![AT_LIMIT; started]);
+    assert_warnings("cap-busy", &[AT_LIMIT; 20]);
 }
 
 #[tokio::test(start_paused = true)]
