@@ -10,13 +10,14 @@ folder=$CARGO_TARGET_DIR/releases
 
 # Puts the files of a commit into $folder/COMMIT, unless they are there.
 unpack() {
-  [ ! -d "$folder/$1" ] || return 0
+  # A CI cache can restore the folders without their files.
+  [ ! -f "$folder/$1/Cargo.toml" ] || return 0
   if ! git cat-file -e "$1^{commit}" 2> /dev/null; then
     echo "tests/releases: the release $1 isn't in this checkout's history." >&2
     echo "Run \`git fetch --unshallow\` in a shallow clone, or else clone the repository with its history. In GitHub Actions, set \`fetch-depth: 0\`." >&2
     exit 1
   fi
-  rm -rf "$folder/unpacking"
+  rm -rf "$folder/unpacking" "${folder:?}/$1"
   mkdir "$folder/unpacking"
   git archive "$1" | tar -x -C "$folder/unpacking"
   mv "$folder/unpacking" "$folder/$1"
