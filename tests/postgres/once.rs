@@ -4,8 +4,8 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lockruntime::LockError;
 use lockruntime::transaction::AsDatabase;
+use lockruntime::{LockError, LockManager, Redact};
 use tests::timing;
 use tests_postgres::{Fault, ROLE, Tx};
 use tokio::sync::oneshot;
@@ -227,6 +227,23 @@ async fn a_value_that_is_too_large_commits_and_is_not_paid_again() {
         "expires > result_until AND result_until > now() + '364 days' FROM {row}"
     ))
     .await;
+}
+
+#[tokio::test]
+async fn an_error_about_a_stored_result_redacts_its_key() {
+    let db = sqlx::PgPool::connect_lazy("postgres://127.0.0.1/closed").unwrap();
+    db.close().await;
+    let builder = LockManager::builder().url("memory://");
+    let locks = builder.redact(Redact::VALUES).build().unwrap();
+    let key = "export:a@example.com";
+    for error in [
+        locks.stored_result_in(&db, key).await.unwrap_err(),
+        locks.forget_result_in(&db, key).await.unwrap_err(),
+    ] {
+        assert_eq!(error.key(), key);
+        let text = format!("{error} {error:?}");
+        assert!(!text.contains("example.com"), "{text}");
+    }
 }
 
 #[tokio::test]

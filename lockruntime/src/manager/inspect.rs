@@ -10,6 +10,7 @@ use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::options::Mode;
+use crate::telemetry::NO_TEMPLATE;
 
 impl LockManager {
     /// The record of a key.
@@ -250,11 +251,13 @@ impl LockManager {
     pub(super) fn named(&self, text: &str) -> Result<(LockKey, Option<LockKey>), LockError> {
         let key = self.key_by_hand(text)?;
         let listed = LockKey::as_listed(text).filter(|listed| *listed != key);
+        let listed = listed.map(|listed| listed.redact(self.redaction(), NO_TEMPLATE));
         Ok((key, listed))
     }
 
     pub(super) fn key_by_hand(&self, text: &str) -> Result<LockKey, LockError> {
         LockKey::from_text(text, self.key_limit())
+            .map(|key| key.redact(self.redaction(), NO_TEMPLATE))
             .map_err(|reason| LockError::invalid_key(text, Mode::Queue, reason))
     }
 }

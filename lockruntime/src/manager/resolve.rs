@@ -86,12 +86,15 @@ impl ResolveKey for String {
 }
 
 impl ResolveKey for InterruptedKey {
-    fn target(&self, _: &LockManager) -> Result<Target, LockError> {
+    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
         let reason = "no list contains this key; pass an unchanged entry, or the key as a string";
-        let key = LockKey::as_listed(&self.key)
-            .ok_or_else(|| LockError::invalid_key(&self.key, Mode::Reject, reason))?;
+        let Some(key) = LockKey::as_listed(&self.key) else {
+            let shown = locks.redaction().shown(&self.key, NO_TEMPLATE);
+            let text = shown.as_ref().map_or(&self.key, |shown| &shown.text);
+            return Err(LockError::invalid_key(text, Mode::Reject, reason));
+        };
         Ok(Target {
-            key,
+            key: key.redact(locks.redaction(), NO_TEMPLATE),
             entry: Some(self.clone()),
         })
     }
@@ -175,7 +178,6 @@ impl LockManager {
             Ok(Resolution::Done(json))
         };
         let Target { key, entry } = key.target(self)?;
-        let key = key.redact(self.redaction(), NO_TEMPLATE);
         let is_expected = |asked_at, ttl| entry.is_none_or(|it| it.is_same_mark(asked_at, ttl));
         let resolved = self
             .resolve_mark(key.clone(), is_expected, ask_for_json)

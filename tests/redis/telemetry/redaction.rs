@@ -1,10 +1,11 @@
 //! What of a key may be seen.
 
-use lockruntime::{LockManager, Redact, distributed_lock};
+use lockruntime::backend::InterruptedKey;
+use lockruntime::{LockError, LockManager, Redact, Resolution, distributed_lock};
 use tests::{RedisServer, logs, timing, wire};
 
 #[distributed_lock(key = "tax:<number>", mode = "reject")]
-async fn file(number: &str) -> Result<(), lockruntime::LockError> {
+async fn file(number: &str) -> Result<(), LockError> {
     timing::pass(timing::millis(1)).await;
     Ok(())
 }
@@ -55,4 +56,55 @@ async fn errors_and_logs_show_what_is_allowed() {
         .unwrap();
     let empty = locks.lock("").acquire().await.unwrap_err();
     assert!(empty.to_string().contains("(none)"), "{empty}");
+}
+
+fn assert_redacted(error: &LockError, redact: Redact) {
+    let text = format!("{error} {error:?}");
+    let is_shown = text.contains("example.com");
+    assert_eq!(is_shown, redact == Redact::NOTHING, "{text}");
+}
+
+#[tokio::test]
+async fn every_method_that_takes_a_key_redacts_its_errors() {
+    let mut server = RedisServer::start();
+    server.kill();
+    let key = "export:a@example.com";
+    let guard = LockManager::memory().lock(key).acquire().await.unwrap();
+    let owner = guard.owner_token();
+    let ask = async || Ok::<_, ()>(Resolution::Done(()));
+    let entry = |key| InterruptedKey::new(key, timing::timeout());
+    for redact in [Redact::VALUES, Redact::HASH, Redact::NOTHING] {
+        let locks = server.manager_builder().redact(redact).build().unwrap();
+        for error in [
+            locks.stored_result(key).await.unwrap_err(),
+            locks.interrupted(key).await.unwrap_err(),
+            locks.forget_result(key).await.unwrap_err(),
+            locks.snapshot(key).await.unwrap_err(),
+            locks.evict(key, owner).await.unwrap_err(),
+            locks.resolve(key, ask()).await.unwrap_err(),
+            locks.resolve(entry(key), ask()).await.unwrap_err(),
+            locks.lock(key).acquire().await.unwrap_err(),
+            locks.lock_all([key]).acquire().await.unwrap_err(),
+        ] {
+            assert_redacted(&error, redact);
+            assert_eq!(error.key(), key);
+        }
+        let invalid = locks.resolve(entry("{a@example.com}"), ask()).await;
+        assert_redacted(&invalid.unwrap_err(), redact);
+    }
+}
+
+#[tokio::test]
+async fn a_key_from_a_list_is_redacted_too() {
+    let server = RedisServer::start();
+    // `snapshot` only reads a text as an escaped key after it has found the literal one free.
+    let listed = "export:%7Ba@example.com%7D";
+    let foreign = ["RPUSH", &wire::record(listed), "foreign"];
+    server.raw().run::<()>(&foreign);
+    for redact in [Redact::VALUES, Redact::NOTHING] {
+        let locks = server.manager_builder().redact(redact).build().unwrap();
+        let error = locks.snapshot(listed).await.unwrap_err();
+        assert_eq!(error.key(), listed);
+        assert_redacted(&error, redact);
+    }
 }
