@@ -16,7 +16,6 @@ mod streams;
 use std::time::Duration;
 
 use lockruntime::{LockManager, distributed_lock};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::streams::Message;
 
@@ -52,10 +51,7 @@ async fn main() -> Result<(), Failure> {
     // A wrong address should end the process, instead of being retried forever.
     streams::client()?;
     let locks = LockManager::from_env()?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let signal = async {
-        tokio::select! { _ = terminate.recv() => {}, _ = tokio::signal::ctrl_c() => {} }
-    };
+    let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
     // This must be below your supervisor's limit, which is 10 s by default in Docker.
     let budget = Duration::from_secs(20);
     let worker = recipe::consume(locks.clone());

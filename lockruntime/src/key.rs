@@ -123,7 +123,7 @@ impl LockKey {
     }
 
     /// What HTTP responses show.
-    #[cfg(any(feature = "actix", feature = "axum"))]
+    #[cfg(feature = "web")]
     pub(crate) fn in_problems(&self) -> Option<&str> {
         let shown = self.shown.as_ref().filter(|shown| shown.in_problems)?;
         Some(&shown.text)

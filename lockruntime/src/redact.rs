@@ -94,7 +94,7 @@ pub(crate) struct Shown {
     pub(crate) hides: bool,
     /// It is also shown in HTTP responses.
     #[cfg_attr(
-        not(any(feature = "actix", feature = "axum")),
+        not(feature = "web"),
         expect(dead_code, reason = "only the web features read it")
     )]
     pub(crate) in_problems: bool,

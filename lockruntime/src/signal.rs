@@ -12,7 +12,7 @@
 ///
 /// Panics outside a tokio runtime with I/O enabled.
 #[cfg_attr(
-    not(any(feature = "actix", feature = "axum")),
+    not(feature = "web"),
     expect(unreachable_pub, reason = "only `web` exports it")
 )]
 pub async fn shutdown_signal() {

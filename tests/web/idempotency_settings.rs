@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Router, routing::post};
 use futures_util::{FutureExt, TryFutureExt, stream};
+use lockruntime::web::LockProblem;
 use lockruntime::{LockError, LockManager, OnInterrupted};
 
 use crate::idempotency_site::{FRAMEWORKS, Framework, Reply, Seen, Settings, Site, receipt};
@@ -151,6 +152,21 @@ async fn no_setting_stores_a_refusal_to_start_however_the_handler_returns_it() {
             for _ in 0..2 {
                 site.post(path, path, &[], "").await.assert_fresh(409);
             }
+        }
+    }
+}
+
+#[tokio::test]
+async fn no_setting_stores_a_refusal_that_became_a_lock_problem() {
+    let handler = async |_| {
+        let problem = LockProblem::from(&refused::<LockError>().await.unwrap_err());
+        Reply::whole(problem.status(), problem.to_string())
+    };
+    for framework in FRAMEWORKS {
+        let locks = LockManager::memory();
+        let site = Site::start(framework, locks, store_everything(), handler).await;
+        for _ in 0..2 {
+            site.post("/", "k", &[], "").await.assert_fresh(409);
         }
     }
 }

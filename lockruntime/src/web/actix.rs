@@ -106,6 +106,8 @@ mod tests {
     use actix_web::body::MessageBody;
 
     use super::*;
+    use crate::web::LockProblem;
+    use crate::web::problem::tests::{assert_same, every_form};
     use crate::web::refusal::tests::{assert_problem, busy, every_error};
 
     #[test]
@@ -121,6 +123,19 @@ mod tests {
             );
             assert_eq!(response.error().unwrap().to_string(), text);
             assert_problem(&response.into_body().try_into_bytes().unwrap(), code);
+        }
+    }
+
+    #[test]
+    fn a_lock_problem_agrees_with_the_response() {
+        for error in every_form() {
+            let problem = LockProblem::from(&error);
+            let response = error.error_response();
+            let status = response.status().as_u16();
+            let header = response.headers().get(header::RETRY_AFTER).cloned();
+            let retry_after = header.as_ref().map(|value| value.to_str().unwrap());
+            let body = response.into_body().try_into_bytes().unwrap();
+            assert_same(&problem, status, retry_after, &body);
         }
     }
 

@@ -139,6 +139,8 @@ mod tests {
     use http_body::Body as _;
 
     use super::*;
+    use crate::web::LockProblem;
+    use crate::web::problem::tests::{assert_same, every_form};
     use crate::web::refusal::tests::{assert_problem, busy, every_error};
 
     /// Reads the content of a response.
@@ -170,6 +172,19 @@ mod tests {
             let (status, sentence) = <(StatusCode, String)>::from(error);
             assert_eq!(status, code);
             assert!(!sentence.contains("confidential"), "{sentence}");
+        }
+    }
+
+    #[test]
+    fn a_lock_problem_agrees_with_the_response() {
+        for error in every_form() {
+            let problem = LockProblem::from(&error);
+            let response = error.into_response();
+            let status = response.status().as_u16();
+            let header = response.headers().get(header::RETRY_AFTER).cloned();
+            let retry_after = header.as_ref().map(|value| value.to_str().unwrap());
+            let body = content(response);
+            assert_same(&problem, status, retry_after, &body);
         }
     }
 

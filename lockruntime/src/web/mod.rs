@@ -1,5 +1,6 @@
 //! Error responses and middleware for axum 0.8 (the `axum` feature) and actix-web 4 (the `actix`
-//! feature).
+//! feature). For [any other framework](crate::guide::frameworks) or a worker, the `web` feature
+//! only has [`LockProblem`] and [`shutdown_signal`].
 //!
 //! You can annotate handlers as they are. [`LockError`] is a response in both frameworks, so a
 //! handler can return `Result<T, LockError>`, or any error type with `From<LockError>`. If a
@@ -93,12 +94,19 @@ mod actix;
 mod axum;
 #[cfg(feature = "dashboard")]
 mod dashboard;
+#[cfg(any(feature = "actix", feature = "axum"))]
 mod idempotency;
+#[cfg(any(feature = "actix", feature = "axum"))]
 mod moved;
+#[cfg(any(feature = "actix", feature = "axum"))]
 mod once;
+mod problem;
 mod refusal;
+#[cfg(any(feature = "actix", feature = "axum"))]
 mod response;
+#[cfg(any(feature = "actix", feature = "axum"))]
 mod run_to_end;
+#[cfg(any(feature = "actix", feature = "axum"))]
 mod scope;
 
 #[cfg(feature = "dashboard")]
@@ -107,13 +115,19 @@ pub use dashboard::Dashboard;
 pub use idempotency::IdempotencyMiddleware;
 #[cfg(feature = "axum")]
 pub use idempotency::IdempotencyService;
+#[cfg(any(feature = "actix", feature = "axum"))]
 pub use idempotency::{
     IdempotencyKey, IdempotencyKeyRejection, IdempotencyKeys, OptionalIdempotencyKey,
 };
+pub use problem::LockProblem;
+#[cfg(any(feature = "actix", feature = "axum"))]
 use refusal::{PROBLEM_JSON, Refusal, retry_after};
+#[cfg(any(feature = "actix", feature = "axum"))]
 pub use run_to_end::{RunToEnd, RunToEndService};
+#[cfg(any(feature = "actix", feature = "axum"))]
 pub use scope::{ScopedService, WithManager};
 
+#[cfg(any(feature = "actix", feature = "axum"))]
 pub use crate::deprecated::web::*;
 #[cfg(doc)]
 use crate::error::LockError;

@@ -1,4 +1,4 @@
-//! Maps each [`LockError`] to an HTTP status and a problem body, for both frameworks.
+//! Maps each [`LockError`] to an HTTP status and a problem body, for every framework.
 
 use std::cell::Cell;
 
@@ -23,7 +23,7 @@ pub(super) struct Refusal {
     pub(super) status: u16,
     /// The end of the problem's `type`. Clients depend on it, so it must not change.
     name: &'static str,
-    title: &'static str,
+    pub(super) title: &'static str,
     pub(super) detail: &'static str,
 }
 
@@ -167,6 +167,10 @@ impl Refusal {
         }
     }
 
+    pub(super) fn problem_type(&self) -> String {
+        format!("urn:problem-type:{}", self.name)
+    }
+
     /// The content of the response.
     pub(super) fn problem(&self, error: Option<&LockError>) -> String {
         self.problem_value(error).to_string()
@@ -174,7 +178,7 @@ impl Refusal {
 
     pub(super) fn problem_value(&self, error: Option<&LockError>) -> serde_json::Value {
         let mut problem = serde_json::json!({
-            "type": format!("urn:problem-type:{}", self.name),
+            "type": self.problem_type(),
             "title": self.title,
             "status": self.status,
             "detail": self.detail,

@@ -80,6 +80,7 @@ async fn each_recipe_answers_a_busy_lock_with_a_409_that_is_not_stored() {
             let guard = locks.lock("boleto:secret").acquire().await.unwrap();
             let busy = post(address, recipe).await;
             assert_eq!(busy.status, 409, "{recipe}");
+            assert!(busy.content.contains("didn't start"), "{busy:?}");
             assert!(!busy.content.contains("secret"), "{busy:?}");
             guard.release().await.unwrap();
             assert_eq!(post(address, recipe).await.status, 200, "{recipe}");

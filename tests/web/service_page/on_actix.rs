@@ -30,7 +30,7 @@ pub(super) struct ApiError {
 impl From<LockError> for ApiError {
     fn from(error: LockError) -> Self {
         let status = error.status_code();
-        let message = status.to_string();
+        let message = lockruntime::web::LockProblem::from(&error).to_string();
         Self { status, message }
     }
 }
