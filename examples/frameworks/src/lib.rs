@@ -1,6 +1,9 @@
-//! The service layer that the programs of "Other frameworks" share.
+//! The code that the programs of "Other frameworks" and "Consumers" share with their tests.
 
 pub mod db;
+pub mod graphql;
+pub mod orders;
+pub mod tasks;
 pub mod users;
 
 /// Returns the address to listen on.

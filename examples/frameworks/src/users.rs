@@ -3,7 +3,7 @@
 use crate::db;
 
 // Begin frameworks.md
-use lockruntime::{LockError, distributed_lock};
+use lockruntime::{LockError, distributed_lock, web::LockProblem};
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -15,11 +15,10 @@ pub async fn sign_up(name: String) -> Result<(), Error> {
 
 pub fn to_http(error: Error) -> (u16, String) {
     tracing::warn!(%error, "the request failed");
-    let Ok(error) = error.downcast::<LockError>() else {
-        return (500, "Internal server error".into());
-    };
-    let (status, message) = (*error).into();
-    (status.as_u16(), message)
+    match error.downcast_ref::<LockError>().map(LockProblem::from) {
+        Some(problem) => (problem.status(), problem.to_string()),
+        None => (500, "Internal server error".into()),
+    }
 }
 
 use lockruntime::{LockManager, key};

@@ -17,6 +17,9 @@ fn the_code_of_consumers_is_tested() {
         .file("tests/postgres/pages/code/is_outage.rs")
         .file("tests/postgres/pages/snippets.rs")
         .file_without("examples/consumer/recipe.rs", &imports)
+        .file("examples/frameworks/src/tasks.rs")
+        .file("examples/frameworks/src/bin/with_apalis.rs")
+        .file("examples/frameworks/src/bin/with_apalis_and_axum.rs")
         .assert_same();
 }
 
@@ -24,6 +27,7 @@ fn the_code_of_consumers_is_tested() {
 fn the_code_of_frameworks_is_tested() {
     Page::read("lockruntime/src/docs/guide/frameworks.md")
         .file("examples/frameworks/src/users.rs")
+        .file("examples/frameworks/src/graphql.rs")
         .file("examples/frameworks/src/bin/with_tonic.rs")
         .file("examples/frameworks/src/bin/with_axum_0_5.rs")
         .file("examples/frameworks/src/bin/with_axum_0_7.rs")

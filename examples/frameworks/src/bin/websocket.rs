@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Path, State};
 use axum::response::Response;
-use lockruntime::{LockError, LockManager, key};
+use lockruntime::{LockError, LockManager, distributed_lock, key, web::LockProblem};
 use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,12 +26,17 @@ async fn connect(
         tokio::select! {
             biased;
             _ = guard.lost() => {}
-            () = talk(socket, &locks) => {}
+            () = locks.scope(talk(socket, user, &locks)) => {}
         }
     }))
 }
 
-async fn talk(mut socket: WebSocket, locks: &LockManager) {
+#[distributed_lock(key = "account:<user>", wait = "5s", max_hold = "10s")]
+async fn answer(user: u64, text: &str) -> Result<String, LockError> {
+    Ok(text.into()) // your work
+}
+
+async fn talk(mut socket: WebSocket, user: u64, locks: &LockManager) {
     let mut awaits_pong = false;
     loop {
         let received = tokio::select! {
@@ -41,7 +46,10 @@ async fn talk(mut socket: WebSocket, locks: &LockManager) {
         };
         let was_pinged = std::mem::replace(&mut awaits_pong, received.is_err());
         let reply = match received {
-            Ok(Some(Ok(Message::Text(text)))) => Message::Text(text), // your work, with a timeout
+            Ok(Some(Ok(Message::Text(text)))) => match answer(user, &text).await {
+                Ok(text) => Message::text(text),
+                Err(error) => Message::text(LockProblem::from(&error).to_string()),
+            },
             Ok(Some(Ok(_))) => continue,
             Err(_) if !was_pinged => Message::Ping("".into()),
             _ => return, // The client has disconnected, or is silent.

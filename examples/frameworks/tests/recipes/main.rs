@@ -1,7 +1,10 @@
 //! Runs each recipe as a process with its own Redis, and calls it over loopback.
 
+mod graphql;
+mod processes;
 mod service;
 mod service_layer;
+mod task_queue;
 mod websocket;
 
 use std::time::Duration;
@@ -31,7 +34,7 @@ macro_rules! for_each_program {
     )*};
 }
 
-for_each_program!(with_tonic with_axum_0_5 with_axum_0_7 with_rocket with_poem);
+for_each_program!(with_tonic with_axum_0_5 with_axum_0_7 with_rocket with_poem with_graphql);
 
 const ROCKET: &str = env!("CARGO_BIN_EXE_with_rocket");
 

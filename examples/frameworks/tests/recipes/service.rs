@@ -1,19 +1,18 @@
 //! A recipe's process, its Redis, and a client for it.
 
-use std::fs::{self, File};
-use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use lockruntime::LockManager;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tonic::codegen::{Service as _, http};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
+
+use crate::processes::{Folder, terminate};
 
 /// The timeout only keeps a test from hanging.
 pub async fn soon<F: Future>(future: F) -> F::Output {
@@ -36,32 +35,18 @@ pub struct Service {
     pub locks: LockManager,
     pub redis: Child,
     pub process: Child,
-    folder: PathBuf,
+    folder: Folder,
     pub port: u16,
+    is_graphql: bool,
     is_grpc: bool,
     is_poem: bool,
 }
 
 impl Service {
     pub async fn start(program: &str) -> Self {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let folder = std::env::temp_dir().join(format!("recipe-{}-{number}", std::process::id()));
-        fs::create_dir(&folder).unwrap();
-        let redis = Command::new("redis-server")
-            .args(["--port", "0", "--save", "", "--unixsocket", "redis.sock"])
-            .current_dir(&folder)
-            .stdout(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .expect("redis-server is installed");
-        let socket = folder.join("redis.sock");
-        until("Redis listens", async || {
-            UnixStream::connect(&socket).await.is_ok()
-        })
-        .await;
-
-        let url = format!("redis+unix://{}?app=recipes", socket.display());
+        let folder = Folder::create();
+        let redis = folder.start_redis("redis").await;
+        let url = folder.redis_url("redis") + "?app=recipes";
         let process = Command::new(program)
             .env("LOCK_URL", &url)
             .env("ADDRESS", "127.0.0.1:0")
@@ -69,7 +54,7 @@ impl Service {
             .env("ROCKET_PORT", "0")
             .env("WRITES_WAIT_FOR_STDIN", "1")
             .stdin(Stdio::piped())
-            .stdout(File::create(folder.join("log")).unwrap())
+            .stdout(folder.open_log())
             .kill_on_drop(true)
             .spawn()
             .unwrap();
@@ -79,6 +64,7 @@ impl Service {
             process,
             folder,
             port: 0,
+            is_graphql: program.ends_with("graphql"),
             is_grpc: program.ends_with("tonic"),
             is_poem: program.ends_with("poem"),
         };
@@ -94,7 +80,7 @@ impl Service {
     }
 
     pub fn log(&self) -> String {
-        fs::read_to_string(self.folder.join("log")).unwrap()
+        self.folder.log()
     }
 
     pub fn count(&self, words: &str) -> usize {
@@ -110,9 +96,7 @@ impl Service {
     }
 
     pub async fn terminate(&self) {
-        let command = format!("kill -TERM {}", self.process.id().unwrap());
-        let status = Command::new("sh").args(["-c", &command]).status().await;
-        assert!(status.unwrap().success());
+        terminate(&self.process).await;
     }
 
     pub async fn exit_code(&mut self) -> Option<i32> {
@@ -120,7 +104,24 @@ impl Service {
     }
 
     pub fn send(&self, request: &str) -> impl Future<Output = TcpStream> + use<> {
-        let request = format!("{request} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
+        self.send_json(request, "")
+    }
+
+    fn send_sign_up(&self, name: &str) -> impl Future<Output = TcpStream> + use<> {
+        if self.is_graphql {
+            let query = format!("mutation {{ signUp(name: {name:?}) }}");
+            self.send_json("POST /graphql", &format!(r#"{{"query":{query:?}}}"#))
+        } else {
+            self.send_json(&format!("POST /users/{name}"), "")
+        }
+    }
+
+    fn send_json(&self, request: &str, body: &str) -> impl Future<Output = TcpStream> + use<> {
+        let request = format!(
+            "{request} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
         let connect = TcpStream::connect(("127.0.0.1", self.port));
         async move {
             let mut stream = connect.await.unwrap();
@@ -134,10 +135,14 @@ impl Service {
         if self.is_grpc {
             return tokio::spawn(call_grpc(self.open_channel(), name));
         }
-        let request = self.send(&format!("POST /users/{name}"));
-        tokio::spawn(soon(async {
+        let request = self.send_sign_up(name);
+        let is_graphql = self.is_graphql;
+        tokio::spawn(soon(async move {
             let mut response = String::new();
             request.await.read_to_string(&mut response).await.unwrap();
+            if is_graphql {
+                return (read_graphql_status(&response), response);
+            }
             let status = response.split(' ').nth(1).expect("it responds");
             (status.parse().unwrap(), response)
         }))
@@ -162,7 +167,7 @@ impl Service {
             }
             assert_eq!(post_over_http2(channel, "no/route").await, 404);
         } else {
-            let mut stream = self.send(&format!("POST /users/{name}")).await;
+            let mut stream = self.send_sign_up(name).await;
             self.wait_for("inserting").await;
             stream.shutdown().await.unwrap();
             assert_eq!(soon(stream.read(&mut [0])).await.unwrap(), 0);
@@ -175,11 +180,14 @@ impl Service {
     }
 }
 
-impl Drop for Service {
-    fn drop(&mut self) {
-        // The harness only shows this if the test has failed.
-        println!("{}", self.log());
-        fs::remove_dir_all(&self.folder).ok();
+/// Returns HTTP's statuses for a GraphQL response, whose own status is always 200.
+fn read_graphql_status(response: &str) -> u16 {
+    if response.contains("lock-wait-timed-out") || response.contains("lock-unavailable") {
+        503
+    } else if response.ends_with(r#"{"data":{"signUp":true}}"#) {
+        200
+    } else {
+        500
     }
 }
 

@@ -55,6 +55,18 @@ async fn a_second_connection_is_refused_before_the_upgrade_until_the_first_close
 }
 
 #[tokio::test]
+async fn a_message_takes_its_own_lock_and_a_refusal_hides_the_key() {
+    let (service, mut socket) = start_session().await;
+    let guard = service.locks.lock("account:1").acquire().await.unwrap();
+    socket.send(Message::text("hello")).await.unwrap();
+    let reply = soon(socket.next()).await.unwrap().unwrap().to_string();
+    assert!(reply.contains("timed out waiting"), "{reply}");
+    assert!(!reply.contains("account"), "{reply}");
+    guard.release().await.unwrap();
+    assert_echoes(&mut socket).await;
+}
+
+#[tokio::test]
 async fn an_outage_refuses_connections_and_its_lost_lock_closes_the_socket() {
     let (mut service, socket) = start_session().await;
     service.redis.kill().await.unwrap();

@@ -11,7 +11,6 @@ use crate::steps::seconds;
 use std::time::Duration;
 
 use lockruntime::{JobRun, LeaderTerm, LockError, LockManager, distributed_lock};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -20,10 +19,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) async fn main() -> Result<(), Failure> {
     tracing_subscriber::fmt().init(); // or failures are silent
     let locks = LockManager::from_env()?; // reads LOCK_URL
-    let mut terminate = signal(SignalKind::terminate())?;
-    let signal = async {
-        tokio::select! { _ = terminate.recv() => {}, _ = tokio::signal::ctrl_c() => {} }
-    };
+    let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
     // On the page: let worker = locks.every("job:report", Duration::from_secs(15 * 60))
     // On the page: .limit(Duration::from_secs(5 * 60)).run(write_report);
     let worker = run_recipe(locks.clone()).map(Ok::<(), LockError>);
