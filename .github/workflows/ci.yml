@@ -78,6 +78,21 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - run: ${{ matrix.command }}
 
+  frameworks:
+    name: examples/frameworks/run
+    runs-on: ubuntu-latest
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@v6
+      - uses: dtolnay/rust-toolchain@1.95.0
+        with:
+          components: clippy, rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          workspaces: examples/frameworks
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends redis-server
+      - run: examples/frameworks/run
+
   platforms:
     name: .ci/platforms
     runs-on: ubuntu-latest
