@@ -64,13 +64,18 @@ async fn a_resolver_that_was_stopped_midway_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_after_another_locked_mutation_is_half_way() {
+async fn a_refusal_only_speaks_of_its_own_field_unless_a_result_was_stored() {
     let locks = TestLocks::new();
     let _guard = locks.manager().lock("user:secret").acquire().await.unwrap();
     let fields = r#"a: signUp(name: "earlier") b: signUp(name: "secret")"#;
     let response = mutate(&locks, graphql::routes(), fields).await;
-    assert_error(&response, "lock-half-way", "This request started");
+    assert_error(&response, "lock-wait-timed-out", "didn't start");
+    assert_eq!(response["errors"][0]["path"], json!(["b"]));
     assert_eq!(db::count("earlier"), 1);
+
+    let fields = r#"invite(name: "earlier") signUp(name: "secret")"#;
+    let response = mutate(&locks, graphql::routes(), fields).await;
+    assert_error(&response, "lock-half-way", "This request started");
 }
 
 #[tokio::test(start_paused = true)]
