@@ -41,6 +41,14 @@ impl Scene {
         manager.resolve(&self.key, ask).await.unwrap().unwrap()
     }
 
+    /// Connects a fragile manager. `resolve` ignores `wait`, so it would only give a slow login
+    /// that manager's short `release_timeout`.
+    async fn connect(&self, manager: &LockManager) {
+        let first = manager.lock(&self.key).run(async {});
+        timing::soon("it connects", first).await.unwrap();
+        self.until_unused(&self.key).await;
+    }
+
     async fn clean_up(&self, manager: &LockManager, warnings: usize) {
         manager.forget_result(&self.key).await.unwrap();
         self.end(warnings).await;
@@ -135,11 +143,13 @@ pub async fn a_question_without_an_answer_keeps_the_mark_and_its_ttl(scene: Scen
     scene.until_unused(&scene.key).await;
 
     let (fragile, connection) = scene.fragile();
+    scene.connect(&fragile).await;
     let crashes = fragile.resolve(&scene.key, async {
         connection.cut();
         pending::<Answer>().await
     });
-    assert!(crashes.await.unwrap_err().is_lost());
+    let error = crashes.await.unwrap_err();
+    assert!(error.is_lost(), "{error}");
     scene.until_unused(&scene.key).await;
 
     let left = scene.mark().await;
@@ -204,6 +214,7 @@ pub async fn no_answer_replaces_a_late_result_that_arrives_during_the_question(s
 pub async fn a_late_not_done_is_an_error_and_keeps_the_mark_of_a_newer_attempt(scene: Scene) {
     let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
     scene.time_out(&manager, DAY).await;
+    scene.connect(&fragile).await;
     let late = fragile.resolve(&scene.key, async {
         connection.stall();
         Answer::Ok(Resolution::NotDone)
