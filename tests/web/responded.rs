@@ -84,13 +84,33 @@ async fn a_repeated_form_is_the_same_request_after_a_shutdown_during_its_stream(
     assert!(retry.contains("lock-no-result"), "{retry}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_request_that_loses_its_lock_during_its_stream_is_done_without_a_result() {
+    let locks = TestLocks::new();
+    let app = Router::new().route("/", post(async || endless()));
+    let app = app.layer(keys(locks.manager()));
+    let _first = send(app.clone(), "k", "a/b", String::new()).await;
+    locks.forget_all();
+    // The next renewal notices the loss.
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    let retry = send(app, "k", "a/b", String::new()).await;
+    assert_eq!(retry.status(), 500);
+    assert!(text(retry).await.contains("lock-no-result"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_replays_at_once_stay_within_the_output_limit_of_redis() {
     let server = tests::RedisServer::start();
     // far less than by default, so that small responses do
     let limit = "pubsub 8mb 0 0";
     (server.raw()).run::<()>(&["CONFIG", "SET", "client-output-buffer-limit", limit]);
-    let locks = server.manager_builder().direct(false).build().unwrap();
+    // The layer ignores `wait`. By default it only gives a reply one second, which a busy machine
+    // can need to read one of these.
+    let builder = server.manager_builder().direct(false);
+    let locks = builder
+        .release_timeout(tests::timing::timeout())
+        .build()
+        .unwrap();
     let app = Router::new().route("/", post(async || vec![0_u8; 256 * 1_024]));
     let app = app.layer(keys(&locks));
     let status = async |key: u8| {
@@ -112,6 +132,10 @@ async fn large_replays_at_once_stay_within_the_output_limit_of_redis() {
         !stats.contains("output_buffer_limit_disconnections:1"),
         "{stats}"
     );
+    // Older servers lack that counter, and a replay can succeed on a new connection.
+    let (_, folder): (String, String) = server.raw().run(&["CONFIG", "GET", "dir"]);
+    let log = std::fs::read_to_string(format!("{folder}/log")).unwrap();
+    assert!(!log.contains("output buffer limits"), "{log}");
 }
 
 #[distributed_lock(key = "text", once = "1h")]
