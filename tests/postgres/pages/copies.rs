@@ -66,6 +66,7 @@ fn the_code_of_key_changes_is_tested() {
         .file("tests/postgres/deploys/changes/once/refuse.rs")
         .file("tests/postgres/deploys/changes/once/lookup.rs")
         .file("tests/postgres/deploys/changes/rows.rs")
+        .file("tests/postgres/deploys/changes/startup.rs")
         .file("tests/postgres/deploys/changes/background.rs")
         .file("tests/postgres/pages/boletos/moving/mod.rs")
         .file("tests/postgres/pages/boletos/moving/refuse.rs")

@@ -76,8 +76,27 @@ fn current_locks() -> LockManager {
 }
 
 // Begin key_changes.md
-#[distributed_lock(key = ["boleto:<id>", "slip:<id>"])]
+#[distributed_lock(key = "slip:<id>", wait = "1m")]
+#[distributed_lock(key = "boleto:<id>")]
 // End key_changes.md
+async fn update_with_two_attributes(id: u64, work: &Work) -> Result<(), Failure> {
+    work.run().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attribute_for_each_key_excludes_old_and_new_holders() {
+    let call = async |version, work: &Work| match version {
+        Old => current_locks().lock("boleto:42").run(work.run()).await?,
+        Middle => update_with_two_attributes(42, work).await,
+        New => current_locks().lock("slip:42").run(work.run()).await?,
+    };
+    for case in list_cases() {
+        assert_eq!(count_holders(case, call).await, 1, "{case:?}");
+    }
+}
+
+/// The recipe of 0.1.12, which services may still follow.
+#[distributed_lock(key = ["boleto:<id>", "slip:<id>"])]
 async fn update(id: u64, work: &Work) -> Result<(), Failure> {
     work.run().await
 }

@@ -2,6 +2,8 @@
 
 mod arguments;
 mod bank;
+mod bank_key;
+mod lock_order;
 mod lookup;
 mod refuse;
 
@@ -196,5 +198,19 @@ async fn a_busy_inner_lock_only_marks_the_old_key_with_refuse() {
         assert_eq!(site.pay(Middle).await, None);
         guard.release().await.unwrap();
         assert_eq!(site.pay(Middle).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_is_only_forgotten_under_both_keys_with_the_new_one_first() {
+    for ([first, second], charges) in [(["slip:42", "boleto:42"], 2), (["boleto:42", "slip:42"], 1)]
+    {
+        let site = Site::new(Variant::Refuse, Ending::Success);
+        for key in [first, second] {
+            assert_eq!(site.pay(Middle).await, Some(1));
+            assert!(site.locks.manager().forget_result(key).await.unwrap());
+        }
+        site.pay(Middle).await.unwrap();
+        assert_eq!(site.bank.charges.get(), charges, "{first} first");
     }
 }

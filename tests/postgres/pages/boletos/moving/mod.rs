@@ -65,8 +65,10 @@ pub(crate) async fn main() -> Result<(), BankError> {
     let locks = build_manager(&std::env::var("LOCK_URL")?)?;
     // Begin key_changes.md
     let wait = Duration::from_secs(5);
-    let inner = NEW_LOCKS.lock("startup").wait(wait).run(async {});
-    locks.lock("startup").wait(wait).run(inner).await??;
+    // Instances that shared a key would wait for each other.
+    let key = format!("startup:{}", std::time::UNIX_EPOCH.elapsed()?.as_nanos());
+    let inner = NEW_LOCKS.lock(&key).wait(wait).run(async {});
+    locks.lock(&key).wait(wait).run(inner).await??;
     // End key_changes.md
 
     let bank = Bank::new(std::env::var("BANK_URL")?, tests::timing::timeout())?;
