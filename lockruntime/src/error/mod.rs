@@ -486,7 +486,8 @@ impl LockError {
     /// backend failure, after the locked function that made it had started.
     ///
     /// That function may have done part of its work, so don't tell your client that nothing
-    /// happened.
+    /// happened. Inside `web::RunToEnd` or [`run_to_end`](crate::LockManager::run_to_end), every
+    /// call after the start of a function with `once` counts as nested.
     #[must_use]
     pub fn is_inner(&self) -> bool {
         matches!(

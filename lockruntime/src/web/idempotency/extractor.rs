@@ -16,7 +16,8 @@ use super::{HEADER, key};
 /// you get the layer's key, whichever [header](super::IdempotencyKeys::header) it reads.
 ///
 /// Clients choose their keys, so **always put the authenticated user into the lock's key too**.
-/// Otherwise one user can get another's result.
+/// Otherwise one user can get another's result. If user ids repeat across tenants, add
+/// [the tenant](crate::guide::choosing#the-key) as well.
 ///
 /// For an optional header, use [`OptionalIdempotencyKey`]. **Don't use `Option<IdempotencyKey>` in
 /// actix-web**: it turns an invalid key into `None`, so each retry of that request runs again.

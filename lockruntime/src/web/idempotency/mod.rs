@@ -105,8 +105,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// The layer can't see a handler's progress. So during a shutdown, a handler that waits for a lock
 /// keeps waiting, and counts as interrupted if the time runs out. If a handler returns a lock
-/// error, such as a 409, its retry runs from the beginning, so acquire locks before you do any
-/// work.
+/// error, such as a 409, its retry by default runs from the beginning, so acquire locks before you
+/// do any work.
 ///
 /// # When a handler is interrupted
 ///
@@ -129,7 +129,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// without `Retry-After`, until the TTL expires or you run `lockctl resolve`. This layer's keys are
 /// hashes, so give a charge [its own key](crate::guide::idempotency#the-layer), by which you can
 /// look it up. Then drop `Refuse`, or this layer still answers 409 after the payment is settled.
-/// But first resolve the marks from before that change, because only `Refuse` stops their retries.
+/// Do that in a later deploy, after the last old instance has exited and you have resolved the
+/// marks that old instances left, because only `Refuse` stops their retries.
 ///
 /// # Responses that let the handler run again
 ///
@@ -153,6 +154,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// * The body is larger than [`largest_response`](Self::largest_response). The first client still
 ///   gets all of it.
 /// * The body fails with an error or a panic.
+/// * The key's lock is lost while the body streams, however small it is.
 /// * The body hasn't finished 30 s after its client disconnected, or when a shutdown stops its
 ///   recording.
 ///
@@ -246,7 +248,8 @@ impl IdempotencyKeys<()> {
     ///
     /// `user` takes the request, as `&Parts` in axum and `&HttpRequest` in actix-web, and returns
     /// the user whom your authentication has verified. That name keeps users from getting each
-    /// other's responses. If several tenants or hosts share the backend, include them in it.
+    /// other's responses. **If user ids repeat across tenants or hosts, include those in the
+    /// name**, as in `format!("{tenant}:{id}")`.
     ///
     /// If `user` returns `None` or an empty name, a request with a key gets 403, and the first one
     /// logs a warning. Add your authentication layer after this one, so that it runs first. For
@@ -385,13 +388,18 @@ impl<U> IdempotencyKeys<U> {
     /// * An event stream.
     /// * An `Err` of inner middleware, which isn't a response yet.
     /// * The 409 or 503 of a [`LockError`](crate::LockError) whose function didn't start and can be
-    ///   retried. The layer can't recognize one that you map to a status yourself, or that a
-    ///   spawned task has reduced to its status. Once a handler has converted such an error, its
-    ///   own response with the same status isn't stored either.
+    ///   retried, unless it is "half-way" (see below). The layer can't recognize one that you map
+    ///   to a status yourself, or that a spawned task has reduced to its status. Once a handler has
+    ///   converted such an error, its own response with the same status isn't stored either.
     ///
     /// So if your handler charges and then takes a lock, **give the charge its own `once`**, or
     /// start an effect and refuse interrupted requests. Otherwise each retry after a busy lock
     /// charges again.
+    ///
+    /// A ["half-way"](crate::LockError::is_inner) response follows your rule. It comes from a
+    /// nested lock, or under [`RunToEnd`](super::RunToEnd), from any lock after a function with
+    /// `once`. **If the charge protects itself, keep the default rule**, because a stored 409 or
+    /// 503 keeps retries from finishing the work: the customer is charged, and nothing is booked.
     ///
     /// # Panics
     ///
