@@ -56,7 +56,8 @@ impl LockManager {
     ///
     /// Pass the key that you would pass to [`lock`](Self::lock). For a function with
     /// `key = "boleto:<id>"`, that is `&key!("boleto:<id>")`. Results of `within` and `transaction`
-    /// are in your database, so use `forget_result_in` for those.
+    /// are in your database, so use `forget_result_in` for those. No method lists results, so
+    /// record the keys of any that you may have to delete, such as those with personal data.
     ///
     /// # Cancel safety
     ///

@@ -20,6 +20,7 @@ mod first_hour;
 mod flags;
 mod fleet;
 mod handlers;
+mod inner_calls;
 mod jobs;
 mod leaders;
 mod one_run;
