@@ -41,6 +41,10 @@ impl LockManager {
     /// manager warns if it runs two schedules with one key. `key` is static, because it is the
     /// label of the job's metrics.
     ///
+    /// **Give jobs their own prefix**, such as `job:`. `PERIOD` is a number, so the job `billing`
+    /// can share a result with a function that has `once` and the key `billing:<id>`. Whichever
+    /// comes second then doesn't run.
+    ///
     /// # Examples
     ///
     /// ```no_run

@@ -217,7 +217,9 @@ impl<'a> LockRequest<'a> {
     ///
     /// An exclusive call can use the same key, and waits until all holders have released it.
     ///
-    /// All calls with `permits` on one key must use the same number. The call returns:
+    /// All calls with `permits` on one key must use the same number. If yours changes at run time,
+    /// put it into the key, which admits the sum of both numbers until the old calls have finished.
+    /// The call returns:
     ///
     /// * [`LockError::PermitsDiffer`] if the holders use a different number, or are readers.
     /// * [`LockError::InvalidPermits`] if `permits` is 0.

@@ -31,5 +31,6 @@ mod repairs;
 mod requests;
 mod rolling;
 mod serve;
+mod tenants;
 mod term_tasks;
 mod terms;
