@@ -16,7 +16,9 @@ const REPLY_SLACK: Duration = Duration::from_secs(2);
 pub struct InterruptedList {
     /// The marked keys, sorted by key.
     pub keys: Vec<InterruptedKey>,
-    /// Why keys may be missing, with one sentence for each reason. Empty if the list is complete.
+    /// Why keys may be missing, with one sentence for each reason.
+    ///
+    /// Even if this is empty, a cluster's list can miss a slot that is moving or has just moved.
     pub gaps: Vec<String>,
 }
 

@@ -66,7 +66,9 @@ fn fits(pattern: &str, text: &str) -> bool {
 pub struct Inventory {
     /// Sorted by key.
     pub locks: Vec<Listed>,
-    /// Why locks may be missing, with one sentence for each server. Empty if the list is complete.
+    /// Why locks may be missing, with one sentence for each server.
+    ///
+    /// Even if this is empty, a cluster's list can miss a slot that is moving or has just moved.
     pub gaps: Vec<String>,
 }
 

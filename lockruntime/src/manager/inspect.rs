@@ -79,7 +79,8 @@ impl LockManager {
     ///
     /// The scan is read-only and incremental, so that it doesn't block other clients. The Redis
     /// user needs permission to `SCAN`. If a cluster master doesn't reply, its locks are missing
-    /// from the list, and [`gaps`](Inventory::gaps) reports that.
+    /// from the list, and [`gaps`](Inventory::gaps) reports that. The locks of a slot that is
+    /// moving or has just moved can be missing without a gap.
     ///
     /// ```
     /// # async fn list(locks: &lockruntime::LockManager) -> Result<(), Box<dyn std::error::Error>> {
