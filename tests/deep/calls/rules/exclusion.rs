@@ -1,7 +1,7 @@
 //! Who may hold a key together, and in which order.
 
 use super::exceptions::{CONTINUES, ENDED_GUARD, LAPSED_LEASE, LOST_DATA, RELEASED_EARLY};
-use super::facts::{HARMLESS_DELAY, TICK};
+use super::facts::TICK;
 use super::{Verdict, rules};
 use crate::history::{Call, History};
 use crate::program::PERMITS;
@@ -81,11 +81,10 @@ impl Pair<'_> {
         let is_apart = earlier.ended < later.started;
         if first.is(second) {
             if !history.callers(later).any(|outer| outer.is(earlier)) {
-                let is_reader = |call: &Call| call.lock.is_shared && !call.lock.has_permits();
                 verdict.require(
                     TURNS,
                     later,
-                    is_apart || (is_reader(earlier) && is_reader(later)),
+                    is_apart || (earlier.is_reader() && later.is_reader()),
                 );
             }
             return;
@@ -98,16 +97,19 @@ impl Pair<'_> {
         if self.are_both_holders() {
             // A list can start with a key that the backend has lost, and given to others, meanwhile.
             let grows = earlier.token(key) < later.token(key)
-                || verdict.excuse(LOST_DATA, history.was_forgotten(later, later.started.ms));
+                || verdict.excuse(LOST_DATA, self.may_be_unaware_of_loss(later));
             verdict.require(FENCING, later, grows);
             if let Some(time) = earlier.lock.min_hold
-                && !history.may_have_lost(earlier, later.started.ms)
+                && !history.may_have_lost(earlier, earlier.ended.min(later.started).ms)
             {
                 let ended = earlier.ended.ms;
-                let has_lapsed = history.may_have_expired(earlier, ended + HARMLESS_DELAY)
+                let has_lapsed = history.may_release_late(earlier, later.started.ms)
                     || (earlier.is_guard() && earlier.is_at_max_hold(ended));
                 let holds = later.started.ms + TICK >= earlier.started.ms + time
-                    || self.excuse_lost_data(verdict)
+                    || verdict.excuse(
+                        LOST_DATA,
+                        self.losses(earlier).next().is_some() || self.may_be_unaware_of_loss(later),
+                    )
                     || verdict.excuse(LAPSED_LEASE, has_lapsed);
                 verdict.require(MIN_HOLD, earlier, holds);
             }
@@ -127,17 +129,39 @@ impl Pair<'_> {
         let [first, _] = self.holders();
         // Code that can't be stopped must at least be able to find out that its lock has ended.
         let is_told = !self.later.holders_at_start.contains(&self.earlier.index);
-        verdict.excuse(ENDED_GUARD, is_told && self.earlier.is_guard())
+        let now = self.later.started.ms;
+        let has_ended = is_told
+            && (self.history.may_have_lost(first, now) || self.history.may_be_at_limit(first, now));
+        let is_unaware = |holder| self.may_be_unaware_of_loss(holder);
+        verdict.excuse(ENDED_GUARD, has_ended && self.earlier.is_guard())
             || verdict.excuse(
                 RELEASED_EARLY,
                 is_told && first.released < self.later.started,
             )
-            || verdict.excuse(CONTINUES, is_told && self.earlier.lock.continues)
-            || self.excuse_lost_data(verdict)
+            || verdict.excuse(CONTINUES, has_ended && self.earlier.lock.continues)
+            || verdict.excuse(LOST_DATA, self.holders().into_iter().any(is_unaware))
     }
 
-    fn excuse_lost_data(&self, verdict: &mut Verdict) -> bool {
-        let was_forgotten = |holder| self.history.was_forgotten(holder, self.later.started.ms);
-        verdict.excuse(LOST_DATA, self.holders().into_iter().any(was_forgotten))
+    /// When the backend has lost this holder's lock of the key, up to the later body's start.
+    fn losses(&self, holder: &Call) -> impl Iterator<Item = u64> {
+        let held = self.history.locked_from(holder)..=self.later.started.ms;
+        self.history
+            .forgotten
+            .iter()
+            .filter(move |(key, at)| *key == self.key && held.contains(&at.ms))
+            .map(|(_, at)| at.ms)
+    }
+
+    /// A holder notices a loss "within a third of the lease", or at its deadline without renewals.
+    fn may_be_unaware_of_loss(&self, holder: &Call) -> bool {
+        let now = self.later.started.ms;
+        let notices_within = if holder.lock.is_unrenewed || self.history.was_disturbed(holder, now)
+        {
+            holder.lock.lease
+        } else {
+            holder.lock.lease / 3
+        };
+        self.losses(holder)
+            .any(|lost| now <= lost + notices_within + TICK)
     }
 }

@@ -3,7 +3,7 @@
 use std::iter::successors;
 
 use crate::history::{At, Body, Call, Error, History, NEVER, Outcome, Place, Shutdown};
-use crate::program::{Fault, Form};
+use crate::program::Form;
 
 /// tokio rounds each timer up to a millisecond, and one event can pass through a few timers.
 pub(super) const TICK: u64 = 3;
@@ -43,6 +43,10 @@ impl Call {
         self.lock.keys.len() > 1
     }
 
+    pub(super) fn is_reader(&self) -> bool {
+        self.lock.is_shared && !self.lock.has_permits()
+    }
+
     pub(super) fn has_run(&self) -> bool {
         self.body != Body::NotRun
     }
@@ -58,6 +62,11 @@ impl Call {
     /// When the call stopped waiting, with or without its lock.
     pub(super) fn decided(&self) -> At {
         self.started.min(self.returned)
+    }
+
+    /// When the call gave up its lock, or its place in the queue.
+    pub(super) fn left(&self) -> At {
+        self.released.min(self.ended).min(self.returned)
     }
 
     pub(super) fn failed_with(&self, error: Error) -> bool {
@@ -143,22 +152,11 @@ impl History {
 
     /// Whether any fault has touched the call's manager between the call and `until`.
     pub(super) fn was_disturbed(&self, call: &Call, until: u64) -> bool {
-        self.faults(call, until).next().is_some()
-    }
-
-    /// Whether such a fault was bad enough to fail a request.
-    pub(super) fn had_outage(&self, call: &Call, until: u64) -> bool {
-        self.faults(call, until)
-            .any(|fault| !matches!(fault, Fault::Slow(..=HARMLESS_DELAY) | Fault::LoseHandoffs))
-    }
-
-    fn faults(&self, call: &Call, until: u64) -> impl Iterator<Item = Fault> {
-        let outages = self.outages.iter().filter(move |outage| {
+        self.outages.iter().any(|outage| {
             outage.manager == call.place.manager
                 && outage.started.ms <= until
                 && call.called.ms <= outage.healed.ms + REQUEST_VALIDITY
-        });
-        outages.map(|outage| outage.fault)
+        })
     }
 
     /// Whether the backend has lost one of the call's keys between the call and `until`.
@@ -178,37 +176,5 @@ impl History {
     pub(super) fn cancels_from(&self, call: &Call) -> u64 {
         self.shutdown_of(call)
             .map_or(NEVER.ms, Shutdown::cancels_from)
-    }
-
-    /// Whether a lease with `watchdog = false` can be over, less "the margin for clock drift".
-    pub(super) fn may_have_expired(&self, call: &Call, ms: u64) -> bool {
-        // A handoff's lease counts from the previous holder's release, which a fault can delay.
-        let slack = if self.was_disturbed(call, call.started.ms) {
-            RELEASE_TIMEOUT
-        } else {
-            TICK
-        };
-        call.lock.is_unrenewed && ms + slack >= call.called.ms + call.lock.lease * 99 / 100 - 2
-    }
-
-    pub(super) fn may_be_at_limit(&self, call: &Call, ms: u64) -> bool {
-        call.is_at_max_hold(ms) || self.may_have_expired(call, ms)
-    }
-
-    /// Whether the call's release can have missed its lease. At the very end of a lease with
-    /// `watchdog = false`, even a delay that is otherwise harmless is enough.
-    pub(super) fn may_release_late(&self, call: &Call, until: u64) -> bool {
-        let ended = call.ended.ms;
-        let is_too_slow = ended <= until
-            && self.was_disturbed(call, ended)
-            && self.may_have_expired(call, ended + HARMLESS_DELAY);
-        is_too_slow || self.had_outage(call, until) || self.cancels_from(call) <= until
-    }
-
-    pub(super) fn may_have_lost(&self, call: &Call, until: u64) -> bool {
-        self.had_outage(call, until)
-            || self.was_forgotten(call, until)
-            || self.cancels_from(call) <= until
-            || call.released.ms <= until
     }
 }

@@ -1,7 +1,7 @@
 //! Which attempts leave a mark, and what later calls make of it.
 
 use super::exceptions::{KEPT_FOR_WAITERS, LATE_RELEASE};
-use super::facts::{HARMLESS_DELAY, PRESENCE, TICK};
+use super::facts::{PRESENCE, TICK};
 use super::{Statement, Verdict, rules};
 use crate::history::{At, Body, Call, Error, History};
 use crate::program::ONCE_KEYS;
@@ -61,14 +61,22 @@ fn check_cause(history: &History, verdict: &mut Verdict, key: char, sighting: &S
     let is_within_ttl =
         |attempt: &Call| sighting.from.ms <= attempt.started.ms + attempt.lock.once.unwrap() + TICK;
     let is_kept_for_waiters = |attempt: &Call| {
-        let released = attempt.ended.ms + HARMLESS_DELAY + TICK;
-        let may_wait =
-            |other: &Call| !other.is(attempt) && other.has_key(key) && other.called.ms <= released;
+        let released = history.released_by(attempt);
+        let may_wait = |other: &Call| {
+            let has_left = other.decided().ms + TICK < attempt.ended.ms
+                && !history.was_disturbed(other, released);
+            !other.is(attempt) && other.has_key(key) && other.called.ms <= released && !has_left
+        };
         sighting.from.ms <= released + PRESENCE && history.calls.iter().any(may_wait)
     };
     let may_be_unreleased = |attempt: &Call| {
-        let until = attempt.returned.ms.min(sighting.to.ms) + TICK;
-        attempt.called < sighting.to && history.may_release_late(attempt, until)
+        let until = sighting.to.ms;
+        let is_late = if attempt.body == Body::Ok {
+            history.may_store_late(attempt, until)
+        } else {
+            history.may_release_late(attempt, until)
+        };
+        is_late || history.may_have_missed_lease(attempt, until)
     };
     let holds = causes().any(is_within_ttl)
         || verdict.excuse(KEPT_FOR_WAITERS, causes().any(is_kept_for_waiters))

@@ -1,9 +1,11 @@
-//! Judges a history by the manual. Each file has the rules of one subject, except for `facts.rs`,
-//! which answers their questions about a history, and `exceptions.rs`, which lists their limits.
+//! Judges a history by the manual. Each file has the rules of one subject, except for `facts.rs`
+//! and `leases.rs`, which answer their questions about a history, and `exceptions.rs`, which lists
+//! their limits.
 
 mod exceptions;
 mod exclusion;
 mod facts;
+mod leases;
 mod log;
 mod marks;
 mod outcomes;

@@ -113,13 +113,16 @@ fn is_contended(history: &History, call: &Call) -> bool {
 /// Whether the key became free within the last heartbeat, in a way that sends the call no message.
 fn may_have_missed_turn(history: &History, call: &Call) -> bool {
     let is_recent = |ms: u64| (ms..=ms + HEARTBEAT + TICK).contains(&call.returned.ms);
+    let has_result = history
+        .attempts(call.lock.keys[0])
+        .any(|other| other.body == Body::Ok && other.ended < call.returned);
     let mut others = history
         .calls
         .iter()
         .filter(|other| !other.is(call) && other.has_key_of(call));
     others.any(|other| {
         // A manager that has shut down can't hand its lock on at the end of `min_hold`.
-        let has_expired = history.shutdown_of(other).is_some()
+        let has_expired = shuts_down_within_min_hold(history, other)
             && other
                 .lock
                 .min_hold
@@ -127,7 +130,7 @@ fn may_have_missed_turn(history: &History, call: &Call) -> bool {
         // The message about a result can go to a waiter that gives up in that instant.
         let has_given_up =
             call.has_once() && other.has_once() && !other.has_run() && is_recent(other.returned.ms);
-        has_expired || has_given_up
+        has_expired || (has_given_up && has_result)
     })
 }
 
@@ -149,8 +152,15 @@ fn may_be_renewed_late(history: &History, call: &Call) -> bool {
     history.runs().any(|other| {
         let noticed = other.ended.ms + other.lock.lease + HEARTBEAT + TICK;
         other.has_key_of(call)
-            && other.lock.min_hold.is_some()
-            && history.shutdown_of(other).is_some()
+            && shuts_down_within_min_hold(history, other)
             && (other.ended.ms..=noticed).contains(&call.returned.ms)
     })
+}
+
+/// Whether the call's body and its manager's drain have both ended within its `min_hold`.
+fn shuts_down_within_min_hold(history: &History, call: &Call) -> bool {
+    let (Some(shutdown), Some(time)) = (history.shutdown_of(call), call.lock.min_hold) else {
+        return false;
+    };
+    call.has_run() && call.left().ms.max(shutdown.refuses_from()) <= call.started.ms + time + TICK
 }

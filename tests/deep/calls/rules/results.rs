@@ -31,8 +31,7 @@ pub(super) fn check(history: &History, verdict: &mut Verdict) {
         }
         if history.end.at.ms < expires {
             // The manager keeps trying through any outage, unless it has shut down.
-            let gave_up =
-                history.shutdown_of(success).is_some() && history.end.marked.contains(&key);
+            let gave_up = history.may_abandon_release(success) && history.end.marked.contains(&key);
             let holds = history.end.stored.contains(&key) || verdict.excuse(LATE_RESULT, gave_up);
             verdict.require(STORED, success, holds);
         }
@@ -53,7 +52,7 @@ fn check_later_call(
     // A refused call returns after its release, so it may have had the lock before the success.
     let is_refused = later.failed_with(Error::Interrupted) && success.ended < later.called;
     if decided + TICK < expires {
-        let may_be_late = history.may_release_late(success, decided);
+        let may_be_late = history.may_store_late(success, decided);
         let is_told = is_refused || later.found_mark || history.mark_may_expire(success) <= decided;
         let is_elsewhere = later.place.manager != success.place.manager;
         let holds = !(later.has_run() || is_refused)

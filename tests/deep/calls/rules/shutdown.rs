@@ -82,7 +82,16 @@ fn check_admission(history: &History, verdict: &mut Verdict, shutdown: &Shutdown
                 && history.share_a_handler(call, other)
         });
     if now.ms > shutdown.refuses_from() + TICK && !has_work_started {
+        let kept_a_key = |other: &Call| {
+            other.has_key_of(call)
+                && !(other.lock.is_shared && call.lock.is_shared)
+                && other.is_held_at_end
+                && (shutdown.refuses_from() + TICK..=now.ms).contains(&other.ended.ms)
+                && other.ended < now
+                && !history.was_forgotten(call, now.ms)
+        };
         let was_renewing = call.is_list()
+            && !history.runs().any(kept_a_key)
             && call.called.ms <= shutdown.refuses_from()
             && history.was_disturbed(call, now.ms);
         let holds = !call.has_run() || verdict.excuse(LIST_STARTS_LATE, was_renewing);

@@ -43,8 +43,15 @@ fn is_deadlock(history: &History) -> bool {
     let is_waiting = |call: &Call| call.called < now && now < call.decided();
     let is_blocked = |call: &Call| {
         history.calls.iter().any(|other| {
-            let may_hold = other.runs_at(now) || (other.is_list() && is_waiting(other));
-            may_hold && !other.is(call) && other.has_key_of(call)
+            // A nested function keeps its turn after an early release.
+            let has_released = other.released < now && !history.is_reentrant(other);
+            let holds = other.runs_at(now) && !has_released;
+            // A reader also waits behind a queued writer.
+            let may_be_ahead = is_waiting(other) && (other.is_list() || call.is_reader());
+            let is_nested = other.place.manager == call.place.manager
+                && history.callers(call).any(|outer| outer.is(other));
+            let can_share = is_nested || (call.is_reader() && other.is_reader());
+            (holds || may_be_ahead) && !can_share && !other.is(call) && other.has_key_of(call)
         })
     };
     let mut waiting = history.calls.iter().filter(|call| is_waiting(call));
