@@ -30,6 +30,7 @@ enum Feature {
     MaxHold,
     MinHold,
     Modes,
+    NestedJoins,
     OnceOutside,
     OneTime,
     Outages,
@@ -148,6 +149,13 @@ impl Generator {
         }
         let mut action = self.draw_branch(in_function);
         let is_function = matches!(&action, Action::Call(lock) if lock.form != Form::Guard);
+        if let Action::Call(lock) = &action
+            && is_function
+            && self.uses(Feature::NestedJoins, 10)
+        {
+            let join = self.draw_nested_join(lock, depth + 1);
+            return self.make_step(action, vec![join]);
+        }
         let mut children = self.draw_steps(depth + 1, in_function || is_function);
         // A timeout is most likely to do harm just when something inside it ends.
         if let Action::Timeout(time) = &mut action
@@ -163,6 +171,26 @@ impl Generator {
                 .into();
         }
         self.make_step(action, children)
+    }
+
+    /// Draws concurrent calls for their caller's keys, which independent choices hardly ever give.
+    fn draw_nested_join(&mut self, caller: &Lock, depth: u32) -> Step {
+        let count = self.pick(&[2, 2, 3]);
+        self.steps_left = self.steps_left.saturating_sub(count);
+        let mut calls = Vec::new();
+        for _ in 0..count {
+            let lock = loop {
+                let mut lock = self.draw_lock(true);
+                lock.keys = vec![self.pick(&caller.keys)];
+                if lock.once.is_none() && lock.form != Form::Guard {
+                    break lock;
+                }
+            };
+            let body = self.draw_step(depth, true);
+            calls.push(self.make_step(Action::Call(lock), vec![body]));
+        }
+        let action = self.pick(&[Action::Join, Action::Join, Action::TryJoin, Action::Select]);
+        self.make_step(action, calls)
     }
 
     fn draw_leaf(&mut self, in_function: bool) -> Action {

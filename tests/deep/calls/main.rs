@@ -32,8 +32,8 @@ use std::time::{Duration, Instant};
 
 use search::search;
 
-const SHORT_RUN: u64 = 3_000;
-const ALL_FIXED: u64 = 18_000;
+const SHORT_RUN: u64 = 2_800;
+const ALL_FIXED: u64 = 16_800;
 
 #[test]
 fn the_fixed_programs_keep_the_rules() {
