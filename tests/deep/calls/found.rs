@@ -126,6 +126,23 @@ async fn a_task_marks_nobody_once_its_maker_has_returned() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_does_not_mark_the_maker_of_its_finished_maker() {
+    let work = async |_: &TestLocks| {
+        let in_first_task = async {
+            let second_task = run_locked("a", async { Ok(spawn_in_scope(charge())) }).await?;
+            second_task.await?
+        };
+        let error = spawn_in_scope(in_first_task).await.unwrap().unwrap_err();
+        assert!(
+            matches!(error.downcast_ref(), Some(LockError::HoldCapReached { .. })),
+            "{error}"
+        );
+        Err("declined".into())
+    };
+    assert!(!is_retry_refused(work).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_task_with_once_that_is_aborted_or_panics_marks_its_maker() {
     let abort = async |_: &TestLocks| {
         let task = spawn_in_scope(run_once(pending()));
@@ -216,6 +233,44 @@ async fn a_result_that_misses_the_end_of_its_lease_refuses_a_waiter_and_is_still
             .unwrap()
             .is_some()
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_brief_outage_during_the_release_does_not_repeat_a_success() {
+    let process = TestLocks::new();
+    let other = process.another_process();
+    let first = process.manager().scope(run_once(async {
+        process.cut();
+        Ok(())
+    }));
+    let retry = other.manager().scope(async {
+        sleep(100 * MILLI).await;
+        process.heal();
+        run_once(async { panic!("it ran twice") }).await
+    });
+    tokio::try_join!(first, retry).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_keeps_its_lock_if_an_outage_ends_just_before_the_lease() {
+    let process = TestLocks::new();
+    let other = process.another_process();
+    let request = process.manager().lock("invoice").lease(3 * SECOND);
+    // The release only times out after the lease, so the lock needs a renewal in between.
+    let first = request.watchdog(false).once(60 * SECOND).run(async {
+        sleep(2_900 * MILLI).await;
+        process.cut();
+        Done::Ok(())
+    });
+    let retry = other.manager().scope(async {
+        sleep(2_950 * MILLI).await;
+        process.heal();
+        sleep(100 * MILLI).await;
+        run_once(async { panic!("it ran twice") }).await
+    });
+    let (first, retry) = tokio::join!(first, retry);
+    first.unwrap().unwrap();
+    retry.unwrap();
 }
 
 #[test]
