@@ -34,8 +34,6 @@ async fn site(
         ..Settings::default()
     };
     let locks = server.manager_builder().lease(tests::timing::long_lease());
-    // On a busy machine, a large replay can take longer than the default of one second.
-    let locks = locks.release_timeout(tests::timing::timeout());
     let locks = locks.build().expect("a valid URL");
     let site = Site::start(framework, locks, settings, move |seen| ready(handler(seen)));
     (site.await, server)
