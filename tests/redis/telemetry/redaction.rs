@@ -74,7 +74,8 @@ async fn every_method_that_takes_a_key_redacts_its_errors() {
     let ask = async || Ok::<_, ()>(Resolution::Done(()));
     let entry = |key| InterruptedKey::new(key, timing::timeout());
     for redact in [Redact::VALUES, Redact::HASH, Redact::NOTHING] {
-        let locks = server.manager_builder().redact(redact).build().unwrap();
+        let builder = LockManager::builder().url(&server.url());
+        let locks = builder.redact(redact).build().unwrap();
         for error in [
             locks.stored_result(key).await.unwrap_err(),
             locks.interrupted(key).await.unwrap_err(),
