@@ -5,6 +5,8 @@
     reason = "a test that panics has failed, as it should"
 )]
 
+use std::future::pending;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use lockruntime::LockManager;
 use lockruntime::web::Dashboard;
 use tests::{Child, RedisServer, timing};
 use tokio::sync::Notify;
+use tokio::task::JoinSet;
 
 use crate::dashboard::{page, serve};
 
@@ -27,7 +30,7 @@ const WATCH: &str = "<img src=/slow alt=''><pre id=seen hidden></pre><script>
     if (keys !== before) { before = keys; note('keys: ' + keys); }
     const shown = document.querySelector('.detail');
     if (shown && shown.textContent.includes('tests::wait')) note('queue shown, focus on ' + document.activeElement.textContent);
-    const held = document.querySelector('[data-key=\"b:busy\"] button');
+    const held = document.querySelector('[data-key=\"b:busy\"] button, [data-key=\"boleto:42\"] button');
     if (held && !document.querySelector('.detail')) { held.focus(); held.click(); }
   }).observe($('locks'), { childList: true, subtree: true });
 </script>";
@@ -40,6 +43,8 @@ fn browse(address: &str, words: &[&str]) -> String {
         "--headless",
         "--no-sandbox",
         "--disable-gpu",
+        "--disable-background-networking",
+        "--disable-component-update",
         "--window-size=1300,900",
     ]);
     command.arg(format!("--user-data-dir={}", folder.display()));
@@ -131,14 +136,23 @@ async fn real_locks_appear_move_and_vanish() {
     }
     timing::soon("the load ends", load).await.unwrap();
 
-    // take light and dark screenshots for manual review, with one lock held
-    let locks = server.manager();
-    let guard = locks
-        .lock("boleto:42")
-        .name_of("payments::pay")
-        .acquire()
-        .await
-        .unwrap();
+    take_screenshots(&server.manager(), address).await;
+}
+
+/// Takes a light and a dark screenshot. `tests/tools/screenshot` copies the first to the manual.
+async fn take_screenshots(locks: &LockManager, address: SocketAddr) {
+    let mut calls = JoinSet::new();
+    for (key, function) in [
+        ("boleto:42", "payments::pay"),
+        ("boleto:42", "payments::pay"),
+        ("boleto:42", "payments::cancel"),
+        ("boleto:57", "payments::pay"),
+        ("account:7", "accounts::transfer"),
+        ("job:report", "reports::write"),
+    ] {
+        let locks = locks.clone();
+        calls.spawn(async move { locks.lock(key).name_of(function).run(pending::<()>()).await });
+    }
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
     for (name, dark) in [("light", "1"), ("dark", "0")] {
         let picture = folder.join(format!("dashboard-{name}.png"));
@@ -155,5 +169,4 @@ async fn real_locks_appear_move_and_vanish() {
             picture.display()
         );
     }
-    guard.release().await.unwrap();
 }
