@@ -51,7 +51,7 @@ pub use loss::LossReason;
 ///
 /// [`HoldCapReached`](Self::HoldCapReached), [`CommitUnknown`](Self::CommitUnknown),
 /// [`Interrupted`](Self::Interrupted) and [`NoResult`](Self::NoResult) can also mean that work was
-/// done. The [guide](crate::guide::errors) explains which backend errors are transient.
+/// done. The [guide](crate::guide::errors) says what to do about each error.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {

@@ -1,15 +1,71 @@
-//! The manual. Start with [`service`], which puts the lock on a handler. To pay once, continue with
-//! [`payments`], or with [`pending`] if your bank answers later.
+//! The manual. A plain lock needs two pages before its deploy:
 //!
-//! | For | Pages |
-//! |---|---|
-//! | Tasks | [`service`], [`frameworks`], [`payments`], [`pending`], [`within`], [`transaction`], [`idempotency`], [`transfers`], [`background`], [`jobs`], [`leaders`], [`consumers`], [`shutdown`], [`fencing`], [`guards`], [`patterns`] |
-//! | Reference | [`choosing`], [`settings`], [`time_limits`], [`once`], [`outcomes`], [`cancellation`], [`guarantees`], [`comparison`] |
-//! | Backends | [`redis`], [`failover`], [`quorum`], [`managed`], [`postgres`] |
-//! | Operations | [`operating`], [`hosts`], [`key_changes`], [`failures`], [`errors`], [`database`] |
-//! | Internals | [`edge_cases`], [`connections`], [`server_replies`], [`wire`], [`review`] |
+//! 1. [`service`] puts the lock on a handler.
+//! 2. [`choosing`] sets its key and its limits.
 //!
-//! To test your own code, see the `testing` module, behind the feature of that name.
+//! The rest is for looking things up. Try the common [`questions`] first.
+//!
+//! # Locking
+//!
+//! - [Other frameworks](self::frameworks): tonic, Rocket, GraphQL and more
+//! - [Guards](self::guards): without the attribute, or for a WebSocket
+//! - [Shared locks](self::patterns): semaphores, readers and writers
+//! - [Fencing tokens](self::fencing): rejecting late writes
+//! - [Testing](crate::testing): without a server
+//!
+//! # Paying once
+//!
+//! - [How not to pay twice](self::payments): start here
+//! - [Banks that answer later](self::pending): "pending", refunds and withdrawals
+//! - [`once`](self::once): stored results in detail
+//! - [Unknown outcomes](self::outcomes): after a timeout or a crash
+//! - [`within`](self::within): in your PostgreSQL transaction
+//! - [`transaction`](self::transaction): in one that we open
+//! - [Retried HTTP requests](self::idempotency): the `Idempotency-Key` header
+//! - [Transfers](self::transfers): locking two accounts
+//!
+//! # Background work
+//!
+//! - [Workers](self::background): setting up `main`
+//! - [Scheduled jobs](self::jobs): once in each period
+//! - [Leaders](self::leaders): electing one instance
+//! - [Consumers](self::consumers): brokers, task queues and webhooks
+//!
+//! # Reference
+//!
+//! - [The attribute](crate::distributed_lock): every argument
+//! - [Errors](self::errors): causes, statuses and fixes
+//! - [Settings](self::settings): URLs and Cargo features
+//! - [Time limits](self::time_limits): every default duration
+//! - [Guarantees](self::guarantees): what you can rely on
+//! - [Cancellation](self::cancellation): what stops a function
+//! - [Alternatives](self::comparison): comparing and migrating
+//!
+//! # Backends
+//!
+//! - [Redis or Valkey](self::redis): one server
+//! - [Sentinel and Cluster](self::failover): with failover
+//! - [Managed Redis](self::managed): ElastiCache, Azure and others
+//! - [Quorum](self::quorum): Redlock on independent servers
+//! - [PostgreSQL](self::postgres): locks without Redis
+//!
+//! # Operations
+//!
+//! - [In production](self::operating): runbook, `lockctl`, dashboard and metrics
+//! - [Shutting down](self::shutdown): SIGTERM and deploys
+//! - [Changing a running service](self::key_changes): new keys or backends
+//! - [Failures](self::failures): what each backend survives
+//! - [Where it runs](self::hosts): Lambda, snapshots and Windows
+//! - [SQL schema](self::database): migrations and permissions
+//!
+//! # Internals
+//!
+//! - [Reviewing this dependency](self::review): an audit path
+//! - [Rare races](self::races): those that need no action
+//! - [Edge cases](self::edge_cases): transactions in detail
+//! - [Connections](self::connections): slow or dead servers
+//! - [Server replies](self::server_replies): which errors are temporary
+//! - [Redis keys](self::wire): the stored format
 
 // A page links to another page or to an item by a label. The page's own definitions of these labels lead to files, for those who
 // read it in the repository. Rustdoc takes those of `links.md`, because they come first.
@@ -52,6 +108,7 @@ pages! {
     guards: "guide/guards",
     patterns: "patterns",
 
+    questions: "questions",
     choosing: "guide/choosing",
     settings: "settings",
     time_limits: "time_limits",
@@ -74,6 +131,7 @@ pages! {
     errors: "errors",
     database: "database",
 
+    races: "races",
     edge_cases: "edge_cases",
     connections: "connections",
     server_replies: "server_replies",
@@ -95,7 +153,7 @@ macro_rules! moved {
 
 moved! {
     cluster: "see `guide::failover`",
-    faq: "see `guide::comparison`",
+    faq: "see `guide::questions`",
     leader: "see `guide::leaders`",
     memory: "see `guide::choosing`",
     migrating: "see `guide::comparison`",

@@ -31,7 +31,7 @@ pub(super) fn respond(refusal: &Refusal, error: Option<&LockError>) -> HttpRespo
     response.body(refusal.problem(error))
 }
 
-/// See [`web`](crate::web) for the statuses.
+/// See [the table of errors](crate::guide::errors) for the statuses.
 impl ResponseError for LockError {
     fn status_code(&self) -> StatusCode {
         status(&Refusal::of(self))

@@ -33,7 +33,8 @@ pub(super) fn respond(refusal: &Refusal, error: Option<&LockError>) -> Response 
     response
 }
 
-/// See [`web`](crate::web) for the statuses. The response's extensions contain the error as `Arc<LockError>`, for example for logging.
+/// See [the table of errors](crate::guide::errors) for the statuses.
+/// The response's extensions contain the error as `Arc<LockError>`, for example for logging.
 impl IntoResponse for LockError {
     fn into_response(self) -> Response {
         let mut response = respond(&Refusal::of(&self), Some(&self));

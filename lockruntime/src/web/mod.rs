@@ -24,24 +24,8 @@
 //! Their [order](crate::guide::idempotency#the-order-of-layers) matters. To read the
 //! `Idempotency-Key` header in a handler, use [`IdempotencyKey`] or [`OptionalIdempotencyKey`].
 //!
-//! | Error | Status | The locked function |
-//! |---|---|---|
-//! | [`Busy`](LockError::Busy) | 409, with `Retry-After` if the time left on the holder's lease is known | didn't run |
-//! | [`WaitTimedOut`](LockError::WaitTimedOut), [`ShuttingDown`](LockError::ShuttingDown), [`Backend`](LockError::Backend), [`NoQuorum`](LockError::NoQuorum), [`NotReplicated`](LockError::NotReplicated) | 503 | didn't run |
-//! | [`Lost`](LockError::Lost) | 503 | was cancelled midway: check what it did before you retry |
-//! | [`HoldCapReached`](LockError::HoldCapReached) | 504 | was cancelled midway: check what it did before you retry |
-//! | an error with [`is_rolled_back`](LockError::is_rolled_back) | 503, or 500 if it isn't retryable | ran, and its transaction was rolled back |
-//! | [`CommitUnknown`](LockError::CommitUnknown) | 503, or 500 if it isn't retryable | ran, and its transaction may have committed |
-//! | [`InvalidKey`](LockError::InvalidKey), [`OtherRequest`](LockError::OtherRequest) | 422, or 500 if your code has misused the call | didn't run |
-//! | [`Interrupted`](LockError::Interrupted) | 409 | was interrupted in an earlier request, and didn't run again |
-//! | [`NoResult`](LockError::NoResult) | 500 | ran for an earlier request, or left only a claim, and didn't run again |
-//! | everything else: permission, configuration | 500 | didn't run |
-//!
-//! A locked function may call another one, and return its error. The status is then that of the
-//! inner error, but the outer function has started, and may have done part of its work. For the
-//! errors in the first two rows, the response says so with the `type`
-//! `urn:problem-type:lock-half-way`; see [`LockError::is_inner`]. No response says what your
-//! handler did outside its locks.
+//! [The table of errors](crate::guide::errors) has each error's status, and says whether the
+//! function ran. A busy lock's response has `Retry-After` if the rest of the lease is known.
 //!
 //! The response body follows RFC 9457 (`application/problem+json`), with one of the
 //! [types below](#problem-types). It says nothing about the backend, and only has the key with

@@ -209,6 +209,7 @@ pub(super) fn retry_after(error: &LockError) -> Option<u64> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::collections::BTreeMap;
     use std::time::Duration;
 
     use super::*;
@@ -310,6 +311,27 @@ pub(super) mod tests {
             assert_eq!(refusal.status, status, "{error}");
             assert_problem(refusal.problem(Some(&error)).as_bytes(), status);
         }
+    }
+
+    #[test]
+    fn the_table_of_errors_has_every_variant_with_its_statuses() {
+        let mut expected: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+        for (error, _) in every_error() {
+            let debug = format!("{error:?}");
+            let variant = format!("`{}`", debug.split(' ').next().unwrap());
+            let statuses = expected.entry(variant).or_default();
+            statuses.push(Refusal::of(&error).status);
+            statuses.dedup();
+        }
+        let lines = include_str!("../docs/errors.md").lines();
+        let table = lines.skip_while(|line| !line.starts_with("| Error |"));
+        let mut documented = BTreeMap::new();
+        for row in table.skip(2).take_while(|line| !line.is_empty()) {
+            let cells: Vec<_> = row.split('|').map(str::trim).collect();
+            let statuses = cells[4].split([' ', ',']).flat_map(str::parse).collect();
+            documented.insert(cells[1].to_owned(), statuses);
+        }
+        assert_eq!(documented, expected);
     }
 
     #[test]

@@ -33,8 +33,34 @@ fn defines(file: &Path, path: &str) -> bool {
         || (source.lines().any(is_definition) && (!is_member || source.contains(parent)))
 }
 
+/// Rustdoc copies no files, so `links.md` has each picture as a data URL. A screenshot is too large
+/// for that, and becomes a transparent pixel.
+fn embed_picture(file: &Path) -> Option<String> {
+    let svg = match file.extension()?.to_str()? {
+        "svg" => fs::read_to_string(file).ok()?,
+        "png" => r#"<svg xmlns="http://www.w3.org/2000/svg" width="1" height="1"/>"#.to_owned(),
+        _ => return None,
+    };
+    let mut url = "data:image/svg+xml,".to_owned();
+    for byte in svg.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-./:=".contains(&byte) {
+            url.push(byte.into());
+        } else {
+            url.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    Some(url)
+}
+
 /// Whether a link leads to the same page or item in both places. Rustdoc itself checks that the path exists.
 fn is_same(page: &Path, in_browser: &str, in_rustdoc: &str) -> bool {
+    if let Some(url) = embed_picture(&page.with_file_name(in_browser)) {
+        assert!(
+            url == in_rustdoc,
+            "links.md needs this line:\n[{in_browser}]: {url}"
+        );
+        return true;
+    }
     let ((file, anchor), (path, rustdoc_anchor)) = (split(in_browser), split(in_rustdoc));
     let Some(path) = path.strip_prefix("crate::") else {
         return in_browser == in_rustdoc && (file.is_empty() || file.starts_with("https://"));
