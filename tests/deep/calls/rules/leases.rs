@@ -51,15 +51,24 @@ impl History {
 
     /// The earliest start of the call's first lease. A list holds some keys while it awaits others.
     pub(super) fn locked_from(&self, call: &Call) -> u64 {
-        if call.is_list() || !call.has_run() {
-            return call.called.ms;
-        }
-        let delay = if self.was_disturbed(call, call.started.ms) {
-            RELEASE_TIMEOUT
+        let granted = if call.is_list() || !call.has_run() {
+            call.called.ms
         } else {
-            0
+            call.started.ms
         };
-        call.called.ms.max(call.started.ms.saturating_sub(delay))
+        if !self.was_disturbed(call, call.decided().ms) {
+            return granted;
+        }
+        // A handoff within one manager counts its lease from the previous holder's release, which
+        // can have been on its way since before the call.
+        let requested = self
+            .calls
+            .iter()
+            .filter(|other| other.place.manager == call.place.manager && other.has_key_of(call))
+            .filter(|other| call.called.ms <= self.released_by(other))
+            .map(|other| other.left().ms)
+            .fold(call.called.ms, u64::min);
+        requested.max(granted.saturating_sub(RELEASE_TIMEOUT))
     }
 
     /// The earliest deadline if no renewal succeeds from `ms` on, which can be "just before a
