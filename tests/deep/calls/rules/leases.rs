@@ -78,7 +78,12 @@ impl History {
         if call.lock.is_unrenewed && ms <= call.ended.ms + TICK {
             return call.deadline(locked);
         }
-        let renewed = ms.saturating_sub(call.lock.lease / 3 + HARMLESS_DELAY);
+        let mut age = call.lock.lease / 3;
+        // After "a slow confirmation", a function can start with its first renewal overdue.
+        if ms.abs_diff(call.started.ms) <= HARMLESS_DELAY + TICK {
+            age = age.max(RELEASE_TIMEOUT);
+        }
+        let renewed = ms.saturating_sub(age + HARMLESS_DELAY);
         call.deadline(locked.max(renewed))
     }
 
