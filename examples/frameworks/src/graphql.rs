@@ -35,7 +35,7 @@ impl Mutation {
         Ok(true)
     }
 
-    /// Replays its result to a retry.
+    /// Replays its result to every caller. A result that is private needs the user in its key.
     #[distributed_lock(key = "invite:<name>", once = "24h", wait = "5s", max_hold = "14s")]
     async fn invite(&self, name: String) -> async_graphql::Result<bool> {
         println!("inviting {name}");

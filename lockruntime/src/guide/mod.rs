@@ -61,7 +61,7 @@
 //! # Internals
 //!
 //! - [Reviewing this dependency](self::review): an audit path
-//! - [Rare races](self::races): those that need no action
+//! - [Rare races](self::races): those that you can't prevent
 //! - [Edge cases](self::edge_cases): transactions in detail
 //! - [Connections](self::connections): slow or dead servers
 //! - [Server replies](self::server_replies): which errors are temporary

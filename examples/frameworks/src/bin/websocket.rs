@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Path, State};
 use axum::response::Response;
-use lockruntime::{LockError, LockManager, distributed_lock, key, web::LockProblem};
+use lockruntime::{LockError, LockManager, distributed_lock, key};
 use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,7 +48,7 @@ async fn talk(mut socket: WebSocket, user: u64, locks: &LockManager) {
         let reply = match received {
             Ok(Some(Ok(Message::Text(text)))) => match answer(user, &text).await {
                 Ok(text) => Message::text(text),
-                Err(error) => Message::text(LockProblem::from(&error).to_string()),
+                Err(error) => return tracing::warn!(%error, "a message failed"),
             },
             Ok(Some(Ok(_))) => continue,
             Err(_) if !was_pinged => Message::Ping("".into()),

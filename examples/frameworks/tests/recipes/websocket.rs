@@ -55,15 +55,13 @@ async fn a_second_connection_is_refused_before_the_upgrade_until_the_first_close
 }
 
 #[tokio::test]
-async fn a_message_takes_its_own_lock_and_a_refusal_hides_the_key() {
+async fn a_message_takes_its_own_lock_and_a_refusal_closes_the_socket() {
     let (service, mut socket) = start_session().await;
-    let guard = service.locks.lock("account:1").acquire().await.unwrap();
+    let _guard = service.locks.lock("account:1").acquire().await.unwrap();
     socket.send(Message::text("hello")).await.unwrap();
-    let reply = soon(socket.next()).await.unwrap().unwrap().to_string();
-    assert!(reply.contains("timed out waiting"), "{reply}");
-    assert!(!reply.contains("account"), "{reply}");
-    guard.release().await.unwrap();
-    assert_echoes(&mut socket).await;
+    let reply = soon(socket.next()).await;
+    assert!(!matches!(reply, Some(Ok(_))), "{reply:?}");
+    assert_eq!(service.count("a message failed"), 1);
 }
 
 #[tokio::test]
