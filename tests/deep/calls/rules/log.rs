@@ -120,7 +120,11 @@ fn is_true_of(history: &History, line: &Line, call: &Call) -> bool {
         }
         text if text.contains(RUNS_AGAIN) => call.started.ms == now && call.found_mark,
         text if text.starts_with(LOST) => {
-            history.may_have_lost(call, now) || history.may_have_expired(call, now)
+            // A release that is sent during a fault can arrive after it, and find the lock gone.
+            let is_released_late = call.left().ms <= now && history.may_release_late(call, now);
+            is_released_late
+                || history.may_have_lost(call, now)
+                || history.may_have_expired(call, now)
         }
         _ => true,
     }
