@@ -17,10 +17,10 @@
 //!
 //! - [How not to pay twice](self::payments): start here
 //! - [Banks that answer later](self::pending): "pending", refunds and withdrawals
-//! - [`once`](self::once): stored results in detail
+//! - [`once`]: stored results in detail
 //! - [Unknown outcomes](self::outcomes): after a timeout or a crash
-//! - [`within`](self::within): in your PostgreSQL transaction
-//! - [`transaction`](self::transaction): in one that we open
+//! - [`within`]: in your PostgreSQL transaction
+//! - [`transaction`]: in one that we open
 //! - [Retried HTTP requests](self::idempotency): the `Idempotency-Key` header
 //! - [Transfers](self::transfers): locking two accounts
 //!
