@@ -66,6 +66,7 @@ pub async fn work(locks: &LockManager, queue: RedisStorage<Message>) -> Result<(
 async fn handle(message: &Message) -> Result<(), Failure> {
     apply(message).await // sends `message.id` to the provider as its idempotency key
 }
+// End consumers.md
 
 fn is_outage(error: &Failure) -> bool {
     use LockError::{Backend, HoldCapReached, NotConfigured, Permission, Unsupported};
@@ -76,4 +77,3 @@ fn is_outage(error: &Failure) -> bool {
         Some(error) => error.is_retryable(),
     }
 }
-// End consumers.md

@@ -24,6 +24,14 @@ fn the_code_of_consumers_is_tested() {
 }
 
 #[test]
+fn the_task_queues_copy_of_is_outage_is_tested() {
+    let page = include_str!("../../../lockruntime/src/docs/guide/consumers.md");
+    let file = include_str!("../../../examples/frameworks/src/tasks.rs");
+    let (_, function) = file.split_once("fn is_outage").unwrap();
+    assert!(page.contains(function), "the page lacks {function}");
+}
+
+#[test]
 fn the_code_of_frameworks_is_tested() {
     Page::read("lockruntime/src/docs/guide/frameworks.md")
         .file("examples/frameworks/src/users.rs")
