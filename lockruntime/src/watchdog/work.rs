@@ -19,11 +19,13 @@ impl Work {
         &self.0
     }
 
-    /// Completes when a shutdown stops the running functions.
-    pub(crate) fn stopped(&self) -> impl Future<Output = ()> + use<> {
+    /// Calls `react` when a shutdown stops the running functions. That shutdown waits briefly for
+    /// the receiver to be dropped, so that its caller sees what `react` has done.
+    pub(crate) async fn after_stop<T>(&self, react: impl FnOnce() -> T) -> T {
         let mut stopped = self.0.0.shared.stopped.subscribe();
         // the sender lives as long as the watchdog
-        async move { drop(stopped.wait_for(|stopped| *stopped).await) }
+        drop(stopped.wait_for(|stopped| *stopped).await);
+        react()
     }
 }
 

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use lockruntime::testing::TestLocks;
 use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, LockManager, distributed_lock};
@@ -264,6 +265,42 @@ async fn a_running_transaction_of_another_manager_commits_after_a_short_shutdown
         let bookings = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM bookings");
         assert_eq!(bookings.fetch_one(&db).await.unwrap(), 1, "{is_within}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_second_manager_waits_for_within_even_if_its_task_is_slow_to_notice_the_first_shutdown() {
+    let db = tests_postgres::pool(&create_ledger().await, 1);
+    let locks = LockManager::from_url("memory://").unwrap();
+    let ledger = LockManager::without_storage("billing", "test").unwrap();
+    let (start, started) = oneshot::channel();
+    let (resume, mut resumed) = oneshot::channel();
+    let (commit, mut committed) = oneshot::channel();
+    let pause = async move {
+        start.send(()).unwrap();
+        std::future::poll_fn(|context| {
+            // This imitates a busy worker thread.
+            std::thread::sleep(SECOND / 10);
+            resumed.poll_unpin(context)
+        })
+        .await
+    };
+    let first = hold(locks.clone(), "cart", 0);
+    let own = ledger.clone();
+    let handler = async move {
+        first.await.unwrap();
+        let mut tx = db.begin().await.unwrap();
+        book_within(&own, &mut tx, pause).await.unwrap();
+        tx.commit().await.unwrap();
+        commit.send(()).unwrap();
+    };
+    tokio::select! {
+        () = request(&locks, handler) => unreachable!("the handler is paused"),
+        started = started => started.unwrap(),
+    }
+    locks.shutdown(SECOND * 5).await;
+    resume.send(()).expect("the handler is still running");
+    ledger.shutdown(BUDGET).await;
+    assert_eq!(committed.try_recv(), Ok(()));
 }
 
 #[tokio::test]

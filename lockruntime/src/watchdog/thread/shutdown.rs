@@ -6,8 +6,10 @@
 //! 2. Shortly before the budget is over, running functions are stopped, and release their locks. All calls are refused.
 //! 3. When the budget is over, `shutdown` returns. The thread still sends the releases that are left.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use tokio::sync::oneshot;
 
 use super::{Message, Thread};
@@ -15,7 +17,7 @@ use crate::acquisition::Input;
 use crate::clock::{self, Moment};
 use crate::watchdog::table::TableState;
 
-/// How long the backend may take at the end to finish its background work.
+/// How long the end waits for the backend's background work, and for stopped work to react.
 const FINISH: Duration = Duration::from_secs(1);
 
 /// Whether the backend has finished its background work at the end.
@@ -77,7 +79,10 @@ impl Thread {
             self.shared.table.close(TableState::Stopped);
             self.backend_end = BackendEnd::Finishing;
             let finish = self.backend.finish();
+            let shared = Arc::clone(&self.shared);
             self.requests.push(Box::pin(async move {
+                // Stopped work may pass to another manager, see `Work::after_stop`.
+                let finish = join(finish, shared.stopped.closed());
                 // if this takes longer, leases end what is left
                 let _ended = clock::within(FINISH, finish).await;
                 Some(Message::BackendFinished)
