@@ -19,7 +19,7 @@
 //! | [`page`] | checks that a page's Rust blocks are the code that the tests run |
 //! | [`joined`] | how many calls have joined a queue |
 //! | [`wire`] | the names of the locks' keys, and the lock's commands |
-//! | [`socket`] | blocking reads that survive a signal |
+//! | [`socket`] | blocking reads that survive a signal, and connections that end when they are dropped |
 //! | [`memory`] | the memory of this process |
 //! | [`timing`], [`stall`] | all durations of the tests, and pauses of the whole machine |
 

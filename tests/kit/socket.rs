@@ -1,6 +1,7 @@
-//! Blocking reads that survive a signal.
+//! Blocking sockets that aren't disturbed when other tests start and stop their servers.
 
 use std::io::{self, ErrorKind, Read};
+use std::net::{Shutdown, TcpStream};
 
 /// Resumes a read that a signal has interrupted.
 ///
@@ -18,5 +19,38 @@ impl<R: Read> Read for Resuming<R> {
                 outcome => return outcome,
             }
         }
+    }
+}
+
+/// Ends its connection when it is dropped.
+///
+/// If another thread is just starting a program, the new process has a copy of each socket for a
+/// moment. That keeps a dropped `TcpStream` open, so its server would still count it as a client.
+#[derive(Debug)]
+pub(crate) struct Closing(pub(crate) TcpStream);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        // fails only if the connection has already ended
+        self.0.shutdown(Shutdown::Both).ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::timing;
+
+    #[test]
+    fn a_dropped_connection_ends_although_its_socket_has_a_copy() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Closing(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        let (server, _) = listener.accept().unwrap();
+        server.set_read_timeout(Some(timing::timeout())).unwrap();
+        let _copy = client.0.try_clone().unwrap();
+        drop(client);
+        assert_eq!(Resuming(server).read(&mut [0]).unwrap(), 0);
     }
 }

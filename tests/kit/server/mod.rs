@@ -31,6 +31,7 @@ use settings::Role;
 pub use settings::{ClientCertificate, Settings};
 pub use tls::Certificates;
 
+use crate::socket::Closing;
 use crate::wire::{APP, ENVIRONMENT};
 use crate::{Child, logs, timing};
 
@@ -381,7 +382,7 @@ fn replies(address: &str) -> bool {
 /// The first bytes of a server's reply to `PING`; zeros if there is none.
 fn ping(address: &str) -> [u8; 5] {
     let ping = || -> std::io::Result<[u8; 5]> {
-        let mut stream = TcpStream::connect(address)?;
+        let Closing(stream) = &mut Closing(TcpStream::connect(address)?);
         stream.set_read_timeout(Some(timing::moment()))?;
         stream.write_all(b"PING\r\n")?;
         let mut reply = [0; 5];

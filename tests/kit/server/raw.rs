@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use redis::{Cmd, ConnectionInfo, FromRedisValue, IntoConnectionInfo, Parser, RedisResult, Value};
 
-use crate::socket::Resuming;
+use crate::socket::{Closing, Resuming};
 use crate::timing;
 
 /// Each sentinel may disconnect a server's clients during a failover. The limit is for a server
@@ -22,18 +22,18 @@ pub struct Raw(Mutex<Session>);
 
 /// The blocking connection of the redis crate gives its reply up when a signal interrupts the read.
 struct Connection {
-    stream: TcpStream,
+    stream: Closing,
     parser: Parser,
 }
 
 impl Connection {
     fn request(&mut self, command: &Cmd) -> RedisResult<Value> {
-        self.stream.write_all(&command.get_packed_command())?;
+        self.stream.0.write_all(&command.get_packed_command())?;
         self.receive()
     }
 
     fn receive(&mut self) -> RedisResult<Value> {
-        self.parser.parse_value(Resuming(&self.stream))
+        self.parser.parse_value(Resuming(&self.stream.0))
     }
 }
 
@@ -51,8 +51,8 @@ impl Session {
         let timeout = self.timeout.unwrap_or_else(timing::timeout);
         let address = self.server.addr().to_string();
         let address = address.parse().expect("an IP address and a port");
-        let stream = TcpStream::connect_timeout(&address, timeout)?;
-        stream.set_read_timeout(Some(timeout))?;
+        let stream = Closing(TcpStream::connect_timeout(&address, timeout)?);
+        stream.0.set_read_timeout(Some(timeout))?;
         let parser = Parser::new();
         let mut connection = Connection { stream, parser };
         let login = self.server.redis_settings();
@@ -63,7 +63,7 @@ impl Session {
         }
         // A paused server accepts connections, so only a reply shows that it runs. Any will do.
         connection.request(redis::cmd("CLIENT").arg(&["SETINFO", "LIB-NAME", "tests"]))?;
-        connection.stream.set_read_timeout(self.timeout)?;
+        connection.stream.0.set_read_timeout(self.timeout)?;
         if let Some(select) = &self.select {
             connection.request(select)?.extract_error()?;
         }
@@ -147,9 +147,8 @@ impl Raw {
     pub fn next_message(&self) -> redis::Msg {
         let mut session = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let message = session.try_once(|connection| {
-            connection
-                .stream
-                .set_read_timeout(Some(timing::timeout()))?;
+            let Closing(stream) = &connection.stream;
+            stream.set_read_timeout(Some(timing::timeout()))?;
             connection.receive()
         });
         redis::Msg::from_owned_value(message.expect("a message arrives")).expect("it is a message")

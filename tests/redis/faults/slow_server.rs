@@ -54,14 +54,17 @@ async fn outlast_stalls(protocol: u32, is_direct: bool, has_once: bool) {
     let locks = builder.release_timeout(timing::timeout()).build().unwrap();
     // These calls load the scripts, and open the runtime's own connection.
     let connections = u64::from(is_direct) + if protocol == 2 { 2 } else { 1 };
-    for number in 0.. {
-        let key = format!("boleto:slow-warm-{number}");
-        call(&locks, &key, has_once, async {}).await.unwrap();
-        if number >= 200 && statistic(&raw, "connected_clients") - others >= connections {
-            break;
+    let warm_up = async {
+        for number in 0.. {
+            let key = format!("boleto:slow-warm-{number}");
+            call(&locks, &key, has_once, async {}).await.unwrap();
+            if number >= 200 && statistic(&raw, "connected_clients") - others >= connections {
+                break;
+            }
+            timing::pass(timing::tick()).await;
         }
-        timing::pass(timing::tick()).await;
-    }
+    };
+    timing::soon("the manager has all its connections", warm_up).await;
     let key = "boleto:slow-stalled";
     let mark = monitor.mark();
     let opened = statistic(&raw, "total_connections_received");
