@@ -484,7 +484,9 @@ impl<F: Future> Future for Watched<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let (ran, from) = (thread_time(), now());
+        // `thread_time` is a system call, where a pause can start. That pause belongs to this poll.
+        let from = now();
+        let ran = thread_time();
         let left = self
             .held_lock
             .as_ref()
