@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::poll;
+use futures_util::{FutureExt, poll};
 use lockconformance::Storage;
+use lockruntime::Event;
 use lockruntime::backend::Backend;
 use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::testing::TestLocks;
@@ -75,5 +76,23 @@ async fn a_function_is_not_polled_after_its_deadline() {
     assert!(poll!(pin!(tokio::time::advance(lease * 2))).is_pending());
     let ended = call.await;
     assert_eq!(polls.get(), 1);
+    assert!(ended.unwrap_err().is_lost());
+}
+
+/// The process stands still inside the poll that gets the lock, before the deadline is checked.
+#[tokio::test(start_paused = true)]
+async fn a_function_does_not_start_after_a_pause_in_its_first_poll() {
+    let lease = Duration::from_secs(1);
+    let pause = move |event: &Event<'_>| {
+        if let Event::Acquired { .. } = event {
+            // Its first poll sets the clock, and the watchdog doesn't get to run.
+            tokio::time::advance(lease * 2).now_or_never();
+        }
+    };
+    let test = TestLocks::with(move |builder| builder.on_event(pause)).unwrap();
+    let has_started = Cell::new(false);
+    let request = test.manager().lock("boleto:42").lease(lease);
+    let ended = request.run(async { has_started.set(true) }).await;
+    assert!(!has_started.get());
     assert!(ended.unwrap_err().is_lost());
 }

@@ -127,6 +127,8 @@ pub struct Body {
     pub begin: u64,
     /// When its last poll began.
     pub last_poll: u64,
+    /// When its last poll before its deadline began, or else its first poll.
+    pub timely_poll: u64,
     /// When its last poll ended, as far as known.
     pub last_sign: u64,
     /// When the last poll ended in which its thread didn't run, or 0.
@@ -288,6 +290,7 @@ impl Call {
                     owner,
                     begin: at,
                     last_poll: at,
+                    timely_poll: at,
                     last_sign: at,
                     stood_until: 0,
                     ended: false,
@@ -300,6 +303,8 @@ impl Call {
                 body.last_sign = body.last_sign.max(at);
                 if late > 0 {
                     body.late.push((at, late, lead));
+                } else {
+                    body.timely_poll = at;
                 }
             }
             (What::Long { .. }, Some(body)) => body.last_sign = body.last_sign.max(at),

@@ -69,14 +69,14 @@ fn is_forgotten(evidence: &Evidence, first: (&Call, &Body), second: (&Call, &Bod
 }
 
 /// R1: two functions with one key only run at the same time if they share the lock, or if the server lost the lock. If a process was
-/// paused, its function may finish the poll that it was in.
+/// paused, its function may finish the poll that it was in, or make the one whose deadline it had just checked.
 pub(super) fn one_body_at_a_time(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::new("R1 one body at a time").needs(50);
     verdict.checked = bodies(evidence).values().map(Vec::len).sum();
     for overlap in overlaps(evidence) {
         let ((first, a), (second, b)) = (overlap.first, overlap.second);
-        let in_its_poll =
-            overlap.within_a_poll && stood_to_its_end(evidence, overlap.first, b.begin);
+        let in_its_poll = (overlap.within_a_poll || was_paused_before_its_last_poll(a, b))
+            && stood_to_its_end(evidence, overlap.first, b.begin);
         let comes_late = b.token < a.token && paused_before_it_began(evidence, overlap.second);
         let excuse = (is_forgotten(evidence, overlap.first, overlap.second)
             .then_some(Excuse::LostData))
@@ -95,6 +95,21 @@ pub(super) fn one_body_at_a_time(evidence: &Evidence) -> Verdict {
         });
     }
     verdict.rest_is_unexcused()
+}
+
+/// Whether the older holder was paused between the deadline's check and its last poll. This is
+/// narrower than R7's excuse, which would also pass several late polls, and a next holder that
+/// starts during a valid lease.
+fn was_paused_before_its_last_poll(older: &Body, next: &Body) -> bool {
+    let [(at, late, lead)] = older.late[..] else {
+        return false;
+    };
+    let deadline = at - late * 1_000;
+    at == older.last_poll
+        && late <= lead
+        && older.token < next.token
+        && older.timely_poll <= next.begin
+        && deadline <= next.begin
 }
 
 /// Whether a function stood still from this moment to the end of its last poll, but for the time that a poll takes.

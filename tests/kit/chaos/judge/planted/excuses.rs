@@ -123,6 +123,69 @@ fn a_short_overlap_in_a_last_poll_needs_a_thread_that_stood_still() {
     assert_eq!(excused, [(Excuse::PausedPoll, 1)].into());
 }
 
+/// The first function is polled again 100 ms after the second has begun.
+#[test]
+fn only_one_late_poll_after_a_pause_may_overlap_the_next_holder() {
+    type Change = fn(&mut Evidence, u64);
+    let cases: [(&str, Change, &[&str]); 8] = [
+        ("the documented pause", |_, _| {}, &[]),
+        ("no stall", |run, _| run.stalls.clear(), &["R1"]),
+        (
+            "three polls after the pause",
+            |run, _| {
+                let old = body(run, 0);
+                let (at, late, lead) = old.late[0];
+                let earlier = |micros: u64| (at - micros * 1_000, late - micros, lead - micros);
+                old.late = vec![earlier(200), earlier(100), earlier(0)];
+            },
+            &["R1"],
+        ),
+        (
+            "the next holder starts before the deadline",
+            |run, _| body(run, 0).late[0].1 = 50_000,
+            &["R1"],
+        ),
+        (
+            "a poll in time after the next holder has started",
+            |run, entered| body(run, 0).timely_poll = entered + MILLI,
+            &["R1"],
+        ),
+        (
+            "the late poll isn't the last",
+            |run, _| body(run, 0).last_poll += 1,
+            &["R1"],
+        ),
+        (
+            "the task's poll began after the deadline",
+            |run, _| body(run, 0).late[0].2 = 10,
+            &["R1", "R7"],
+        ),
+        (
+            "the late function has the newer token",
+            |run, _| body(run, 0).token += 2,
+            &["R1", "R3"],
+        ),
+    ];
+    for (case, change, expected) in cases {
+        let mut evidence = history(&[(1, 300, 10), (1, 300, 10)]);
+        let entered = body(&mut evidence, 1).begin;
+        let old = body(&mut evidence, 0);
+        let paused = old.last_poll;
+        let deadline = entered - MILLI;
+        let at = entered + 100 * MILLI;
+        old.late = vec![(at, (at - deadline) / 1_000, (at - paused) / 1_000)];
+        old.last_poll = at;
+        old.last_sign = at;
+        evidence.stalls.push(Stall {
+            worker: Some(0),
+            from: paused,
+            to: at,
+        });
+        change(&mut evidence, entered);
+        assert_eq!(found(&evidence), expected, "{case}");
+    }
+}
+
 #[test]
 fn a_run_is_inconclusive_if_stalls_would_have_excused_nearly_everything() {
     let inconclusive = |evidence: &Evidence| -> Vec<_> {

@@ -81,6 +81,7 @@ fn history(turns: &[Turn]) -> Evidence {
                 owner,
                 begin,
                 last_poll: end - MILLI / 2,
+                timely_poll: end - MILLI / 2,
                 last_sign: end,
                 stood_until: 0,
                 ended: true,
