@@ -12,7 +12,7 @@ use std::error::Error;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use lockruntime::{Credentials, LockManager};
+use lockruntime::{Credentials, LockError, LockManager};
 
 /// What the SDKs of all three clouds return.
 struct Token {
@@ -57,8 +57,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         tokio::time::sleep(Duration::from_secs(1)).await;
         say(&format!("held: {}", guard.is_held()));
     }
-    guard.release().await?;
-    say("released");
+    match guard.release().await {
+        Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => {
+            return Err(error.into());
+        }
+        // The work is done, and the manager retries this until the shutdown below has ended.
+        Err(error) => say(&format!("not released yet: {error}")),
+        Ok(()) => say("released"),
+    }
     locks.shutdown(Duration::from_secs(2)).await;
     Ok(())
 }

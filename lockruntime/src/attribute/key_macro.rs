@@ -19,7 +19,7 @@
 /// let (locks, id) = (LockManager::memory(), "bank:42");
 /// let guard = locks.lock(&key!("boleto:<id>")).acquire().await?;
 /// assert!(locks.scope(pay(id)).await.unwrap_err().is_busy());
-/// guard.release().await?;
+/// drop(guard);
 ///
 /// locks.scope(pay(id)).await?;
 /// assert!(locks.forget_result(&key!("boleto:<id>", id = "BANK:42".to_lowercase())).await?);

@@ -71,6 +71,8 @@ struct BackendErrorInner {
     unsent: bool,
     /// A transaction's function has run, and its writes are undone.
     rolled_back: bool,
+    /// The request was to end a hold or an attempt, so the work under the lock has run.
+    after_work: bool,
 }
 
 impl BackendError {
@@ -94,6 +96,7 @@ impl BackendError {
             source: None,
             unsent: false,
             rolled_back: false,
+            after_work: false,
         }))
     }
 
@@ -111,6 +114,15 @@ impl BackendError {
 
     pub(super) fn is_rolled_back(&self) -> bool {
         self.0.rolled_back
+    }
+
+    pub(crate) fn after_work(mut self) -> Self {
+        self.0.after_work = true;
+        self
+    }
+
+    pub(crate) fn is_after_work(&self) -> bool {
+        self.0.after_work
     }
 
     /// The same error for another lock, without its source.

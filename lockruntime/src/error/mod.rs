@@ -520,10 +520,28 @@ impl LockError {
         matches!(self, Self::Backend { source, .. } | Self::Permission { source, .. } if source.is_rolled_back())
     }
 
+    /// Notes that the work under the lock has run, so that no response says that it hasn't started.
+    pub(crate) fn after_work(self) -> Self {
+        if let Self::Backend {
+            key, mode, source, ..
+        }
+        | Self::Permission { key, mode, source }
+        | Self::NoQuorum {
+            key, mode, source, ..
+        }
+        | Self::NotReplicated {
+            key, mode, source, ..
+        } = self
+        {
+            return Self::from_backend(key, mode, source.after_work());
+        }
+        self
+    }
+
     /// Whether the same call may succeed later, without a change of code or configuration.
     ///
-    /// This method also returns `true` if the lock was lost or `max_hold` was reached. In those
-    /// cases, you must decide whether the partly finished work is safe to repeat.
+    /// This method also returns `true` if the lock was lost, `max_hold` was reached, or a release
+    /// timed out. In those cases, you must decide whether the work that has run is safe to repeat.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         if let Self::Backend { source, .. }

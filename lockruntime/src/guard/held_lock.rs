@@ -29,6 +29,8 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// # async fn example() -> Result<(), lockruntime::LockError> {
 /// use std::time::Duration;
 ///
+/// use lockruntime::LockError;
+///
 /// let locks = lockruntime::LockManager::memory();
 /// let work = async {
 ///     let lock = lockruntime::current().expect("this function runs under a lock");
@@ -36,7 +38,11 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 ///         // before a long step that blocks its thread
 ///         lock.extend(Duration::from_secs(120)).await?;
 ///     }
-///     lock.release().await // the rest needs no lock
+///     // The rest needs no lock, and must also run if the release isn't confirmed in time.
+///     match lock.release().await {
+///         Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error),
+///         _ => Ok(()),
+///     }
 /// };
 /// locks.lock("boleto:42").run(work).await??;
 /// # Ok(()) }
@@ -314,7 +320,15 @@ impl HeldLock {
         }
         let own = self.keys().filter(|key| !key.is_nested());
         let released = join_all(own.map(release)).await;
-        released.into_iter().collect()
+        // Callers may ignore an unconfirmed release, so it must not hide another key's loss.
+        let is_unconfirmed = |error: &LockError| {
+            !matches!(
+                error,
+                LockError::Lost { .. } | LockError::HoldCapReached { .. }
+            )
+        };
+        let errors = released.into_iter().filter_map(Result::err);
+        errors.min_by_key(is_unconfirmed).map_or(Ok(()), Err)
     }
 
     /// Releases the lock in the background.

@@ -129,7 +129,7 @@ impl KeyHold {
                          lease expires",
                     )
                 });
-                Err(acquisition.spec.failed(source))
+                Err(acquisition.spec.failed(source.after_work()))
             }
         }
     }

@@ -30,12 +30,17 @@ use crate::watchdog::Watchdog;
 /// lock until the process exits.
 ///
 /// ```
-/// # async fn example() -> Result<(), lockruntime::LockError> {
-/// let locks = lockruntime::LockManager::memory();
+/// use lockruntime::{LockError, LockManager};
+///
+/// # async fn example() -> Result<(), LockError> {
+/// let locks = LockManager::memory();
 /// let guard = locks.lock("boleto:42").acquire().await?;
 /// println!("paying with token {}", guard.fencing_token());
-/// guard.release().await?;
-/// # Ok(()) }
+/// match guard.release().await {
+///     Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error),
+///     _ => Ok(()), // The work is done, and the manager retries an unconfirmed release.
+/// }
+/// # }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
 ///
@@ -190,7 +195,9 @@ impl LockGuard {
     /// backend's reply.
     ///
     /// After a timeout, the watchdog retries in the background for
-    /// [as long as that can help](crate::guide::errors).
+    /// [as long as that can help](crate::guide::errors). **Don't let that error fail your work**,
+    /// because a retry would repeat it. Only pass on `Lost` and `HoldCapReached`, as
+    /// [the example](Self) does.
     ///
     /// # Cancel safety
     ///
@@ -202,6 +209,9 @@ impl LockGuard {
     /// * [`LockError::HoldCapReached`] if it had reached `max_hold`.
     /// * [`LockError::Backend`], or [`LockError::NoQuorum`] on a quorum, if the release timed out.
     /// * [`LockError::Permission`] if the backend user isn't allowed to release the lock.
+    ///
+    /// With several keys, the first two take precedence. The others become the HTTP problem type
+    /// `lock-not-released`, which tells the client that the step has run.
     pub async fn release(mut self) -> Result<(), LockError> {
         let released = self.lock.release_with(&self.watchdog).await;
         self.released = true;
@@ -212,12 +222,17 @@ impl LockGuard {
     /// the synchronous version of [`release`](Self::release).
     ///
     /// ```
-    /// # fn main() -> Result<(), lockruntime::LockError> {
-    /// let locks = lockruntime::LockManager::memory();
+    /// use lockruntime::{LockError, LockManager};
+    ///
+    /// # fn main() -> Result<(), LockError> {
+    /// let locks = LockManager::memory();
     /// let guard = locks.lock("boleto:42").blocking_acquire()?;
     /// println!("paying with token {}", guard.fencing_token());
-    /// guard.blocking_release()?;
-    /// # Ok(()) }
+    /// match guard.blocking_release() {
+    ///     Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error),
+    ///     _ => Ok(()), // The work is done, and the manager retries an unconfirmed release.
+    /// }
+    /// # }
     /// ```
     ///
     /// # Errors

@@ -36,7 +36,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// // the guard holds the lock, but can't cancel your code
 /// let guard = lock.clone().acquire().await?;
 /// assert!(lock.try_acquire().await.unwrap_err().is_busy());
-/// guard.release().await?;
+/// drop(guard);
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
 /// ```
@@ -268,6 +268,8 @@ impl<'a> LockRequest<'a> {
     /// ```
     /// use std::time::Duration;
     ///
+    /// use lockruntime::LockError;
+    ///
     /// # async fn save_report(_: lockruntime::FencingToken) -> std::io::Result<()> { Ok(()) }
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let locks = lockruntime::LockManager::memory();
@@ -275,8 +277,11 @@ impl<'a> LockRequest<'a> {
     /// // The database must reject this write if it has already seen a higher token.
     /// save_report(guard.fencing_token()).await?;
     /// // Unlike dropping the guard, this reports a lost lock.
-    /// guard.release().await?;
-    /// # Ok(()) }
+    /// match guard.release().await {
+    ///     Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error.into()),
+    ///     _ => Ok(()), // The work is done, and the manager retries an unconfirmed release.
+    /// }
+    /// # }
     /// ```
     ///
     /// # Cancel safety

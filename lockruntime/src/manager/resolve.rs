@@ -240,7 +240,8 @@ impl LockManager {
             let (result, resolved) = match ask.await {
                 Ok(Resolution::Done(json)) => {
                     // A holder's result would replace a late one, which also has its fingerprint.
-                    if self.result(key.clone(), false).await?.is_some() {
+                    let stored = self.result(key.clone(), false).await;
+                    if stored.map_err(LockError::after_work)?.is_some() {
                         return Ok(Ok(Resolved::NotMarked));
                     }
                     let text = call.text(json);

@@ -55,7 +55,8 @@ impl LockGuard {
     /// let guard = locks.lock("account:7").acquire().await?;
     /// let withdraw = sqlx::query("UPDATE account SET balance = balance - 10 WHERE id = 7");
     /// guard.transaction_in(&db, async |tx| withdraw.execute(tx).await).await??;
-    /// guard.release().await?;
+    /// // The withdrawal has committed, so no error of the release may fail it now.
+    /// drop(guard);
     /// # Ok(()) }
     /// ```
     ///

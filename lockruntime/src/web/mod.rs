@@ -47,6 +47,7 @@
 //! | `lock-lost` | `Lost` |
 //! | `lock-hold-cap-reached` | `HoldCapReached` |
 //! | `lock-rolled-back` | an error with `is_rolled_back` |
+//! | `lock-not-released` | any other error of the backend after the work: from `release`, or from storing the outcome of `within` or `resolve` |
 //! | `lock-commit-unknown` | `CommitUnknown` |
 //! | `lock-invalid-key` | `InvalidKey`, unless your code has misused the call |
 //! | `lock-other-request` | `OtherRequest` |

@@ -28,6 +28,21 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
+    const NOT_RELEASED: Self = Self {
+        status: 503,
+        name: "lock-not-released",
+        title: "Not released",
+        detail: "This step ran, perhaps only partly, but the release of its lock wasn't \
+                 confirmed. Check what was done before you try again.",
+    };
+
+    const MISCONFIGURED: Self = Self {
+        status: 500,
+        name: "lock-misconfigured",
+        title: "Internal server error",
+        detail: "The service is misconfigured, so this step didn't start.",
+    };
+
     /// Also tells [`IdempotencyKeys`](super::IdempotencyKeys) about a refusal that it must not store.
     pub(super) fn of(error: &LockError) -> Self {
         let own = Self::of_own_call(error);
@@ -100,6 +115,17 @@ impl Refusal {
                         else was done before you try again.",
                 }
             }
+            LockError::Permission { source, .. } if source.is_after_work() => Self {
+                status: 500,
+                ..Self::NOT_RELEASED
+            },
+            LockError::Backend { source, .. }
+            | LockError::NoQuorum { source, .. }
+            | LockError::NotReplicated { source, .. }
+                if source.is_after_work() =>
+            {
+                Self::NOT_RELEASED
+            }
             LockError::CommitUnknown { .. } => Self {
                 status: if error.is_retryable() { 503 } else { 500 },
                 name: "lock-commit-unknown",
@@ -150,6 +176,11 @@ impl Refusal {
                 detail: "This step has already been completed, so it didn't start again, but its \
                          result is not available.",
             },
+            LockError::InvalidLease { what: "extend", .. } => Self {
+                detail: "The service is misconfigured, so this step stopped after it had started. \
+                         Check what was done before you try again.",
+                ..Self::MISCONFIGURED
+            },
             LockError::InvalidLease { .. }
             | LockError::InvalidKey { misused: true, .. }
             | LockError::SharedThread { .. }
@@ -158,12 +189,7 @@ impl Refusal {
             | LockError::SelfDeadlock { .. }
             | LockError::PermitsDiffer { .. }
             | LockError::InvalidPermits { .. }
-            | LockError::Unsupported { .. } => Self {
-                status: 500,
-                name: "lock-misconfigured",
-                title: "Internal server error",
-                detail: "The service is misconfigured, so this step didn't start.",
-            },
+            | LockError::Unsupported { .. } => Self::MISCONFIGURED,
         }
     }
 
@@ -264,6 +290,7 @@ pub(super) mod tests {
             ShuttingDown { key: key(), mode, inner } => 503,
             ShuttingDown { key: key(), mode, inner: true } => 503,
             Backend { key: key(), mode, source: down(), inner } => 503,
+            Backend { key: key(), mode, source: down().after_work(), inner } => 503,
             Permission { key: key(), mode, source: source(Kind::Permission) } => 500,
             NoQuorum { key: key(), mode, source: source(Kind::NoQuorum), inner } => 503,
             NotReplicated { key: key(), mode, source: source(Kind::NotReplicated), inner } => 503,
@@ -349,6 +376,40 @@ pub(super) mod tests {
             let says_so = refusal.detail.contains("didn't start. Try again");
             assert_eq!(refusal.invites_a_retry(), says_so, "{error}");
         }
+    }
+
+    #[test]
+    fn an_error_after_work_keeps_its_status_and_never_denies_the_work() {
+        let mut changed = 0;
+        for (error, status) in every_error() {
+            let was_retryable = error.is_retryable();
+            let before = Refusal::of(&error).name;
+            let is_of_backend = std::error::Error::source(&error).is_some()
+                && !matches!(error, LockError::CommitUnknown { .. });
+            let error = error.after_work();
+            let refusal = Refusal::of(&error);
+            assert_eq!(
+                (refusal.status, error.is_retryable()),
+                (status, was_retryable)
+            );
+            if is_of_backend {
+                assert_eq!(refusal.name, "lock-not-released", "{error}");
+                assert!(refusal.detail.contains("ran") && !refusal.invites_a_retry());
+                changed += 1;
+            } else {
+                assert_eq!(refusal.name, before, "{error}");
+            }
+        }
+        assert_eq!(changed, 5);
+    }
+
+    #[tokio::test]
+    async fn an_invalid_extension_does_not_deny_the_work() {
+        let locks = crate::manager::LockManager::memory();
+        let guard = locks.lock("boleto:42").acquire().await.unwrap();
+        let refusal = Refusal::of(&guard.extend(Duration::ZERO).await.unwrap_err());
+        assert_eq!((refusal.status, refusal.name), (500, "lock-misconfigured"));
+        assert!(refusal.detail.contains("after it had started"));
     }
 
     #[test]

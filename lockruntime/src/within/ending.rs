@@ -168,7 +168,7 @@ impl WithinCall {
             EndError::AlreadyAborted(error)
             | EndError::Aborted(error)
             | EndError::Disconnected(error) => explain_error(what, Task::Use, error).rolled_back(),
-            EndError::NotDone(error) => explain_error(what, Task::Use, error),
+            EndError::NotDone(error) => explain_error(what, Task::Use, error).after_work(),
         };
         self.report(self.first().failed(source))
     }

@@ -401,6 +401,9 @@ impl<U> IdempotencyKeys<U> {
     /// `once`. **If the charge protects itself, keep the default rule**, because a stored 409 or
     /// 503 keeps retries from finishing the work: the customer is charged, and nothing is booked.
     ///
+    /// The [`lock-not-released`](super#problem-types) response of a failed `release` follows your
+    /// rule too. The default rule stores no 5xx, so a retry then runs the handler again.
+    ///
     /// # Panics
     ///
     /// Panics if `rule` stores no 2xx status, because each retry of a success would then run again.
