@@ -128,6 +128,10 @@ mod tests {
         assert_refused("acquire", || lock.clone().blocking_acquire().map(drop));
         assert_refused("run", || lock.clone().blocking_run(|| ()));
         assert_refused("release", || guard.blocking_release());
+        assert_refused("shutdown", || {
+            locks.blocking_shutdown(Duration::ZERO);
+            Ok(())
+        });
         // the guard was dropped, which releases
         drop(lock.acquire().await.unwrap());
     }

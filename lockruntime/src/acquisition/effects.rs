@@ -201,6 +201,8 @@ pub(crate) struct Effects {
     pub(crate) wake: Option<Waker>,
     /// Wake all other tasks that wait for a change.
     pub(crate) changed: bool,
+    /// With `changed`: the caller has left a lock that it had lost.
+    pub(crate) was_lost: bool,
 }
 
 impl Effects {

@@ -81,6 +81,11 @@ pub(super) struct Leaving {
     pub(super) outcome: Option<ReleaseOutcome>,
     /// Set while the release has a result of `once` that the storage hasn't confirmed.
     pub(super) delivery: Option<Delivery>,
+    /// The deadline of the lease when the caller left. It is zero if the lock was lost, and `END`
+    /// if the caller never held it or the backend has confirmed the release.
+    pub(super) deadline: Moment,
+    /// The backend has neither confirmed the request, nor refused it with a permanent error.
+    pub(super) is_pending: bool,
 }
 
 impl Leaving {
@@ -107,6 +112,8 @@ impl Leaving {
             dropped: true,
             outcome: None,
             delivery: None,
+            deadline: Moment::END,
+            is_pending: true,
         }
     }
 
@@ -200,15 +207,22 @@ impl Leaving {
         if !error.kind().is_transient() {
             // a result may be kept for days, so the pauses grow with the time since the lease has ended
             pause = pause.max((now.since(self.expires) / 16).min(LONGEST_PAUSE));
+            self.is_pending = false;
         }
         self.flight = None;
         self.due = now + pause;
         self.tries = self.tries.saturating_add(1);
     }
 
+    fn confirm(&mut self) {
+        self.flight = None;
+        self.deadline = Moment::END;
+        self.is_pending = false;
+    }
+
     /// The server has confirmed that it keeps the lock until `min_hold` is over.
     pub(super) fn mark_kept(&mut self) {
-        self.flight = None;
+        self.confirm();
         self.kept = true;
         self.may_expire = true;
         self.delivery = None;
@@ -221,7 +235,7 @@ impl Leaving {
 
     /// A request succeeded. Only requests in doubt are left, until `until`.
     pub(super) fn settle(&mut self, until: Moment, expires: Moment) {
-        self.flight = None;
+        self.confirm();
         self.cleanup = Cleanup::Withdraw;
         self.keep_until = None;
         self.delivery = None;

@@ -79,6 +79,7 @@
 
 mod delivery;
 mod effects;
+mod exit_state;
 mod in_doubt;
 mod lease;
 mod leaving;
@@ -101,13 +102,14 @@ use crate::backend::Patience;
 use crate::clock::Moment;
 use crate::error::{BackendError, LockError, LossReason};
 use crate::identity::Origin;
-use crate::mutex::lock;
+use crate::mutex::{lock, try_lock};
 use crate::options::Mode;
 use crate::stored::{AttemptEnd, StoredResult};
 use crate::telemetry::{CutOff, Event, Observer, Subject};
 use crate::timing::Timing;
 use crate::token::{FencingToken, OwnerToken};
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
+pub(crate) use exit_state::ExitState;
 pub(crate) use leaving::ReleaseOutcome;
 pub(crate) use long_wait::Reminder;
 pub(crate) use spec::CallSpec;
@@ -350,6 +352,11 @@ impl Acquisition {
     /// Whether the caller has left its lock, and the backend hasn't confirmed the release yet.
     pub(crate) fn is_releasing(&self) -> bool {
         lock(&self.state).is_releasing()
+    }
+
+    /// Never blocks, because the exiting thread may hold the mutex.
+    pub(crate) fn exit_state(&self) -> ExitState {
+        try_lock(&self.state).map_or(ExitState::HIDDEN, |state| state.exit_state())
     }
 
     /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.

@@ -59,6 +59,7 @@ struct Bench {
     queue: Option<QueueChange>,
     done: bool,
     may_stay_queued: bool,
+    was_lost: bool,
     timing: Timing,
 }
 
@@ -78,6 +79,7 @@ impl Bench {
             queue: None,
             done: false,
             may_stay_queued: false,
+            was_lost: false,
             timing: Timing::default(),
         };
         let request = bench.step(input, 0);
@@ -102,6 +104,7 @@ impl Bench {
         self.queue = effects.queue.or(self.queue);
         self.done |= effects.done;
         self.may_stay_queued |= effects.may_stay_queued;
+        self.was_lost |= effects.changed && effects.was_lost;
         if let Some(waker) = effects.wake {
             waker.wake();
         }
@@ -340,6 +343,80 @@ fn a_lock_that_was_left_to_expire_needs_no_withdrawal() {
     assert_eq!(unrenewed.leave(31_000), RELEASE);
     assert_eq!(unrenewed.released(Released::NotHeld, 31_001), None);
     assert!(kept.done && unrenewed.done);
+}
+
+#[test]
+fn an_exit_may_wait_for_a_release_until_it_is_confirmed_or_the_lease_ends() {
+    let pending_until = |limit| ExitState {
+        limit,
+        is_pending: true,
+        is_hidden: false,
+    };
+    let mut waiter = Bench::queue();
+    waiter.reply(queued(1), 0, 1);
+    assert_eq!(waiter.acquisition.exit_state(), ExitState::ACTIVE);
+    waiter.leave(2);
+    assert_eq!(waiter.acquisition.exit_state(), pending_until(Moment::END));
+    waiter.withdrawn(1, 3);
+    assert_eq!(waiter.acquisition.exit_state(), ExitState::DONE);
+    assert!(!waiter.was_lost);
+
+    let guard_at_its_limit = CallSpec {
+        stoppable: false,
+        ..capped(Some(3), 0)
+    };
+    for (spec, reply) in [
+        (spec(Mode::Queue, None), Released::Free),
+        (capped(None, 1_000), Released::Kept),
+        (capped(Some(3), 0), Released::Free),
+        (guard_at_its_limit, Released::Free),
+    ] {
+        let mut holder = Bench::held(spec);
+        holder.tick(10);
+        assert_eq!(holder.acquisition.exit_state(), ExitState::ACTIVE);
+        holder.leave(10);
+        assert_eq!(holder.acquisition.exit_state(), pending_until(at(29_698)));
+        holder.step(Input::ReleaseReply(Err(timeout())), 11);
+        assert_eq!(holder.acquisition.exit_state(), pending_until(at(29_698)));
+        holder.released(reply, 12);
+        assert_eq!(holder.acquisition.exit_state(), ExitState::DONE);
+        assert!(!holder.was_lost);
+    }
+}
+
+#[test]
+fn an_exit_does_not_wait_for_a_release_that_was_refused_for_good() {
+    let mut holder = Bench::held(spec(Mode::Queue, None));
+    holder.leave(10);
+    let error = BackendError::new(BackendErrorKind::Permission, "NOPERM");
+    holder.step(Input::ReleaseReply(Err(error)), 11);
+    assert!(!holder.acquisition.exit_state().is_pending);
+}
+
+#[test]
+fn an_exit_learns_of_each_way_to_lose_a_lock() {
+    let mut taken = Bench::held(spec(Mode::Queue, None));
+    taken.tick(10_000);
+    taken.renewed(Renewed::Lost, 10_000, 10_001);
+    taken.leave(10_002);
+    assert_eq!(taken.acquisition.exit_state().limit, Moment::ZERO);
+
+    let mut paused = Bench::held(spec(Mode::Queue, None));
+    paused.leave(31_000);
+
+    let mut unrenewed = Bench::held(CallSpec {
+        watchdog: false,
+        ..spec(Mode::Queue, None)
+    });
+    unrenewed.leave(31_000);
+
+    let mut unnoticed = Bench::held(spec(Mode::Queue, None));
+    unnoticed.leave(10);
+    assert!(!unnoticed.was_lost);
+    unnoticed.released(Released::NotHeld, 11);
+    for (case, bench) in [taken, paused, unrenewed, unnoticed].iter().enumerate() {
+        assert!(bench.was_lost, "{case}");
+    }
 }
 
 #[test]

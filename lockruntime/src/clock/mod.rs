@@ -87,7 +87,7 @@ pub(crate) fn is_virtual() -> bool {
 }
 
 #[cfg(any(target_os = "linux", target_vendor = "apple"))]
-fn machine_now() -> Moment {
+pub(crate) fn machine_now() -> Moment {
     #[cfg(target_os = "linux")]
     let clock = rustix::time::ClockId::Boottime;
     #[cfg(target_vendor = "apple")]
@@ -103,7 +103,7 @@ fn machine_now() -> Moment {
     clippy::disallowed_methods,
     reason = "this is the place that reads time"
 )]
-fn machine_now() -> Moment {
+pub(crate) fn machine_now() -> Moment {
     use std::sync::OnceLock;
     use std::time::Instant;
     static START: OnceLock<Instant> = OnceLock::new();
@@ -126,6 +126,12 @@ pub(crate) async fn sleep_towards(due: Moment) {
 #[expect(clippy::disallowed_methods, reason = "this is the place that sleeps")]
 pub(crate) async fn sleep(time: Duration) {
     tokio::time::sleep(time).await;
+}
+
+/// Blocks this thread for `time`.
+#[expect(clippy::disallowed_methods, reason = "this is the place that sleeps")]
+pub(crate) fn block(time: Duration) {
+    std::thread::sleep(time);
 }
 
 /// Waits for `future` for at most `limit`. `None` if it took longer.

@@ -44,6 +44,7 @@ pub use storage::backend_from_url;
 pub use within_request::{Claim, Claimed};
 
 use crate::backend::Capabilities;
+use crate::blocking::block_on;
 use crate::call::run_to_end::{self, Protects, RunsToEnd};
 use crate::call::several;
 #[cfg(doc)]
@@ -63,9 +64,10 @@ use crate::watchdog::Watchdog;
 /// ([`install`](Self::install)).
 ///
 /// A manager with a backend runs one background thread, the *watchdog*, which exits after the last
-/// clone and guard are dropped and all locks are released. Run a service in [`serve`](Self::serve),
-/// and call [`shutdown`](Self::shutdown) at the end of a script. Otherwise, locks that are held
-/// when the process exits stay locked until their leases expire.
+/// clone and guard are dropped and all locks are released. A normal exit of the process
+/// [waits briefly](crate::guide::guarantees#when-the-process-exits) for releases that have begun,
+/// but a lock that is still held stays locked until its lease expires. So run a service in
+/// [`serve`](Self::serve), and end [a script](crate::guide::guards#a-script) with a shutdown.
 ///
 /// ```
 /// use std::time::Duration;
@@ -99,13 +101,15 @@ use crate::watchdog::Watchdog;
 /// | Lock without the attribute | [`lock`], [`lock_all`] |
 /// | Run a scheduled job or a leader | [`every`], [`leader`] |
 /// | Let `once` finish if its caller is dropped | [`run_to_end`] |
-/// | Shut down | [`serve`], [`shutdown`], [`is_shutting_down`], [`shutdown_requested`] |
+/// | Shut down | [`serve`], [`shutdown`], [`blocking_shutdown`] |
+/// | Notice a shutdown | [`is_shutting_down`], [`shutdown_requested`] |
 /// | Set up and check the backend | [`migrate`], [`health`], [`server_info`], [`capabilities`] |
 /// | Inspect and release locks | [`list`], [`snapshot`], [`evict`] |
 /// | Manage stored results | [`stored_result`], [`interrupted`], [`forget_result`] |
 /// | Settle unknown outcomes | [`list_interrupted`], [`resolve`] |
 /// | Manage results in your database | [`stored_result_in`], [`forget_result_in`] |
 ///
+/// [`blocking_shutdown`]: Self::blocking_shutdown
 /// [`builder`]: Self::builder
 /// [`capabilities`]: Self::capabilities
 /// [`current`]: Self::current
@@ -483,6 +487,32 @@ impl LockManager {
              released its locks: if the process exits now, {consequence}; check the backend, or \
              raise the budget"
         ));
+    }
+
+    /// Shuts this manager down within `budget`, and blocks this thread meanwhile. This is the
+    /// synchronous version of [`shutdown`](Self::shutdown).
+    ///
+    /// The exit of a process waits at most one second for its releases. Call this at the end of
+    /// [a script](crate::guide::guards#a-script), so that its last release or result of `once`
+    /// also outlasts a failover.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), lockruntime::LockError> {
+    /// let locks = lockruntime::LockManager::memory();
+    /// let outcome = locks.lock("job:report").blocking_run(|| println!("writing the report"));
+    /// // This comes before any `?`, so that it also follows an error.
+    /// locks.blocking_shutdown(std::time::Duration::from_secs(30));
+    /// outcome
+    /// # }
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics if called from async code, where it would block the runtime. The shutdown then
+    /// doesn't start.
+    #[track_caller]
+    pub fn blocking_shutdown(&self, budget: Duration) {
+        block_on("shutdown", self.shutdown(budget));
     }
 
     /// Whether [`serve`](Self::serve) has received its signal, or [`shutdown`](Self::shutdown) has

@@ -13,7 +13,8 @@
 //! caller that takes a step of an [`Acquisition`] also performs its effects, in [`Shared::apply`]. The caller's side is in
 //! `caller.rs`, and the thread's in `thread/`.
 //!
-//! A manager without a storage has nothing to renew, so its thread only starts with the first message to it.
+//! A manager without a storage has nothing to renew, so its thread only starts with the first message to it. When the process exits,
+//! `exit.rs` gives the threads a moment to send their releases.
 //!
 //! # Who wakes the next waiter
 //!
@@ -29,6 +30,7 @@
 
 mod caller;
 mod drain;
+mod exit;
 mod key_queue;
 mod shared;
 #[cfg(test)]
@@ -55,6 +57,7 @@ use crate::telemetry::{self, Observer};
 use crate::timing::Timing;
 use crate::token::{OwnerToken, ProcessId};
 use drain::Drain;
+pub(crate) use exit::CallWithoutLease;
 use shared::Shared;
 use table::{Changed, TableState};
 use thread::{Message, Thread};
@@ -120,8 +123,9 @@ impl Drop for WatchdogInner {
 impl Watchdog {
     /// Starts the thread.
     pub(crate) fn start(backend: Arc<dyn Backend>, settings: Settings) -> std::io::Result<Self> {
-        let (watchdog, thread) = Self::new(backend, settings);
+        let (watchdog, mut thread) = Self::new(backend, settings);
         let run = start_idle_thread()?;
+        thread.register_for_exit();
         run(thread);
         Ok(watchdog)
     }
@@ -332,6 +336,7 @@ impl Watchdog {
             // an error means that the thread has ended: nothing is left to wait for
             drop(ended.await);
         }
+        self.0.shared.has_shut_down.store(true, Ordering::Relaxed);
     }
 }
 
@@ -341,6 +346,7 @@ fn start_idle_thread() -> std::io::Result<impl FnOnce(Thread)> {
     let (sender, work) = std::sync::mpsc::channel::<(Runtime, Thread)>();
     let builder = std::thread::Builder::new().name("lockruntime".to_owned());
     builder.spawn(move || {
+        exit::note_watchdog_thread();
         if let Ok((runtime, thread)) = work.recv() {
             runtime.block_on(thread.run());
         }

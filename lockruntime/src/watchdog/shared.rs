@@ -27,6 +27,9 @@ pub(super) struct Shared {
     pub(super) table: Table,
     /// Becomes true when a shutdown stops the running functions.
     pub(super) stopped: watch::Sender<bool>,
+    /// Whether a call of `shutdown` has returned.
+    pub(super) has_shut_down: AtomicBool,
+    pub(super) has_lost_a_lock: AtomicBool,
     pub(super) connections: Option<CallerConnections>,
     /// Each late request on a caller's connection has a clone.
     pub(super) late_direct: Arc<()>,
@@ -60,6 +63,8 @@ impl Shared {
             settings,
             table: Table::default(),
             stopped: watch::Sender::new(false),
+            has_shut_down: AtomicBool::new(false),
+            has_lost_a_lock: AtomicBool::new(false),
             round_trip: AtomicU64::new(0),
             round_trip_raised: AtomicU64::new(0),
             known: AtomicBool::new(false),
@@ -67,6 +72,11 @@ impl Shared {
             claiming: Windows::new(),
             releasing: Windows::new(),
         }
+    }
+
+    /// Whether the locks end with this process.
+    pub(super) fn is_in_memory(&self) -> bool {
+        self.tickets.is_some()
     }
 
     /// Records the round trip.
@@ -151,6 +161,9 @@ impl Shared {
             caller.wake();
         }
         if effects.changed {
+            if effects.was_lost {
+                self.has_lost_a_lock.store(true, Ordering::Relaxed);
+            }
             acquisition.notify();
         }
         changed

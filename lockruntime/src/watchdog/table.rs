@@ -1,7 +1,7 @@
 //! All acquisitions of one manager, with their timers and queues. Callers and the watchdog's thread share this table.
 //!
-//! It has one mutex. An uncontended call locks it twice: when it enters, and at its end. Never lock an acquisition's mutex while this one is
-//! locked.
+//! It has one mutex. An uncontended call locks it twice: when it enters, and at its end. Never wait for an acquisition's mutex while this one
+//! is locked.
 //!
 //! The table also keeps three rules that concern several acquisitions:
 //!
@@ -21,10 +21,10 @@ use tokio::runtime::Id;
 
 use super::key_queue::KeyQueue;
 use super::withdrawn::WithdrawnTickets;
-use crate::acquisition::{Acquisition, Effects, Input, QueueChange};
+use crate::acquisition::{Acquisition, Effects, ExitState, Input, QueueChange};
 use crate::backend::HeartbeatReply;
 use crate::clock::Moment;
-use crate::mutex::lock;
+use crate::mutex::{lock, try_lock};
 use crate::timing::Timing;
 use crate::token::{ByToken, OwnerToken};
 
@@ -36,6 +36,8 @@ pub(super) struct Table {
     inner: Mutex<TableInner>,
     /// Whether any runtime counts as blocked.
     any_blocked: AtomicBool,
+    /// Set while the exit of the process waits for releases.
+    holds_back_calls: AtomicBool,
 }
 
 #[derive(Default)]
@@ -223,6 +225,9 @@ impl Table {
         inner.acquisitions.insert(ticket, Arc::clone(acquisition));
         if let Some(due) = timer {
             changed.wakes_thread = inner.set_timer(due, ticket);
+        }
+        if self.holds_back_calls.load(Ordering::Relaxed) {
+            return (Admission::Waits, changed);
         }
         if !inner.gates.is_empty()
             && let Some(gate) = inner.gates.get_mut(&acquisition.spec.record)
@@ -451,6 +456,21 @@ impl Table {
 
     pub(super) fn is_open(&self) -> bool {
         lock(&self.inner).state == TableState::Open
+    }
+
+    /// The state of all calls together. Never blocks or allocates (invariant 4 of `exit`).
+    pub(super) fn exit_state(&self) -> ExitState {
+        let Some(inner) = try_lock(&self.inner) else {
+            return ExitState::HIDDEN;
+        };
+        let states = inner.acquisitions.values().map(|call| call.exit_state());
+        states.fold(ExitState::DONE, ExitState::join)
+    }
+
+    /// Whether new calls wait instead of sending a request. If the process outlives its exit
+    /// handlers for that long, such a call goes on after a lease, like any other at a [`Gate`].
+    pub(super) fn hold_back_calls(&self, holds_back: bool) {
+        self.holds_back_calls.store(holds_back, Ordering::Relaxed);
     }
 
     /// Refuses further calls. The state never goes back.

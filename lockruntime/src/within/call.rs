@@ -15,7 +15,7 @@ use crate::schema::row::{RowId, UNNAMED};
 use crate::stored::OnceCall;
 use crate::telemetry::{self, CallSite, CallSpan, Event, Subject};
 use crate::token::{FencingToken, OwnerToken};
-use crate::watchdog::Watchdog;
+use crate::watchdog::{CallWithoutLease, Watchdog};
 
 /// Who drives a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,6 +65,7 @@ pub struct WithinCall {
     /// When the call got its keys.
     entered: Option<Moment>,
     _running: Option<run_to_end::RunningOnce>,
+    _unfinished: CallWithoutLease,
 }
 
 impl WithinCall {
@@ -94,6 +95,7 @@ impl WithinCall {
             began: clock::now(),
             entered: None,
             _running: None,
+            _unfinished: CallWithoutLease::begin(),
         };
         if call.first().record.starts_with(UNNAMED) {
             static WARNED: Once = Once::new();

@@ -48,6 +48,7 @@ fn the_code_of_frameworks_is_tested() {
 fn the_code_of_guards_is_tested() {
     Page::read("lockruntime/src/docs/guide/guards.md")
         .file("examples/frameworks/src/bin/websocket.rs")
+        .file("tests/kit/bin/script.rs")
         .assert_same();
 }
 

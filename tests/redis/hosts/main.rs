@@ -1,4 +1,4 @@
-//! Processes that are cloned, frozen, or short of threads and files.
+//! Processes that exit, or are cloned, frozen, or short of threads and files.
 
 #![cfg_attr(
     target_os = "linux",
@@ -11,9 +11,15 @@
 #[cfg(target_os = "linux")]
 mod clones;
 #[cfg(target_os = "linux")]
+mod exits;
+#[cfg(target_os = "linux")]
 mod frozen;
 #[cfg(target_os = "linux")]
 mod guest;
+#[cfg(target_os = "linux")]
+mod program;
 mod releasing;
+#[cfg(target_os = "linux")]
+mod script;
 #[cfg(target_os = "linux")]
 mod shortages;

@@ -58,7 +58,16 @@ impl Step<'_> {
         if let Phase::Held { renewals, stop } = &self.state.phase {
             let token = renewals.lease.token;
             let (reason, known) = (stop.unwrap_or(reason), stop.is_some());
-            self.state.phase = Phase::Lost { token, reason };
+            let deadline = if reason == LossReason::CapReached {
+                renewals.lease.deadline()
+            } else {
+                Moment::ZERO
+            };
+            self.state.phase = Phase::Lost {
+                token,
+                reason,
+                deadline,
+            };
             if !known {
                 self.hold_ended(reason, token);
             }

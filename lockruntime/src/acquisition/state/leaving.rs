@@ -21,12 +21,13 @@ impl Step<'_> {
         // release has a reply.
         self.effects.changed = true;
         self.state.caller = None;
+        let deadline = self.lease_deadline();
         let (cleanup, may_keep) = match &mut self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } => (Cleanup::Withdraw, false),
             Phase::Granted { .. } => (Cleanup::Release, false),
-            Phase::Held { stop, renewals } => {
+            Phase::Held { stop, .. } => {
                 let stop = *stop;
-                if stop.is_none() && now >= renewals.lease.deadline() {
+                if stop.is_none() && now >= deadline {
                     let reason = self.state.loss(spec, now);
                     self.lose(reason);
                     return self.leave(awaited);
@@ -54,6 +55,7 @@ impl Step<'_> {
         };
         let lost = matches!(self.state.phase, Phase::Lost { .. });
         let is_at_limit = lost && may_keep;
+        self.effects.was_lost = now >= deadline;
         let held = now.since(self.state.held_since);
         let keep_until = self.state.works_since + spec.min_hold;
         // a call that has refused to begin has done no work
@@ -63,6 +65,7 @@ impl Step<'_> {
         if let Phase::Leaving(leaving) = &mut self.state.phase {
             self.effects.delivers = delivery.is_some();
             leaving.delivery = delivery;
+            leaving.deadline = deadline;
             leaving.awaited_until = awaited_until;
             leaving.held = held;
             leaving.dropped = !awaited;
@@ -74,6 +77,19 @@ impl Step<'_> {
             if !awaited {
                 self.block_key(true);
             }
+        }
+    }
+
+    /// The deadline of the lease under which the caller has worked, or `END` without one.
+    fn lease_deadline(&self) -> Moment {
+        match &self.state.phase {
+            Phase::Held { renewals, .. } => renewals.lease.deadline(),
+            Phase::Lost { deadline, .. } => *deadline,
+            Phase::Acquiring { .. }
+            | Phase::Queued { .. }
+            | Phase::Granted { .. }
+            | Phase::Leaving(_)
+            | Phase::Done(_) => Moment::END,
         }
     }
 
@@ -238,6 +254,9 @@ impl Step<'_> {
         let Phase::Leaving(leaving) = &mut self.state.phase else {
             return;
         };
+        // A lock can be lost between two renewals, and then only its release finds out.
+        self.effects.was_lost =
+            outcome == ReleaseOutcome::NotHeld && leaving.deadline < Moment::END;
         let outcome = *leaving.outcome.get_or_insert(outcome);
         // A release doesn't remove a ticket from the queue.
         let queued = self.state.requeued && leaving.cleanup == Cleanup::Release;

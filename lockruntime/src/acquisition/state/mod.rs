@@ -16,7 +16,9 @@ use super::effects::PendingEvent;
 use super::in_doubt::InDoubt;
 use super::leaving::{Cleanup, Leaving};
 use super::renewals::{Extensions, Renewals};
-use super::{Acquisition, CallSpec, Effects, Input, QueueChange, ReleaseOutcome, Request};
+use super::{
+    Acquisition, CallSpec, Effects, ExitState, Input, QueueChange, ReleaseOutcome, Request,
+};
 use crate::acquisition::lease::Lease;
 use crate::acquisition::long_wait::LongWait;
 use crate::backend::{BackendError, BackendErrorKind};
@@ -50,6 +52,8 @@ enum Phase {
     Lost {
         token: FencingToken,
         reason: LossReason,
+        /// After a limit, the ticket keeps the lock until its lease's deadline. Otherwise zero.
+        deadline: Moment,
     },
     /// The caller has left, and its ticket or lock is being released.
     Leaving(Leaving),
@@ -219,6 +223,22 @@ impl State {
 
     pub(super) fn is_releasing(&self) -> bool {
         matches!(&self.phase, Phase::Leaving(leaving) if leaving.cleanup == Cleanup::Release)
+    }
+
+    pub(super) fn exit_state(&self) -> ExitState {
+        match &self.phase {
+            Phase::Acquiring { .. }
+            | Phase::Queued { .. }
+            | Phase::Granted { .. }
+            | Phase::Held { .. }
+            | Phase::Lost { .. } => ExitState::ACTIVE,
+            Phase::Leaving(leaving) => ExitState {
+                limit: leaving.deadline,
+                is_pending: leaving.is_pending,
+                is_hidden: false,
+            },
+            Phase::Done(_) => ExitState::DONE,
+        }
     }
 
     pub(super) fn may_have_lock(&self) -> bool {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 
+use super::exit::Registration;
 use super::shared::Shared;
 use super::table::TableState;
 use crate::acquisition::{Acquisition, Input, Request};
@@ -92,6 +93,7 @@ pub(super) struct Thread {
     shutdown: Option<Shutdown>,
     backend_end: BackendEnd,
     next_stuck_check: Moment,
+    registration: Option<Registration>,
 }
 
 impl Thread {
@@ -112,7 +114,13 @@ impl Thread {
             shutdown: None,
             backend_end: BackendEnd::NotYet,
             next_stuck_check: Moment::ZERO,
+            registration: None,
         }
+    }
+
+    /// Lets the exit of the process see this thread's calls.
+    pub(super) fn register_for_exit(&mut self) {
+        self.registration = Some(Registration::new(&self.shared));
     }
 
     pub(super) async fn run(mut self) {

@@ -1,0 +1,218 @@
+//! Lets the releases that have begun finish before the process exits.
+//!
+//! A drop only hands its release to the watchdog's thread, so a `main` that ends next would leave
+//! the key locked for its lease. The C library's `exit` calls [`await_releases`], while all other
+//! threads still run. It only reads the calls' states, so it releases nothing and stops nothing.
+//!
+//! 1. **It only waits while every call has left.** Otherwise a function would get further than
+//!    without the wait, or a waiter would start only to be killed. A call that arrives during the
+//!    wait ends it too, and is held back at the table's gate, so that it can't set a mark first.
+//! 2. **It never waits after a lost lock**, not even once that call is gone, because the program
+//!    may be exiting to stop threads that work beside the next holder.
+//! 3. **The wait is short.** It ends at the manager's `release_timeout`, at the first deadline of a
+//!    lease that is being released, and after [`LONGEST_WAIT`]. Releases in memory don't count, and
+//!    neither do those of a manager whose shutdown has returned, because its budget is spent.
+//! 4. **It can't hang or panic.** The exiting thread can be anywhere, even in a signal handler, and
+//!    its thread-locals may be gone. So this code only tries mutexes, allocates and frees nothing,
+//!    and runs no code of the user's.
+//! 5. **A forked process starts afresh.** It never touches its parent's [`Process`], whose mutex
+//!    may have been locked during the fork.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use super::shared::Shared;
+use crate::clock::{self, Moment};
+use crate::identity::Origin;
+use crate::mutex::{lock, try_lock};
+
+/// The limit for all managers together.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+/// How long a locked mutex may hide a call. Its owner is either preempted, or the exiting thread.
+const LONGEST_BLIND_WAIT: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+static FIRST_PROCESS: OnceLock<Box<Process>> = OnceLock::new();
+
+thread_local! {
+    /// It has no destructor, so it can still be read during the exit.
+    static IS_WATCHDOG: Cell<bool> = const { Cell::new(false) };
+}
+
+/// What the exit of one process depends on.
+struct Process {
+    origin: Origin,
+    /// The managers whose threads run.
+    managers: Mutex<Vec<Arc<Shared>>>,
+    calls_without_lease: AtomicUsize,
+    /// Whether a manager that is gone has lost a lock (invariant 2).
+    has_lost_a_lock: AtomicBool,
+    after_fork: OnceLock<Box<Self>>,
+}
+
+impl Process {
+    /// Finds the place of this process, behind those that it was forked from (invariant 5).
+    fn find_place() -> &'static OnceLock<Box<Self>> {
+        let mut place = &FIRST_PROCESS;
+        while let Some(parent) = place.get().filter(|it| it.origin.is_inherited()) {
+            place = &parent.after_fork;
+        }
+        place
+    }
+
+    fn current() -> &'static Self {
+        Self::find_place().get_or_init(|| {
+            Box::new(Self {
+                origin: Origin::here(),
+                managers: Mutex::default(),
+                calls_without_lease: AtomicUsize::new(0),
+                has_lost_a_lock: AtomicBool::new(false),
+                after_fork: OnceLock::new(),
+            })
+        })
+    }
+
+    /// Locks the list for the whole wait, so that no new manager can make a call meanwhile.
+    fn lock_managers(&self, start: Moment) -> Option<MutexGuard<'_, Vec<Arc<Shared>>>> {
+        loop {
+            let managers = try_lock(&self.managers);
+            if managers.is_some() || self.must_exit() || !pause(start + LONGEST_BLIND_WAIT) {
+                return managers;
+            }
+        }
+    }
+
+    fn must_exit(&self) -> bool {
+        self.has_lost_a_lock.load(Relaxed) || self.calls_without_lease.load(Relaxed) > 0
+    }
+
+    /// Returns until when the exit may wait, as things are now. `last_seen` is when no mutex hid a
+    /// call, and is updated.
+    fn find_end(&self, managers: &[Arc<Shared>], start: Moment, last_seen: &mut Moment) -> Moment {
+        let has_lost_a_lock = |manager: &Arc<Shared>| manager.has_lost_a_lock.load(Relaxed);
+        if self.must_exit() || managers.iter().any(has_lost_a_lock) {
+            return Moment::ZERO;
+        }
+        let mut needed_until = Moment::ZERO;
+        let mut allowed_until = start + LONGEST_WAIT;
+        let mut is_blind = false;
+        for manager in managers {
+            let calls = manager.table.exit_state();
+            allowed_until = allowed_until.min(calls.limit);
+            is_blind |= calls.is_hidden;
+            if calls.is_pending && !manager.is_in_memory() && !manager.has_shut_down.load(Relaxed) {
+                needed_until = needed_until.max(start + manager.settings.timing.release_timeout);
+            }
+        }
+        if is_blind {
+            allowed_until = allowed_until.min(*last_seen + LONGEST_BLIND_WAIT);
+        } else {
+            *last_seen = clock::machine_now();
+        }
+        needed_until.min(allowed_until)
+    }
+}
+
+extern "C" fn await_releases() {
+    let Some(process) = Process::find_place().get() else {
+        return;
+    };
+    // A watchdog can't send its releases while it waits here.
+    if IS_WATCHDOG.get() {
+        return;
+    }
+    // Not `clock::now`, because this thread may have a test's paused clock.
+    let start = clock::machine_now();
+    let Some(managers) = process.lock_managers(start) else {
+        return;
+    };
+    let mut last_seen = start;
+    let mut find_end = || process.find_end(&managers, start, &mut last_seen);
+    if find_end() <= start {
+        return;
+    }
+    let hold_back_calls = |holds_back| {
+        for manager in managers.iter() {
+            manager.table.hold_back_calls(holds_back);
+        }
+    };
+    hold_back_calls(true);
+    while pause(find_end()) {}
+    // Another exit handler can run after this one, and need a lock.
+    hold_back_calls(false);
+}
+
+/// Sleeps until the next check. Returns `false` at once if `end` has passed.
+fn pause(end: Moment) -> bool {
+    let left = end.since(clock::machine_now());
+    clock::block(left.min(CHECK_INTERVAL));
+    !left.is_zero()
+}
+
+/// Keeps a manager in the list. Its thread owns this, because releases outlast the last handle.
+pub(super) struct Registration(Arc<Shared>);
+
+impl Registration {
+    pub(super) fn new(manager: &Arc<Shared>) -> Self {
+        static HAS_HOOK: AtomicBool = AtomicBool::new(false);
+        if !manager.is_in_memory() && !HAS_HOOK.swap(true, Relaxed) {
+            // SAFETY: `atexit` only stores the function, which takes no arguments and never
+            // unwinds. If it fails for lack of memory, the exit doesn't wait.
+            #[expect(unsafe_code, reason = "the standard library has no exit hook")]
+            let _status = unsafe { libc::atexit(await_releases) };
+        }
+        lock(&Process::current().managers).push(Arc::clone(manager));
+        Self(Arc::clone(manager))
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let process = Process::current();
+        let has_lost_a_lock = self.0.has_lost_a_lock.load(Relaxed);
+        process.has_lost_a_lock.fetch_or(has_lost_a_lock, Relaxed);
+        lock(&process.managers).retain(|other| !Arc::ptr_eq(other, &self.0));
+    }
+}
+
+/// Counts a call that is in no manager's table, such as one with `within` (invariant 1).
+pub(crate) struct CallWithoutLease(&'static Process);
+
+impl CallWithoutLease {
+    pub(crate) fn begin() -> Self {
+        let process = Process::current();
+        process.calls_without_lease.fetch_add(1, Relaxed);
+        Self(process)
+    }
+}
+
+impl Drop for CallWithoutLease {
+    fn drop(&mut self) {
+        self.0.calls_without_lease.fetch_sub(1, Relaxed);
+    }
+}
+
+pub(super) fn note_watchdog_thread() {
+    IS_WATCHDOG.set(true);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manager::LockManager;
+
+    #[test]
+    fn a_dropped_manager_leaves_nothing_behind() {
+        let locks = LockManager::memory();
+        let shared = Arc::downgrade(&locks.watchdog().0.shared);
+        let is_listed = |it: &Arc<Shared>| std::ptr::eq(Arc::as_ptr(it), shared.as_ptr());
+        assert!(lock(&Process::current().managers).iter().any(is_listed));
+        drop(locks);
+        let end = clock::machine_now() + Duration::from_secs(60);
+        while shared.strong_count() > 0 {
+            assert!(pause(end), "the manager's state is still allocated");
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! A short program that ends in the way that its arguments name; see `redis/hosts/exits.rs`.
+//!
+//! The arguments are the ending, the runtime, and `new` or `direct` for the connection. The locks
+//! are at `LOCK_URL`, and those of a second manager at `OTHER_URL`. The program prints `ready` when
+//! it holds its locks, and ends after a line on stdin.
+
+#![expect(clippy::print_stdout, reason = "the test reads it")]
+#![expect(clippy::unwrap_used, reason = "a panic fails the test, as it should")]
+
+mod endings;
+mod forks;
+mod hazards;
+
+use std::error::Error;
+
+use lockruntime::{LockManager, LockManagerBuilder};
+use tests::calls;
+use tokio::runtime::{Builder, Runtime};
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+fn main() -> Outcome {
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
+    let [ending, runtime, connection] = &*arguments else {
+        panic!("the arguments are the ending, the runtime and the connection");
+    };
+    if ending == "fork" {
+        return forks::run();
+    }
+    let mut runtime = match &**runtime {
+        "current_thread" => Builder::new_current_thread(),
+        _ => Builder::new_multi_thread(),
+    };
+    let runtime: Runtime = runtime.enable_all().build()?;
+    match ending.strip_prefix("hazard:") {
+        Some(hazard) => hazards::run(hazard, &runtime),
+        None => endings::run(ending, runtime, connection == "direct"),
+    }
+}
+
+/// A manager with which nothing expires during a test.
+fn builder(variable: &str) -> LockManagerBuilder {
+    let url = std::env::var(variable).unwrap();
+    calls::patient(LockManager::builder().url(&url))
+}
+
+fn await_test() {
+    println!("ready");
+    std::io::stdin().read_line(&mut String::new()).unwrap();
+}

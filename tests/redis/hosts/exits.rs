@@ -1,0 +1,258 @@
+//! A normal exit waits briefly for the releases that have begun, and for nothing else.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use lockruntime::LockManager;
+use rustix::process::{Pid, Signal, kill_process};
+use tests::fault::{Close, Flow, Proxy};
+use tests::postgres::{self, DATABASE, PostgresServer};
+use tests::{RedisServer, tidy, timing, wire};
+
+use crate::program::{Ended, Program};
+
+const RUNTIMES: [&str; 2] = ["current_thread", "multi_thread"];
+
+/// Each ending of `kit/bin/exits`, with its exit code.
+const ENDINGS: [(&str, i32); 10] = [
+    ("panic", 101),
+    ("blocking_panic", 101),
+    ("guard", 1),
+    ("blocking_guard", 1),
+    ("ctrl_c", 1),
+    ("spawned", 0),
+    ("list", 0),
+    ("background", 0),
+    ("leaked", 0),
+    ("exit", 3),
+];
+
+/// A process that doesn't wait is gone by then. Like the exit's limit, this isn't scaled.
+const DELAY: Duration = Duration::from_millis(100);
+
+/// The steps of another thread during the longest wait, which lasts one second.
+const ALL_STEPS: usize = 100;
+
+fn start(arguments: [&str; 3], url: &str, other_url: &str) -> Program {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_exits"));
+    command.args(arguments);
+    command.env("LOCK_URL", url).env("OTHER_URL", other_url);
+    Program::start(command).await_ready()
+}
+
+/// Ends a program whose requests only arrive if it is still there after [`DELAY`].
+fn end_on_slow_link(mut program: Program, ending: &str, proxy: &Proxy) -> Ended {
+    proxy.flow(Flow::Hold, Flow::Pass);
+    if ending == "ctrl_c" {
+        let pid = Pid::from_child(program.process.pipes());
+        kill_process(pid, Signal::INT).unwrap();
+    } else {
+        program.send("end");
+    }
+    timing::block(DELAY);
+    if !program.process.runs() {
+        proxy.cut(Close::Reset);
+    }
+    proxy.heal();
+    program.await_exit()
+}
+
+fn try_each_ending(connection: &str, url: &str, proxy: &Proxy, left: impl Fn() -> Vec<String>) {
+    for runtime in RUNTIMES {
+        for (ending, code) in ENDINGS {
+            let program = start([ending, runtime, connection], url, "");
+            assert_ne!(left(), [""; 0], "{ending} holds no lock");
+            let ended = end_on_slow_link(program, ending, proxy);
+            assert_eq!(ended.code, Some(code), "{ending}, {runtime}: {ended:?}");
+            assert_eq!(left(), [""; 0], "{ending}, {runtime}");
+        }
+    }
+}
+
+fn try_each_ending_on_redis(connection: &str) {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let left = || {
+        let mut keys = tidy::left_behind(&server.raw());
+        keys.retain(|key| !key.contains("warm-up"));
+        keys
+    };
+    try_each_ending(connection, &server.url_at(&proxy.address()), &proxy, left);
+}
+
+#[test]
+fn no_ending_leaves_a_key_or_ticket_in_redis() {
+    try_each_ending_on_redis("new");
+}
+
+#[test]
+fn no_ending_leaves_a_key_or_ticket_after_a_direct_connection() {
+    try_each_ending_on_redis("direct");
+}
+
+#[test]
+fn no_ending_leaves_a_key_or_ticket_in_postgres() {
+    let server = PostgresServer::start(&[]);
+    let proxy = Proxy::before(&server.address());
+    let url = postgres::url(&proxy.address(), DATABASE);
+    try_each_ending("new", &url, &proxy, || {
+        server.left_behind(DATABASE, "lib_lock:")
+    });
+}
+
+#[tokio::test]
+async fn an_interrupted_attempt_keeps_its_mark_and_a_finished_one_stores_its_result() {
+    let redis = RedisServer::start();
+    let postgres = PostgresServer::start(&[]);
+    let urls: [(String, &dyn Fn(&str) -> String); 2] = [
+        (redis.address(), &|address| redis.url_at(address)),
+        (postgres.address(), &|address| {
+            postgres::url(address, DATABASE) + "&app=tests"
+        }),
+    ];
+    for (address, url) in urls {
+        let proxy = Proxy::before(&address);
+        let locks = LockManager::from_url(&url(&address)).unwrap();
+        for (ending, is_done) in [("once_panic", false), ("once_in_background", true)] {
+            let program = start([ending, RUNTIMES[0], "new"], &url(&proxy.address()), "");
+            end_on_slow_link(program, ending, &proxy);
+            assert!(locks.snapshot("job").await.unwrap().held.is_none());
+            assert_eq!(locks.interrupted("job").await.unwrap().is_none(), is_done);
+            assert_eq!(locks.stored_result("job").await.unwrap().is_some(), is_done);
+        }
+    }
+}
+
+#[test]
+fn a_fork_waits_for_its_own_release_and_frees_no_lock_of_its_parent() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let url = server.url_at(&proxy.address());
+    let program = start(["fork", RUNTIMES[0], "new"], &url, &server.url());
+    let ended = end_on_slow_link(program, "fork", &proxy);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert_eq!(tidy::left_behind(&server.raw()), [wire::record("leader")]);
+}
+
+/// A program of `kit/bin/exits/hazards.rs`. Its first manager's server is paused before it ends.
+struct Hazard {
+    program: Program,
+    paused: RedisServer,
+}
+
+impl Hazard {
+    fn start(name: &str, other: &RedisServer) -> Self {
+        let mut paused = RedisServer::start();
+        let ending = format!("hazard:{name}");
+        let program = start([&ending, RUNTIMES[1], "new"], &paused.url(), &other.url());
+        paused.pause();
+        Self { program, paused }
+    }
+
+    /// Returns how many steps another thread has made during the exit.
+    #[track_caller]
+    fn count_steps(mut self) -> usize {
+        self.program.send("end");
+        let ended = self.program.await_exit();
+        self.paused.resume();
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        assert_eq!(ended.stderr, "");
+        assert!(ended.lines.iter().all(|line| line == "step"), "{ended:?}");
+        ended.lines.len()
+    }
+
+    #[track_caller]
+    fn assert_no_full_wait(self, name: &str) {
+        let steps = self.count_steps();
+        assert!(steps < ALL_STEPS * 2 / 3, "{name}: {steps} steps");
+    }
+}
+
+#[test]
+fn a_paused_server_delays_the_exit_by_one_second_for_all_managers_together() {
+    let other = RedisServer::start();
+    for name in ["none", "long_timeout"] {
+        let hazard = Hazard::start(name, &other);
+        let start = Instant::now();
+        let steps = hazard.count_steps();
+        assert!(start.elapsed() >= Duration::from_secs(1), "{name}");
+        assert!(steps < ALL_STEPS * 5 / 3, "{name}: {steps} steps");
+    }
+}
+
+#[test]
+fn the_wait_ends_at_the_release_timeout_or_the_deadline_of_the_lease() {
+    let other = RedisServer::start();
+    for name in ["short_timeout", "short_lease"] {
+        Hazard::start(name, &other).assert_no_full_wait(name);
+    }
+}
+
+#[test]
+fn the_exit_does_not_wait_after_a_shutdown_or_a_confirmed_release() {
+    let other = RedisServer::start();
+    for name in ["shutdown", "serve", "min_hold"] {
+        Hazard::start(name, &other).assert_no_full_wait(name);
+    }
+}
+
+#[test]
+fn an_exit_inside_a_function_does_not_wait_and_leaves_its_key_locked() {
+    for name in ["inside", "panic_hook"] {
+        let other = RedisServer::start();
+        Hazard::start(name, &other).assert_no_full_wait(name);
+        assert!(other.raw().has(&wire::record("leader")), "{name}");
+    }
+}
+
+#[test]
+fn a_call_in_memory_or_with_within_also_keeps_the_exit_from_waiting() {
+    let other = RedisServer::start();
+    for name in ["in_memory", "within"] {
+        Hazard::start(name, &other).assert_no_full_wait(name);
+    }
+}
+
+#[test]
+fn a_leader_that_has_lost_its_lock_does_not_wait_for_another_release() {
+    let other = RedisServer::start();
+    for name in ["lost", "lost_at_release"] {
+        let hazard = Hazard::start(name, &other);
+        let deleted: u32 = other.raw().run(&["DEL", &wire::record("leader")]);
+        assert_eq!(deleted, 1);
+        hazard.assert_no_full_wait(name);
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_on_another_thread_does_not_start_and_gets_no_mark() {
+    let other = RedisServer::start();
+    let locks = tests::calls::patient(other.manager_builder());
+    let locks = locks.build().unwrap();
+    let guard = locks.lock("payment").acquire().await.unwrap();
+    let mut hazard = Hazard::start("waiter", &other);
+    hazard.program.send("end");
+    // The exit has begun with the first step. One that waits is still there for the handoff.
+    hazard.program.skip_line();
+    timing::block(DELAY * 5);
+    guard.release().await.unwrap();
+    let ended = hazard.program.await_exit();
+    assert!(ended.lines.iter().all(|line| line == "step"), "{ended:?}");
+    assert_eq!(locks.interrupted("payment").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_call_that_arrives_during_the_wait_ends_it_and_sends_nothing() {
+    let other = RedisServer::start();
+    Hazard::start("late_call", &other).assert_no_full_wait("late_call");
+    assert!(!other.raw().has(&wire::record("payment")));
+    assert_eq!(other.manager().interrupted("payment").await.unwrap(), None);
+}
+
+#[test]
+fn an_exit_on_a_watchdog_or_under_one_of_our_mutexes_does_not_hang() {
+    let other = RedisServer::start();
+    for name in ["callback", "mutex"] {
+        Hazard::start(name, &other).assert_no_full_wait(name);
+    }
+}
