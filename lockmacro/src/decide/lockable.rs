@@ -22,7 +22,11 @@ pub(crate) fn check(
             format!("a const function can't wait for a lock; write `async fn {name}`"),
         ));
     } else if function.signature.asyncness.is_none() && function.boxed.is_none() {
-        errors.push(not_async(&function.signature, function.body.as_ref()));
+        errors.push(not_async(
+            &function.signature,
+            function.body.as_ref(),
+            needs_result,
+        ));
     } else {
         errors.extend(no_room_for_a_refusal(
             &function.signature,
@@ -31,14 +35,15 @@ pub(crate) fn check(
         ));
     }
     if function.body.is_none() {
-        errors.push(Error::new(
-            name.span(),
-            format!("`{name}` has no body to lock here; put the attribute on its implementations, or give it a default body"),
-        ));
+        // A default body is no fix, because an implementation that overrides it has no lock.
+        let message = format!(
+            "`{name}` has no body to lock here; put the attribute on each of its implementations"
+        );
+        errors.push(Error::new(name.span(), message));
     }
 }
 
-fn not_async(signature: &Signature, body: Option<&Body>) -> Error {
+fn not_async(signature: &Signature, body: Option<&Body>, needs_result: bool) -> Error {
     let name = &signature.ident;
     // this is what `#[tokio::main]` and similar attributes generate
     if body.is_some_and(|body| mentions(body.block.stream(), &|word| word == "block_on")) {
@@ -61,9 +66,16 @@ fn not_async(signature: &Signature, body: Option<&Body>) -> Error {
         );
         return Error::new_spanned(ty, message);
     }
+    let blocking = if needs_result {
+        "`blocking_run` can lock synchronous code, but without `once` or a transaction"
+    } else {
+        "If no async code calls it, you can instead remove the attribute, and wrap the body in \
+         `locks.lock(&lockruntime::key!(\"…\")).blocking_run(|| …)?`, where `locks` is your \
+         `LockManager`. Options such as `lease` and `wait` are methods there"
+    };
     Error::new(
         signature.fn_token.span,
-        format!("only an async function can wait for a lock; write `async fn {name}`"),
+        format!("only an async function can wait for a lock; write `async fn {name}`. {blocking}"),
     )
 }
 
@@ -132,6 +144,16 @@ mod tests {
             let busy = syn::parse_quote!(busy);
             check(&function, Refusal::OrElse(&busy), false, &mut errors);
             assert!(errors.is_empty(), "{item}");
+        }
+    }
+
+    #[test]
+    fn blocking_run_is_only_advised_if_it_loses_no_result_or_transaction() {
+        let function = Function::read("fn f() -> R {}".parse().unwrap()).unwrap();
+        for needs_result in [false, true] {
+            let message = not_async(&function.signature, None, needs_result).to_string();
+            assert!(message.contains("blocking_run"), "{message}");
+            assert_eq!(message.contains("remove the attribute"), !needs_result);
         }
     }
 
