@@ -5,6 +5,7 @@ use quote::quote_spanned;
 use syn::parse::{ParseStream, Parser};
 use syn::{Error, LitStr, Token};
 
+use crate::decide::foreign_placeholders;
 use crate::decide::key::{Key, KeyPart, Names};
 use crate::parse::computed::Computed;
 
@@ -53,7 +54,9 @@ fn filled(runtime: &TokenTree, key: &Key, computed: &Computed) -> TokenStream {
         }
     });
     let bindings = computed.bindings();
+    let warning = foreign_placeholders::check_macro(key);
     quote_spanned! {mixed=> {
+        #warning
         #bindings
         let mut __lockruntime_key = #runtime::__private::KeyText::default();
         #(#parts)*

@@ -2,12 +2,14 @@
 
 pub(crate) mod combinations;
 mod deprecation;
+pub(crate) mod foreign_placeholders;
 pub(crate) mod key;
 pub(crate) mod kind;
 mod lockable;
 pub(crate) mod other_macros;
 mod stacked_keys;
 mod validate;
+mod variables;
 pub(crate) mod warnings;
 
 use proc_macro2::{Ident, TokenStream};
@@ -16,6 +18,7 @@ use syn::Error;
 
 use self::key::{Key, Names, values};
 use self::kind::Kind;
+use self::variables::Variables;
 use crate::parse::args::Args;
 use crate::parse::signature::Function;
 use crate::parse::value::Fingerprint;
@@ -47,14 +50,24 @@ pub(crate) fn plan<'a>(
     validate::guard_and_transaction(args, function, errors);
     let names = collect_names(args, function);
     validate::once(args, function, &names, errors)?;
-    let keys = resolve_keys(args, &names, errors)?;
+    let variables = Variables::read(args, function);
+    let keys = resolve_keys(args, &names, &variables, errors)?;
     let body = function.body.as_ref()?;
+    let mut warnings = warnings::of(args, function, body.block.stream());
+    for (index, key) in keys.iter().enumerate() {
+        let what = if index < args.keys.len() {
+            "key"
+        } else {
+            "fingerprint"
+        };
+        warnings.extend(foreign_placeholders::check(key, what, &variables));
+    }
     errors.is_empty().then(|| Plan {
         kind,
         args,
         keys,
         endless: args.endless.or(function.is_endless().then_some(true)),
-        warnings: warnings::of(args, function, body.block.stream()),
+        warnings,
     })
 }
 
@@ -71,7 +84,12 @@ fn collect_names(args: &Args, function: &Function) -> Names {
     }
 }
 
-fn resolve_keys(args: &Args, names: &Names, errors: &mut Vec<Error>) -> Option<Vec<Key>> {
+fn resolve_keys(
+    args: &Args,
+    names: &Names,
+    variables: &Variables,
+    errors: &mut Vec<Error>,
+) -> Option<Vec<Key>> {
     let mut templates = args.keys.clone();
     if let Some(Fingerprint::Template(template)) = &args.fingerprint {
         templates.push(template.clone());
@@ -83,9 +101,17 @@ fn resolve_keys(args: &Args, names: &Names, errors: &mut Vec<Error>) -> Option<V
         .collect();
     let keys: Vec<_> = keys.into_iter().collect::<Option<_>>()?;
     let fingerprint = args.fingerprint_value().to_token_stream();
-    errors.extend(args.with.unused(|name: &Ident| {
+    let unused = args.with.unused(|name: &Ident| {
         values(&keys).any(|value| value.root == *name)
             || mentions(fingerprint.clone(), &|word| word == name)
+    });
+    // `key = "boleto:#id", with(id = …)` doesn't compile, so its warning would never appear.
+    let corrected = keys
+        .iter()
+        .find_map(|key| foreign_placeholders::correct(key, variables));
+    errors.extend(unused.into_iter().map(|error| match &corrected {
+        Some(key) => Error::new(error.span(), format!("{error}. Did you mean `{key}`?")),
+        None => error,
     }));
     Some(keys)
 }

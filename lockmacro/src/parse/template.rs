@@ -187,6 +187,14 @@ fn placeholder(name: &str) -> Result<Placeholder, String> {
     if name.trim() != name {
         return Err(format!("contains spaces; write `{}`", name.trim()));
     }
+    if let Some(meant) = name.strip_prefix(['#', '$'])
+        && !meant.starts_with(['#', '$'])
+        && placeholder(meant).is_ok()
+    {
+        return Err(format!(
+            "is another tool's syntax; write `<{meant}>`, without any `#` or `$` before it"
+        ));
+    }
     let mut steps = name.split('.');
     let root = steps.next().unwrap_or_default();
     let (Some(root), Some(fields)) = (identifier(root), steps.map(field).collect()) else {
@@ -322,6 +330,8 @@ mod tests {
             ("boleto:{id:>4}", "has format options"),
             ("boleto:<a}:<b>", "closes with the wrong bracket"),
             ("boleto:{0}", "is a number"),
+            ("boleto:#{#req.id}", "write `<req.id>`, without any `#`"),
+            ("boleto:{$id}", "write `<id>`, without any `#` or `$`"),
             ("boleto:<&id>", "contains an operator"),
             ("boleto:<id.>", "is not a name"),
             ("boleto:<.id>", "is not a name"),

@@ -10,6 +10,7 @@ mod holding;
 mod keys;
 mod leader;
 mod limits;
+mod literal_keys;
 mod manager;
 mod or_else;
 mod outcomes;

@@ -143,3 +143,14 @@ async fn commits_as_advised(mut tx: PgTransaction) -> Result<(), LockError> {
     tx.commit();
     Ok(())
 }
+
+#[distributed_lock(key = "boleto:%s", within = tx)] //~ write `"boleto:<id>"`
+async fn literal_key_within(tx: &mut Open, id: u64) -> Result<(), LockError> {
+    Ok(())
+}
+
+#[distributed_lock(key = "boleto:#id", transaction = tx, pool = db)] //~ write `"boleto:<id>"`
+async fn literal_key_in_transaction<D: Driver>(db: &Database<D>, id: u64) -> Result<(), LockError> {
+    drop(tx);
+    Ok(())
+}
