@@ -19,6 +19,7 @@ pub(super) async fn bench(
     count: u32,
     screen: &mut Screen<'_>,
 ) -> Outcome {
+    crate::telemetry::silence_stderr();
     let key = format!("lockctl-bench:{:016x}", crate::identity::random());
     let count = count.max(1);
     let cycles = cycles(managers[0], &key, count).await?;

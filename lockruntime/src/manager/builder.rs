@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::naming::Naming;
-use super::storage::{NO_STORAGE, Storage};
+use super::storage::{NO_STORAGE, Opened, Storage};
 use super::variable::{set, variable};
 use crate::backend::Backend;
 use crate::error::ConfigError;
@@ -306,7 +306,7 @@ impl LockManagerBuilder {
         self.check()?;
         let defaults = self.defaults;
         let is_patient = self.storage.backend.is_none();
-        let (backend, url) = self.storage.open()?;
+        let (Opened { backend, database }, url) = self.storage.open()?;
         let has_storage = url.as_ref().is_none_or(|url| url.scheme != NO_STORAGE);
         let (url_app, url_environment) = url.map_or((None, None), |url| (url.app, url.environment));
         let app = match (self.app, url_app) {
@@ -329,7 +329,7 @@ impl LockManagerBuilder {
         }
         let naming = Naming::new(app, environment)?;
         let storage = backend.name();
-        telemetry::started(&storage, naming.prefix());
+        telemetry::started(&storage, database.as_deref(), naming.prefix());
         let capabilities = backend.capabilities();
         let longest = capabilities.longest_lease;
         if defaults.lease > longest {

@@ -48,7 +48,20 @@ const OTHER_FORMS: [(&str, &str); 2] = [
 ///
 /// [`ConfigError`] if the URL is invalid or unsupported.
 pub fn backend_from_url(url: &str) -> Result<Arc<dyn Backend>, ConfigError> {
-    Storage::default().backend_of(&read(url)?)
+    Ok(Storage::default().backend_of(&read(url)?)?.backend)
+}
+
+/// A backend, and the name or number of its database if that is known.
+pub(super) struct Opened {
+    pub(super) backend: Arc<dyn Backend>,
+    pub(super) database: Option<String>,
+}
+
+impl Opened {
+    fn without_database(backend: Arc<dyn Backend>) -> Self {
+        let database = None;
+        Self { backend, database }
+    }
 }
 
 /// What a builder knows about its storage.
@@ -71,7 +84,7 @@ pub(super) struct Storage {
 
 impl Storage {
     /// The backend, and the URL that it was made from.
-    pub(super) fn open(mut self) -> Result<(Arc<dyn Backend>, Option<LockUrl>), ConfigError> {
+    pub(super) fn open(mut self) -> Result<(Opened, Option<LockUrl>), ConfigError> {
         match (self.given()?, self.url.take().transpose()?) {
             (Some(_), Some(_)) => Err(ConfigError::new("set either a backend or a URL, not both")),
             (None, None) => Err(ConfigError::new(
@@ -95,15 +108,19 @@ impl Storage {
         }
     }
 
-    fn backend_of(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
+    fn backend_of(self, url: &LockUrl) -> Result<Opened, ConfigError> {
         match &*url.scheme {
             "memory" => {
                 self.refuse_settings_of_servers()?;
-                Ok(Arc::new(MemoryBackend::from_url(url)?))
+                Ok(Opened::without_database(Arc::new(MemoryBackend::from_url(
+                    url,
+                )?)))
             }
             NO_STORAGE => {
                 self.refuse_settings_of_servers()?;
-                Ok(Arc::new(NoStorage::from_url(url)?))
+                Ok(Opened::without_database(Arc::new(NoStorage::from_url(
+                    url,
+                )?)))
             }
             "redis" | "rediss" | "redis+unix" | "redis+sentinel" | "rediss+sentinel"
             | "redis+cluster" | "rediss+cluster" | "redlock" | "rediss+redlock" => self.redis(url),
@@ -115,7 +132,7 @@ impl Storage {
     }
 
     #[cfg(feature = "redis")]
-    fn redis(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
+    fn redis(self, url: &LockUrl) -> Result<Opened, ConfigError> {
         #[cfg(all(feature = "postgres-no-provider", not(feature = "tls-no-provider")))]
         if self.tls.is_some() {
             return Err(lock_url::without("rediss", "tls"));
@@ -128,11 +145,12 @@ impl Storage {
             confirm_replicas: self.confirm_replicas,
             min_wait: self.min_wait,
         };
-        redis_url::open(url, settings)
+        let (backend, database) = redis_url::open(url, settings)?;
+        Ok(Opened { backend, database })
     }
 
     #[cfg(not(feature = "redis"))]
-    fn redis(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
+    fn redis(self, url: &LockUrl) -> Result<Opened, ConfigError> {
         let feature = if url.scheme == "rediss" {
             "tls"
         } else {
@@ -142,7 +160,7 @@ impl Storage {
     }
 
     #[cfg(feature = "postgres-no-provider")]
-    fn postgres(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
+    fn postgres(self, url: &LockUrl) -> Result<Opened, ConfigError> {
         if self.sentinel_credentials.is_some() || self.confirm_replicas.is_some() {
             return Err(ConfigError::new(
                 "sentinel_credentials and confirm_replicas only apply to Redis; on PostgreSQL, \
@@ -155,27 +173,34 @@ impl Storage {
             self.tls.as_ref(),
             self.min_wait,
         )?;
-        Ok(Arc::new(backend))
+        Ok(Opened {
+            database: backend.database().map(str::to_owned),
+            backend: Arc::new(backend),
+        })
     }
 
     #[cfg(not(feature = "postgres-no-provider"))]
-    fn postgres(self, url: &LockUrl) -> Result<Arc<dyn Backend>, ConfigError> {
+    fn postgres(self, url: &LockUrl) -> Result<Opened, ConfigError> {
         Err(lock_url::without(&url.scheme, "postgres"))
     }
 
     /// The application's own backend, or that of its client.
-    fn given(&mut self) -> Result<Option<Arc<dyn Backend>>, ConfigError> {
+    fn given(&mut self) -> Result<Option<Opened>, ConfigError> {
         #[cfg(feature = "redis")]
         if let Some(client) = &self.client {
             let backend = RedisBackend::from_client(client, self.credentials.take());
-            return Ok(Some(Arc::new(backend)));
+            let database = client.get_connection_info().redis_settings().db();
+            return Ok(Some(Opened {
+                backend: Arc::new(backend),
+                database: Some(database.to_string()),
+            }));
         }
         if self.backend.is_some() && self.credentials.is_some() {
             return Err(ConfigError::new(
                 "credentials can only be used with a server's URL or a client",
             ));
         }
-        Ok(self.backend.take())
+        Ok(self.backend.take().map(Opened::without_database))
     }
 
     /// For a backend that would ignore them.

@@ -33,7 +33,7 @@ mod trace {
     pub(crate) fn not_run(_: &crate::error::LockError) {}
     pub(crate) fn advise(_: &str) {}
     pub(crate) fn resolved(_: &crate::key::LockKey, _: bool) {}
-    pub(crate) fn started(_: &str, _: &str) {}
+    pub(crate) fn started(_: &str, _: Option<&str>, _: &str) {}
 }
 
 use std::cell::RefCell;
@@ -43,6 +43,8 @@ pub(crate) use background_event::BackgroundEvent;
 pub(crate) use cut_off::CutOff;
 pub use event::{Event, Subject};
 pub(crate) use mistakes::CallSite;
+#[cfg(feature = "cli")]
+pub(crate) use mistakes::silence_stderr;
 pub(crate) use nested_wait::NestedWait;
 pub(crate) use observer::{Hook, Observer};
 pub(crate) use span::{CallSpan, in_current_span};

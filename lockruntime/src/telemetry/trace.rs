@@ -91,11 +91,11 @@ pub(crate) fn resolved(key: &LockKey, done: bool) {
     tracing::info!(key = %key.logged(), done, "interrupted attempt resolved");
 }
 
-/// Logs the storage of a new manager, and the prefix of its keys.
-pub(crate) fn started(storage: &str, prefix: &str) {
+/// Logs all that decides with whom a new manager shares its locks.
+pub(crate) fn started(storage: &str, database: Option<&str>, prefix: &str) {
     let mut names = prefix.split(':').skip(1);
     let (app, env) = (names.next(), names.next());
-    tracing::info!(storage, app, env, "lock manager started");
+    tracing::info!(storage, database, app, env, "lock manager started");
 }
 
 pub(super) fn background(key: &str, event: &BackgroundEvent<'_>) {

@@ -3,7 +3,8 @@
 
 #![expect(clippy::print_stdout, reason = "the test reads the log")]
 
-use lockruntime::{LockError, LockManager, distributed_lock};
+use lockruntime::{LockError, LockManager, Redact, distributed_lock};
+use tests::timing;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
@@ -31,8 +32,37 @@ async fn refund(id: u64) -> Result<(), LockError> {
     Ok(())
 }
 
+/// Makes the call or runs the loop that the first argument names, with a URL that can't work.
+async fn fail_with(url: &str) {
+    let builder = LockManager::builder().url(url).redact(Redact::VALUES);
+    let locks = builder.build().expect("the URL is valid");
+    async fn work() -> Result<(), LockError> {
+        Ok(())
+    }
+    let fails = async {
+        match std::env::args().nth(1).as_deref() {
+            Some("job") => drop(locks.every("job", timing::lease()).run(|_| work()).await),
+            Some("leader") => drop(locks.leader("leader").run(|_| work()).await),
+            _ => assert!(locks.scope(pay(4_711)).await.is_err()),
+        }
+    };
+    // The test closes stdin when it has read the first line.
+    let closed = tokio::task::spawn_blocking(|| std::io::stdin().lines().count());
+    let fails = async {
+        fails.await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = fails => {}
+        _ = closed => {}
+    }
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
+    if let Some(url) = std::env::args().find(|argument| argument.contains("://")) {
+        return fail_with(&url).await;
+    }
     let has_manager = std::env::args().any(|argument| argument == "installed");
     if has_manager {
         LockManager::memory().install().expect("it is the first");

@@ -25,6 +25,16 @@ impl Instance {
         database: &str,
         lock_url: Option<&str>,
     ) -> Self {
+        Self::start_with(folder, program, database, lock_url, Stdio::inherit()).await
+    }
+
+    pub(super) async fn start_with(
+        folder: &Path,
+        program: &str,
+        database: &str,
+        lock_url: Option<&str>,
+        stderr: Stdio,
+    ) -> Self {
         let port = Port::claim();
         let address = SocketAddr::from(([127, 0, 0, 1], port.number()));
         let mut command = Command::new(env!("CARGO_BIN_EXE_page_services"));
@@ -33,7 +43,7 @@ impl Instance {
         command.envs(lock_url.map(|url| ("LOCK_URL", url)));
         command.env("DATABASE_URL", database);
         command.env("ADDRESS", address.to_string());
-        command.stdout(Stdio::piped());
+        command.stdout(Stdio::piped()).stderr(stderr);
         let process = Child::start(command).unwrap();
         let listens = || TcpStream::connect(address).is_ok();
         timing::until("it listens", timing::timeout(), listens).await;

@@ -5,6 +5,7 @@ mod deployment;
 mod events;
 mod fencing;
 mod instance;
+mod set_up;
 mod snippets;
 mod table;
 mod within_service;

@@ -1,11 +1,13 @@
 //! What the log says when a call is wrong.
 
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, Redact, distributed_lock};
-use tests::{RedisServer, logs};
+use tests::server::Settings;
+use tests::{Child, RedisServer, logs};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -222,6 +224,67 @@ fn a_missing_manager_goes_to_stderr_once_whatever_the_logger() {
         let counts = run_first_try(logger, "missing").map(|text| text.matches(advice).count());
         assert_eq!(counts, expected, "{logger}");
     }
+}
+
+#[test]
+fn a_refused_login_goes_to_stderr_from_jobs_and_leaders_too_and_follows_redact() {
+    let server = RedisServer::with(Settings::default().password("the-right-one"));
+    for (caller, key) in [("call", "boleto:<id>"), ("job", ""), ("leader", "")] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_first_try"));
+        command.args([caller, &format!("redis://:secret@{}", server.address())]);
+        command.stdin(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = Child::start(command).unwrap();
+        let mut lines = BufReader::new(process.pipes().stderr.take().unwrap()).lines();
+        let line = lines.next().unwrap().unwrap();
+        assert!(
+            line.contains("authentication failed") && line.contains(key),
+            "{line}"
+        );
+        assert!(
+            !line.contains("secret") && !line.contains(":4711\""),
+            "{line}"
+        );
+        drop(process.pipes().stdin.take());
+        assert_eq!(lines.count(), 0, "{caller}");
+    }
+}
+
+#[test]
+fn the_line_at_startup_names_the_database() {
+    logs::listen();
+    let port = tests::server::Port::claim();
+    let host = format!("127.0.0.1:{}", port.number());
+    let database_of = |builder: lockruntime::LockManagerBuilder, app: &str| {
+        builder.app(app).build().unwrap();
+        let line = logs::notices_about(app).concat();
+        assert!(line.contains("lock manager started") && !line.contains("secret"));
+        let field = line.split(' ').find_map(|it| it.strip_prefix("database="));
+        field.map(|name| name.trim_matches('"').to_owned())
+    };
+    let urls = [
+        (format!("redis://:secret@{host}"), Some("0")),
+        (format!("redis://{host}/8"), Some("8")),
+        (
+            "redis+unix:///nowhere/redis.sock?db=3".to_owned(),
+            Some("3"),
+        ),
+        (format!("redis+sentinel://{host}/mymaster?db=5"), Some("5")),
+        (format!("postgres://ana:secret@{host}/shop"), Some("shop")),
+        (
+            format!("postgres://ana@{host}/shop?dbname=bank"),
+            Some("bank"),
+        ),
+        (format!("postgres://ana@{host}"), Some("ana")),
+        ("memory://".to_owned(), None),
+    ];
+    for (number, (url, database)) in urls.into_iter().enumerate() {
+        let builder = LockManager::builder().url(&url);
+        let found = database_of(builder, &format!("startup-{number}"));
+        assert_eq!(found.as_deref(), database, "{url}");
+    }
+    let client = redis::Client::open(format!("redis://{host}/7")).unwrap();
+    let found = database_of(LockManager::builder().client(&client), "startup-client");
+    assert_eq!(found.as_deref(), Some("7"));
 }
 
 #[test]

@@ -86,6 +86,11 @@ impl Connector {
         &self.name
     }
 
+    /// Without a name in the URL, the server takes that of the user.
+    pub(super) fn database(&self) -> Option<&str> {
+        self.login.get_dbname().or(self.login.get_user())
+    }
+
     pub(super) fn has_one_host(&self) -> bool {
         self.servers.len() == 1
     }

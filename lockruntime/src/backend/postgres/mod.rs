@@ -133,6 +133,10 @@ impl PostgresBackend {
         })))
     }
 
+    pub(crate) fn database(&self) -> Option<&str> {
+        self.0.pool.connector().database()
+    }
+
     fn with<T, F>(&self, call: impl FnOnce(Arc<Parts>) -> F) -> BoxFuture<T>
     where
         F: Future<Output = T> + Send + 'static,

@@ -30,9 +30,15 @@ pub(crate) struct Settings {
     pub(crate) min_wait: MinWait,
 }
 
-/// Creates the backend for a URL. It connects when it runs.
-pub(crate) fn open(url: &LockUrl, settings: Settings) -> Result<Arc<dyn Backend>, ConfigError> {
-    Location::parse(url, settings)?.backend()
+/// Creates the backend for a URL, which connects when it runs. Also returns its database number.
+pub(crate) fn open(
+    url: &LockUrl,
+    settings: Settings,
+) -> Result<(Arc<dyn Backend>, Option<String>), ConfigError> {
+    let location = Location::parse(url, settings)?;
+    let server = redis::IntoConnectionInfo::into_connection_info(location.url.as_str());
+    let database = server.ok().map(|it| it.redis_settings().db().to_string());
+    Ok((location.backend()?, database))
 }
 
 /// A parsed URL.
