@@ -5,7 +5,7 @@
 //! ```text
 //! cargo add actix-web thiserror tracing-subscriber
 //! cargo add lockruntime --git URL --features actix
-//! LOCK_URL='redis://127.0.0.1:6379?app=service' cargo run
+//! LOCK_URL='redis://127.0.0.1:6379?app=shop&env=dev' cargo run
 //! curl -X POST localhost:3000/boletos/42/pay
 //! ```
 

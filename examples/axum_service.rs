@@ -5,7 +5,7 @@
 //! ```text
 //! cargo add axum thiserror tokio tracing-subscriber --features tokio/full
 //! cargo add lockruntime --git URL --features axum
-//! LOCK_URL='redis://127.0.0.1:6379?app=service' cargo run
+//! LOCK_URL='redis://127.0.0.1:6379?app=shop&env=dev' cargo run
 //! curl -X POST localhost:3000/boletos/42/pay
 //! ```
 

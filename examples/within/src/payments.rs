@@ -4,7 +4,7 @@ use axum::response::Result;
 use lockruntime::{LockManager, distributed_lock};
 use sqlx::{PgConnection, PgPool};
 
-// The names of your service and its environment are part of every key.
+// All programs that change these rows need the same `app` and `env`.
 pub static LOCKS: LazyLock<LockManager> = LazyLock::new(|| LockManager::without_storage("billing", "prod").unwrap());
 
 #[distributed_lock(key = "payment:<user>:<key>", once = "24h", fingerprint = cents, wait = "5s", within = tx, manager = LOCKS)]

@@ -402,8 +402,9 @@ pub enum LockError {
 fn how_to_configure(within: bool) -> &'static str {
     if within {
         "add `manager = LOCKS` to the attribute, and declare `static LOCKS: LazyLock<LockManager> = LazyLock::new(|| \
-         LockManager::without_storage(\"billing\", \"prod\").unwrap());` with the names of your service and its environment. \
-         Use this manager in every function with this key"
+         LockManager::without_storage(\"billing\", \"prod\").unwrap());` with your own `app` and `env`. \
+         Use this manager in every function with this key, and the same names in every program \
+         that changes the same data"
     } else {
         "add `let locks = lockruntime::LockManager::from_env().expect(\"LOCK_URL\");` to `main`, \
          and give all instances the same backend URL in the variable LOCK_URL. \

@@ -187,9 +187,10 @@ impl LockManager {
     /// Creates a manager from a [URL](crate::guide::settings#urls), such as `memory://`,
     /// `redis://user:password@host:port/db`, `rediss://host` or `redis+unix:///path?db=0`.
     ///
-    /// If several applications share a backend, add `app=` and `env=` to the query. They default to
-    /// `LOCK_APP` and `LOCK_ENV`. The manager connects in the background, so a wrong address only
-    /// returns an error at the first call.
+    /// Programs only share locks if they have the same backend, database, `app=` and `env=`, so
+    /// give the same URL to all that change the same data. The two names default to `LOCK_APP` and
+    /// `LOCK_ENV`. The manager connects in the background, so a wrong address only returns an error
+    /// at the first call.
     ///
     /// # Errors
     ///

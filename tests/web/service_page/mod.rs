@@ -13,6 +13,7 @@ mod actix_service;
 #[path = "../../../examples/axum_service.rs"]
 #[expect(dead_code, reason = "its `main` runs as a program")]
 mod axum_service;
+mod names;
 mod on_actix;
 mod on_axum;
 

@@ -1,0 +1,81 @@
+//! What the page says about who shares a lock.
+
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+
+use axum::Json;
+use lockruntime::{LockError, LockManager, distributed_lock};
+use tests::{RedisServer, calls};
+
+const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/service.md");
+
+/// A manager with the page's URL, after one replacement in it.
+fn manager(redis: &RedisServer, [old, new]: [&str; 2]) -> LockManager {
+    let (_, rest) = PAGE.split_once("export LOCK_URL='").unwrap();
+    let (url, _) = rest.split_once('\'').unwrap();
+    assert!(url.contains(old), "{url} lacks {old}");
+    let url = url.replace(old, new);
+    let url = url.replace("127.0.0.1:6379", &redis.address());
+    let builder = calls::patient(LockManager::builder().url(&url));
+    builder.build().unwrap()
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "24h")]
+async fn pay(id: u64, charges: &AtomicU32) -> Result<(), LockError> {
+    charges.fetch_add(1, SeqCst);
+    Ok(())
+}
+
+/// Whether a second program, whose URL has this change, sees the first one's lock and result.
+async fn shares_with(change: [&str; 2]) -> [bool; 2] {
+    let redis = RedisServer::start();
+    let first = manager(&redis, ["", ""]);
+    let second = manager(&redis, change);
+    let _guard = first.lock("boleto:1").acquire().await.unwrap();
+    calls::connect(&second).await;
+    let other_guard = second.lock("boleto:1").acquire_or_skip().await.unwrap();
+    let charges = AtomicU32::new(0);
+    for locks in [&first, &second] {
+        locks.scope(pay(2, &charges)).await.unwrap();
+    }
+    [other_guard.is_none(), charges.into_inner() == 1]
+}
+
+#[tokio::test]
+async fn two_services_with_one_app_share_their_locks_and_results() {
+    assert!(PAGE.contains("give one `app` to all programs that change the same"));
+    assert_eq!(shares_with(["", ""]).await, [true; 2]);
+}
+
+#[tokio::test]
+async fn another_app_env_or_database_shares_nothing() {
+    for change in [
+        ["app=shop", "app=billing"],
+        ["env=dev", "env=staging"],
+        ["&env=dev", ""],
+        ["?", "/8?"],
+    ] {
+        assert_eq!(shares_with(change).await, [false; 2], "{change:?}");
+    }
+}
+
+#[tokio::test]
+async fn two_spellings_of_an_address_share_a_lock() {
+    struct Signup {
+        email: String,
+    }
+    #[distributed_lock(key = "signup:<body.email.trim().to_lowercase()>")]
+    async fn sign_up(body: Json<Signup>) -> Result<String, LockError> {
+        Ok(lockruntime::current().unwrap().key().to_string())
+    }
+    assert!(PAGE.contains(r#"`key = "signup:<body.email.trim().to_lowercase()>"`"#));
+    let locks = LockManager::memory();
+    let key_of = |email: &str| {
+        let email = email.to_owned();
+        locks.scope(sign_up(Json(Signup { email })))
+    };
+    let key = key_of("ana@example.com").await.unwrap();
+    assert_eq!(key_of(" Ana@Example.COM ").await.unwrap(), key);
+    assert_ne!(key_of("bruno@example.com").await.unwrap(), key);
+    let blank = key_of(" ").await.unwrap_err();
+    assert_eq!(axum::http::StatusCode::from(blank), 422);
+}
