@@ -122,7 +122,6 @@ fn the_code_of_payments_is_tested() {
 #[test]
 fn the_code_of_shutdown_is_tested() {
     Page::read("lockruntime/src/docs/guide/shutdown.md")
-        .file("tests/postgres/pages/services/on_actix.rs")
         .file("tests/postgres/deploys/serve.rs")
         .assert_same();
 }

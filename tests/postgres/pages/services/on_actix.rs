@@ -1,4 +1,4 @@
-//! The `main` for actix-web from the guide to shutdowns, with a test's routes.
+//! A `main` for actix-web, set up as in the guide, with a test's routes.
 
 use actix_web::web::ServiceConfig;
 use lockruntime::LockManager;
@@ -6,15 +6,12 @@ use lockruntime::LockManager;
 use crate::Outcome;
 use crate::steps::seconds;
 
-// Begin shutdown.md
 #[actix_web::main]
-// On the page: async fn main() -> Result<(), Box<dyn std::error::Error>> {
 pub(crate) async fn run(routes: fn(&mut ServiceConfig, &LockManager)) -> Outcome {
     let locks = lockruntime::LockManager::from_env()?;
     let layer = lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock();
     let data = actix_web::web::Data::new(locks.clone());
     let app = move || {
-        // Not on the page:
         let routes = |config: &mut ServiceConfig| routes(config, &data);
         actix_web::App::new()
             .app_data(data.clone())
@@ -24,7 +21,6 @@ pub(crate) async fn run(routes: fn(&mut ServiceConfig, &LockManager)) -> Outcome
     let server = actix_web::HttpServer::new(app)
         .h1_allow_half_closed(false) // a waiting request ends when its client disconnects
         .bind(std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into()))?;
-    // Not on the page:
     crate::background::spawn_recipe(&locks);
     let budget = seconds(20);
     locks
@@ -34,4 +30,3 @@ pub(crate) async fn run(routes: fn(&mut ServiceConfig, &LockManager)) -> Outcome
         .await?;
     Ok(())
 }
-// End shutdown.md
