@@ -30,6 +30,8 @@ pub(crate) enum Input {
     },
     /// The call starts later, because an earlier one is still releasing its key (invariant 9).
     Gated,
+    /// The call has arrived while the process is exiting.
+    HeldBack,
     /// The caller's own connection gave no usable reply. The watchdog sends the request again.
     /// `is_in_doubt`: the server may still execute it.
     NoReply {
@@ -201,7 +203,7 @@ pub(crate) struct Effects {
     pub(crate) wake: Option<Waker>,
     /// Wake all other tasks that wait for a change.
     pub(crate) changed: bool,
-    /// With `changed`: the caller has left a lock that it had lost.
+    /// The caller has left a lock that it had lost.
     pub(crate) was_lost: bool,
 }
 

@@ -10,6 +10,8 @@ pub(crate) struct ExitState {
     pub(crate) limit: Moment,
     /// Whether the backend may still confirm a release or withdrawal soon.
     pub(crate) is_pending: bool,
+    /// Whether a call has left an acquire request that has no reply yet.
+    pub(crate) is_unanswered: bool,
     /// Whether a locked mutex hides a call, which may be in any state.
     pub(crate) is_hidden: bool,
 }
@@ -18,6 +20,7 @@ impl ExitState {
     pub(crate) const DONE: Self = Self {
         limit: Moment::END,
         is_pending: false,
+        is_unanswered: false,
         is_hidden: false,
     };
 
@@ -36,6 +39,7 @@ impl ExitState {
         Self {
             limit: self.limit.min(other.limit),
             is_pending: self.is_pending || other.is_pending,
+            is_unanswered: self.is_unanswered || other.is_unanswered,
             is_hidden: self.is_hidden || other.is_hidden,
         }
     }

@@ -104,7 +104,7 @@ impl Bench {
         self.queue = effects.queue.or(self.queue);
         self.done |= effects.done;
         self.may_stay_queued |= effects.may_stay_queued;
-        self.was_lost |= effects.changed && effects.was_lost;
+        self.was_lost |= effects.was_lost;
         if let Some(waker) = effects.wake {
             waker.wake();
         }
@@ -216,7 +216,7 @@ impl Bench {
     }
 }
 
-fn held(token: u64) -> Acquired {
+pub(crate) fn held(token: u64) -> Acquired {
     Acquired::Held {
         token: FencingToken::new(token),
         lease: ms(30_000),
@@ -350,7 +350,7 @@ fn an_exit_may_wait_for_a_release_until_it_is_confirmed_or_the_lease_ends() {
     let pending_until = |limit| ExitState {
         limit,
         is_pending: true,
-        is_hidden: false,
+        ..ExitState::DONE
     };
     let mut waiter = Bench::queue();
     waiter.reply(queued(1), 0, 1);

@@ -196,7 +196,7 @@ impl LockGuard {
     ///
     /// After a timeout, the watchdog retries in the background for
     /// [as long as that can help](crate::guide::errors). **Don't let that error fail your work**,
-    /// because a retry would repeat it. Only pass on `Lost` and `HoldCapReached`, as
+    /// because a retry would repeat it. Only propagate `Lost` and `HoldCapReached`, as
     /// [the example](Self) does.
     ///
     /// # Cancel safety

@@ -179,8 +179,8 @@ impl LockManagerBuilder {
     }
 
     /// Sets how long a call waits for its release to be confirmed. Defaults to 1 s, and is raised
-    /// to at least four round trips on a slow network. The process's
-    /// [exit](crate::guide::guarantees#when-the-process-exits) waits this long too, but 1 s at most.
+    /// to at least four round trips on a slow network. The value that you set also limits
+    /// [the wait at the process's exit](crate::guide::guarantees#when-the-process-exits).
     ///
     /// A call with a shorter `wait`, or in reject or skip mode, also waits this long for the
     /// backend's first reply, but at least 1 s. While large `once` results keep arriving, it waits

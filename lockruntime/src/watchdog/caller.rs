@@ -142,6 +142,7 @@ impl Watchdog {
                 }
             }
             Admission::Waits => self.step(&acquisition, Input::Gated),
+            Admission::HeldBack => self.step(&acquisition, Input::HeldBack),
             Admission::Refused(TableState::Ended) => {
                 return Err(refused(
                     &acquisition,

@@ -30,6 +30,9 @@ pub(super) struct Shared {
     /// Whether a call of `shutdown` has returned.
     pub(super) has_shut_down: AtomicBool,
     pub(super) has_lost_a_lock: AtomicBool,
+    /// Whether the backend has answered an acquire request. Unlike `known`, this shows that a
+    /// connection was ready.
+    pub(super) has_connected: AtomicBool,
     pub(super) connections: Option<CallerConnections>,
     /// Each late request on a caller's connection has a clone.
     pub(super) late_direct: Arc<()>,
@@ -65,6 +68,7 @@ impl Shared {
             stopped: watch::Sender::new(false),
             has_shut_down: AtomicBool::new(false),
             has_lost_a_lock: AtomicBool::new(false),
+            has_connected: AtomicBool::new(false),
             round_trip: AtomicU64::new(0),
             round_trip_raised: AtomicU64::new(0),
             known: AtomicBool::new(false),
@@ -154,6 +158,10 @@ impl Shared {
         effects: &mut Effects,
         now: Moment,
     ) -> Changed {
+        // This comes first, because the user's callback may exit the process.
+        if effects.was_lost {
+            self.has_lost_a_lock.store(true, Ordering::Relaxed);
+        }
         effects.emit(acquisition);
         let timing = &self.settings.timing;
         let changed = self.table.apply(acquisition, effects, (now, timing));
@@ -161,9 +169,6 @@ impl Shared {
             caller.wake();
         }
         if effects.changed {
-            if effects.was_lost {
-                self.has_lost_a_lock.store(true, Ordering::Relaxed);
-            }
             acquisition.notify();
         }
         changed

@@ -96,6 +96,8 @@ pub(super) enum Admission {
     Starts,
     /// The call is started later.
     Waits,
+    /// The process is exiting, so the call sends nothing for now.
+    HeldBack,
     Refused(TableState),
 }
 
@@ -227,7 +229,7 @@ impl Table {
             changed.wakes_thread = inner.set_timer(due, ticket);
         }
         if self.holds_back_calls.load(Ordering::Relaxed) {
-            return (Admission::Waits, changed);
+            return (Admission::HeldBack, changed);
         }
         if !inner.gates.is_empty()
             && let Some(gate) = inner.gates.get_mut(&acquisition.spec.record)
@@ -467,8 +469,6 @@ impl Table {
         states.fold(ExitState::DONE, ExitState::join)
     }
 
-    /// Whether new calls wait instead of sending a request. If the process outlives its exit
-    /// handlers for that long, such a call goes on after a lease, like any other at a [`Gate`].
     pub(super) fn hold_back_calls(&self, holds_back: bool) {
         self.holds_back_calls.store(holds_back, Ordering::Relaxed);
     }

@@ -32,8 +32,8 @@ impl Refusal {
         status: 503,
         name: "lock-not-released",
         title: "Not released",
-        detail: "This step ran, perhaps only partly, but the release of its lock wasn't \
-                 confirmed. Check what was done before you try again.",
+        detail: "This step ran, perhaps only partly, but the lock service didn't confirm its \
+                 end. Check what was done before you try again.",
     };
 
     const MISCONFIGURED: Self = Self {

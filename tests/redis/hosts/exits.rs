@@ -216,7 +216,7 @@ fn a_call_in_memory_or_with_within_also_keeps_the_exit_from_waiting() {
 #[test]
 fn a_leader_that_has_lost_its_lock_does_not_wait_for_another_release() {
     let other = RedisServer::start();
-    for name in ["lost", "lost_at_release"] {
+    for name in ["lost", "lost_at_release", "lost_in_callback"] {
         let hazard = Hazard::start(name, &other);
         let deleted: u32 = other.raw().run(&["DEL", &wire::record("leader")]);
         assert_eq!(deleted, 1);
@@ -247,6 +247,23 @@ async fn a_call_that_arrives_during_the_wait_ends_it_and_sends_nothing() {
     Hazard::start("late_call", &other).assert_no_full_wait("late_call");
     assert!(!other.raw().has(&wire::record("payment")));
     assert_eq!(other.manager().interrupted("payment").await.unwrap(), None);
+}
+
+#[test]
+fn a_later_exit_handler_can_wait_for_a_call_that_was_held_back() {
+    let other = RedisServer::start();
+    // The call's lease outlasts the test's timeout.
+    Hazard::start("later_handler", &other).count_steps();
+    assert_ne!(
+        other.raw().keys("*flush*"),
+        [""; 0],
+        "it has left a counter"
+    );
+}
+
+#[test]
+fn the_exit_does_not_wait_for_a_dropped_call_to_connect() {
+    Hazard::start("first_call", &RedisServer::start()).assert_no_full_wait("first_call");
 }
 
 #[test]

@@ -31,11 +31,11 @@ impl Step<'_> {
     }
 
     /// The release before this call can take as long as an outage, so the call needs its timers.
-    pub(super) fn gated(&mut self) {
+    pub(super) fn gated(&mut self, longest: Duration) {
         if let Phase::Acquiring { next } = &mut self.state.phase
             && *next == Moment::END
         {
-            *next = self.now + self.acquisition.spec.lease;
+            *next = self.now + longest;
             self.state.unserved_since = self.now;
         }
     }

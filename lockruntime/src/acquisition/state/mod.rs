@@ -28,6 +28,9 @@ use crate::stored::AttemptEnd;
 use crate::timing::Timing;
 use crate::token::FencingToken;
 
+/// The process is normally gone by then. If a later exit handler waits for the call, it goes on.
+const HELD_BACK_FOR: Duration = Duration::from_millis(250);
+
 #[derive(Debug)]
 enum Phase {
     /// The ticket has no known place in the queue. The next request is due at `next`.
@@ -235,6 +238,7 @@ impl State {
             Phase::Leaving(leaving) => ExitState {
                 limit: leaving.deadline,
                 is_pending: leaving.is_pending,
+                is_unanswered: self.acquiring.is_some(),
                 is_hidden: false,
             },
             Phase::Done(_) => ExitState::DONE,
@@ -358,7 +362,8 @@ impl<'a> Step<'a> {
                 }
                 self.acquire_reply(reply, step, sent, known);
             }
-            Input::Gated => self.gated(),
+            Input::Gated => self.gated(self.acquisition.spec.lease),
+            Input::HeldBack => self.gated(HELD_BACK_FOR),
             Input::NoReply { sent, is_in_doubt } => self.no_reply(sent, is_in_doubt),
             Input::Handoff { handoff, sent } => self.handoff(handoff, sent),
             Input::HandoffMessage(handoff) => self.ask_after(handoff),

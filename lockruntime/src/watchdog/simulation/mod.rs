@@ -686,7 +686,7 @@ impl World {
         debug_assert!(changed.others.is_empty());
         match entered {
             Admission::Starts => {}
-            Admission::Waits => return,
+            Admission::Waits | Admission::HeldBack => return,
             Admission::Refused(state) => {
                 assert!(!acquisition.spec.inner || state == TableState::Stopped);
                 return self.rest(caller);

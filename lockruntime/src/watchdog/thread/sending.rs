@@ -79,6 +79,7 @@ impl Thread {
                 let known = shared.known.load(Ordering::Relaxed);
                 if reply.outcome.is_ok() {
                     shared.known.store(true, Ordering::Relaxed);
+                    shared.has_connected.store(true, Ordering::Relaxed);
                 }
                 let own_result = match reply.outcome {
                     Ok(Acquired::Done { .. }) => None,

@@ -4,6 +4,8 @@
 //! how far other threads get, which a busy machine doesn't increase.
 
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, RawWaker, RawWakerVTable, Waker};
 use std::time::Duration;
 
@@ -48,6 +50,14 @@ fn pay_on_thread(locks: &LockManager, runtime: &Runtime, after_steps: u32) {
     });
 }
 
+static HAS_WORKER_FINISHED: AtomicBool = AtomicBool::new(false);
+
+extern "C" fn await_worker() {
+    while !HAS_WORKER_FINISHED.load(SeqCst) {
+        timing::block(STEP);
+    }
+}
+
 /// A transaction whose key is busy.
 struct Waiting;
 
@@ -68,6 +78,12 @@ fn exiting_waker() -> Waker {
 
 /// The test stalls the server of `locks`, so the release of "job" would keep the exit waiting.
 pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
+    if hazard == "later_handler" {
+        // Exit handlers run in reverse order, so this one follows the library's.
+        #[expect(unsafe_code, reason = "the standard library has no exit hook")]
+        let status = unsafe { libc::atexit(await_worker) };
+        assert_eq!(status, 0);
+    }
     let locks = match hazard {
         "short_timeout" => builder("LOCK_URL").release_timeout(STEP * 10),
         "short_lease" => builder("LOCK_URL").lease(STEP * 30),
@@ -76,9 +92,18 @@ pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
     };
     let locks = locks.build()?;
     let exits_in_callback = hazard == "callback";
+    let was_direct = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&was_direct);
     let other = builder("OTHER_URL").on_event(move |event| {
         if exits_in_callback && matches!(event, Event::Released { .. }) {
             exit();
+        }
+        match event {
+            Event::Released { .. } => {
+                seen.store(std::thread::current().name() != Some("lockruntime"), SeqCst);
+            }
+            Event::NotOurs { .. } if seen.load(SeqCst) => exit(),
+            _ => {}
         }
     });
     let other = other.build()?;
@@ -132,6 +157,16 @@ pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
             drop(other);
             timing::block(STEP * 10);
         }
+        "lost_in_callback" => runtime.block_on(async {
+            while !was_direct.load(SeqCst) {
+                let warm_up = other.lock("warm-up").run(timing::pass(timing::tick()));
+                warm_up.await.unwrap();
+            }
+            let leader = other.lock("leader").acquire().await.unwrap();
+            await_test();
+            drop(guard.held_lock().release().now_or_never());
+            leader.release().await.unwrap_err();
+        }),
         "waiter" => {
             pay_on_thread(&other, runtime, 0);
             let waits = async || other.snapshot("payment").await.unwrap().waiting.len() == 1;
@@ -142,6 +177,22 @@ pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
             other.lock("warm-up").blocking_run(|| ())?;
             await_test();
             pay_on_thread(&other, runtime, 20);
+        }
+        "later_handler" => {
+            await_test();
+            std::thread::spawn(move || {
+                timing::block(STEP * 20);
+                other.lock("flush").blocking_run(|| ()).unwrap();
+                HAS_WORKER_FINISHED.store(true, SeqCst);
+            });
+        }
+        "first_call" => {
+            guard.blocking_release()?;
+            await_test();
+            let unconnected = builder("LOCK_URL").build()?;
+            let call = async { tokio::time::timeout(STEP * 10, pay(&unconnected)).await };
+            assert!(runtime.block_on(call).is_err());
+            exit();
         }
         "shutdown" => {
             await_test();
