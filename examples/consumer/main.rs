@@ -5,6 +5,7 @@
 //! cargo run -p examples --features consumer --example consumer
 //! redis-cli XADD orders '*' id 1 body 20      # shipped once, however often you send it
 //! redis-cli XADD orders '*' id 2 body oops    # parked in `orders:dead` after five deliveries
+//! redis-cli XADD orders '*' id 3 body label   # also takes the printer's lock
 //! touch carrier.down                          # shipping fails until you remove this file
 //! ```
 //!
@@ -28,7 +29,9 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
     max_hold = "10s"
 )]
 async fn handle(message: &Message) -> Result<(), Failure> {
-    ship(message).await
+    let outcome = ship(message).await;
+    // As text, a lock error from inside `ship` can't pass for an outage, which is retried forever.
+    outcome.map_err(|error| error.to_string().into())
 }
 
 /// Stands for a call to a carrier, which takes the body's number of milliseconds. Send a real one
@@ -38,10 +41,21 @@ async fn ship(message: &Message) -> Result<(), Failure> {
     if std::fs::exists("carrier.down")? {
         return Err("the carrier is down".into());
     }
+    if message.body == b"label" {
+        println!("ordering a label for {}", message.id);
+        return print_label().await;
+    }
     let millis = std::str::from_utf8(&message.body)?.parse()?;
     println!("shipping {}", message.id);
     tokio::time::sleep(Duration::from_millis(millis)).await;
     println!("shipped {}", message.id);
+    Ok(())
+}
+
+/// Stands for a later step with a lock of its own.
+#[distributed_lock(key = "printer", wait = "1s", max_hold = "5s")]
+async fn print_label() -> Result<(), Failure> {
+    tokio::time::sleep(Duration::from_millis(20)).await;
     Ok(())
 }
 

@@ -64,7 +64,9 @@ pub async fn work(locks: &LockManager, queue: RedisStorage<Message>) -> Result<(
     max_hold = "10s"
 )]
 async fn handle(message: &Message) -> Result<(), Failure> {
-    apply(message).await // sends `message.id` to the provider as its idempotency key
+    let outcome = apply(message).await; // sends `message.id` to the provider as its idempotency key
+    // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
+    outcome.map_err(|error| error.to_string().into())
 }
 // End consumers.md
 

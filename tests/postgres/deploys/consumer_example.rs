@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::process::Command;
 use std::time::Duration;
 
+use lockruntime::LockManager;
 use tests::fault::Proxy;
 use tests::server::Folder;
 use tests::{Child, RedisServer, timing, wire};
@@ -136,6 +137,24 @@ async fn an_outage_of_the_locks_uses_up_no_delivery() {
     site.proxy.heal();
     wait_until("it is acknowledged", || site.pending().is_empty()).await;
     assert_eq!(site.lines("shipped "), ["1"]);
+}
+
+#[tokio::test]
+async fn a_busy_inner_lock_uses_up_deliveries_and_blocks_no_other_message() {
+    let site = Site::new();
+    let locks = LockManager::from_url(&site.locks.url()).unwrap();
+    let _printer = locks.lock("printer").acquire().await.unwrap();
+    site.publish("1", "label");
+    site.publish("2", "0");
+    let _instance = site.start("first");
+    let orders = || site.lines("ordering a label").len();
+    let is_decided = || !site.parked().is_empty() || orders() > 5;
+    // Each of the five deliveries waits for a second, and their delays add up to 32 s.
+    let limit = Duration::from_secs(37) + timing::timeout();
+    timing::until("it is parked or repeated", limit, is_decided).await;
+    assert_eq!(orders(), 5);
+    assert_eq!(site.parked(), [["id", "1", "body", "label"]]);
+    assert_eq!(site.lines("shipped "), ["2"]);
 }
 
 #[tokio::test]

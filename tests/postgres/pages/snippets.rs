@@ -266,3 +266,81 @@ mod outages {
         assert!(is_outage(&charge("1").await.unwrap_err().into()));
     }
 }
+
+mod inner_locks {
+    use std::future::pending;
+    use std::sync::Mutex;
+    use std::time::Duration;
+
+    use lockruntime::testing::TestLocks;
+    use lockruntime::{LockError, distributed_lock};
+
+    use super::is_outage::is_outage;
+
+    type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+    /// `apply` takes the error, as if one of its own locked calls had returned it.
+    struct Message {
+        id: usize,
+        error: Mutex<Option<Failure>>,
+    }
+
+    // Begin consumers.md
+    #[distributed_lock(
+        key = "orders:<message.id>",
+        once = "7d",
+        wait = "3s",
+        max_hold = "10s"
+    )]
+    async fn handle(message: &Message) -> Result<(), Failure> {
+        let outcome = apply(message).await; // sends `message.id` to the provider as its idempotency key
+        // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
+        outcome.map_err(|error| error.to_string().into())
+    }
+    // End consumers.md
+
+    async fn apply(message: &Message) -> Result<(), Failure> {
+        tokio::task::yield_now().await;
+        Err(message.error.lock().unwrap().take().unwrap())
+    }
+
+    #[distributed_lock(key = "inner-step", wait = "1s")]
+    async fn book() -> Result<(), LockError> {
+        pending().await
+    }
+
+    async fn cause_outage_errors() -> Vec<LockError> {
+        let process = TestLocks::new();
+        let locks = process.manager();
+        let unmanaged = book().await;
+        let (lost, (busy, timed_out)) = tokio::join!(locks.scope(book()), async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let busy = locks.lock("inner-step").try_acquire().await.map(drop);
+            let timed_out = locks.scope(book()).await;
+            process.forget("inner-step");
+            (busy, timed_out)
+        });
+        process.cut();
+        let unreachable = locks.scope(book()).await;
+        locks.shutdown(Duration::from_secs(1)).await;
+        let stopping = locks.scope(book()).await;
+        let outcomes = [unmanaged, lost, busy, timed_out, unreachable, stopping];
+        outcomes.map(Result::unwrap_err).into()
+    }
+
+    /// The consumer would repeat the message for good, and call the provider each time.
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_error_of_a_started_handler_is_no_outage_and_keeps_its_text() {
+        let process = TestLocks::new();
+        for (id, error) in cause_outage_errors().await.into_iter().enumerate() {
+            let text = error.to_string();
+            let error = Failure::from(error);
+            assert!(is_outage(&error), "{text}");
+            let error = Mutex::new(Some(error));
+            let message = Message { id, error };
+            let failure = process.manager().scope(handle(&message)).await.unwrap_err();
+            assert!(!is_outage(&failure), "{text}");
+            assert_eq!(failure.to_string(), text);
+        }
+    }
+}

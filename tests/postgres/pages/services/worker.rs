@@ -95,7 +95,9 @@ async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
     wait = seconds(3), max_hold = seconds(10), lease = lease()
 )]
 async fn handle(message: &Message) -> Result<(), Failure> {
-    apply(message).await // sends `message.id` to the provider as its idempotency key
+    let outcome = apply(message).await; // sends `message.id` to the provider as its idempotency key
+    // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
+    outcome.map_err(|error| error.to_string().into())
 }
 
 use std::panic::AssertUnwindSafe;
