@@ -1,7 +1,7 @@
 //! Locked resolvers of async-graphql, and the axum handler that makes their errors safe to show.
 
 use async_graphql::{EmptySubscription, Object, Request, Response};
-use axum_0_8::{Json, Router, extract::State, routing::post};
+use axum::{Json, Router, extract::State, routing::post};
 use lockruntime::{LockError, distributed_lock};
 
 use crate::{db, users};

@@ -1,9 +1,7 @@
-//! The code that the programs of "Other frameworks" and "Consumers" share with their tests.
+//! The code that the programs of "Other frameworks" share with their tests.
 
 pub mod db;
 pub mod graphql;
-pub mod orders;
-pub mod tasks;
 pub mod users;
 
 /// Returns the address to listen on.

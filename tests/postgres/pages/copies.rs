@@ -17,18 +17,18 @@ fn the_code_of_consumers_is_tested() {
         .file("tests/postgres/pages/code/is_outage.rs")
         .file("tests/postgres/pages/snippets.rs")
         .file_without("examples/consumer/recipe.rs", &imports)
-        .file("examples/frameworks/src/tasks.rs")
-        .file("examples/frameworks/src/bin/with_apalis.rs")
-        .file("examples/frameworks/src/bin/with_apalis_and_axum.rs")
         .assert_same();
 }
 
 #[test]
-fn the_task_queues_copy_of_is_outage_is_tested() {
+fn the_task_queues_copy_of_handle_and_is_outage_is_tested() {
     let page = include_str!("../../../lockruntime/src/docs/guide/consumers.md");
-    let file = include_str!("../../../examples/frameworks/src/tasks.rs");
-    let (_, function) = file.split_once("fn is_outage").unwrap();
-    assert!(page.contains(function), "the page lacks {function}");
+    let file = include_str!("../../../examples/frameworks/src/bin/with_apalis.rs");
+    for start in ["fn handle(", "fn is_outage("] {
+        let (_, rest) = file.split_once(start).unwrap();
+        let (function, _) = rest.split_once("\n}\n").unwrap();
+        assert!(page.contains(function), "the page lacks {start}{function}");
+    }
 }
 
 #[test]

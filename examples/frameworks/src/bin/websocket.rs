@@ -1,7 +1,5 @@
 //! One WebSocket for each user, across all instances, in axum 0.8.
 
-use axum_0_8 as axum;
-
 // Begin guards.md
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! A sign-up behind axum 0.7.
 
 use axum::{Router, extract::Path, http::StatusCode, routing::post};
+use axum_0_7 as axum;
 use frameworks::users;
 
 // Begin frameworks.md

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum_0_8 as axum;
 use frameworks::{graphql, users};
 use lockruntime::LockManager;
 use lockruntime::web::{RunToEnd, shutdown_signal};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use axum_0_8::Router;
-use axum_0_8::body::{Body, to_bytes};
-use axum_0_8::http::{Request, request::Parts};
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::{Request, request::Parts};
 use frameworks::{db, graphql};
 use lockruntime::testing::TestLocks;
 use lockruntime::web::{IdempotencyKeys, RunToEnd};

@@ -67,7 +67,11 @@ impl Drop for Folder {
 }
 
 pub async fn terminate(process: &Child) {
-    let command = format!("kill -TERM {}", process.id().unwrap());
+    send_signal(process, "TERM").await;
+}
+
+pub async fn send_signal(process: &Child, name: &str) {
+    let command = format!("kill -{name} {}", process.id().unwrap());
     let status = Command::new("sh").args(["-c", &command]).status().await;
     assert!(status.unwrap().success());
 }

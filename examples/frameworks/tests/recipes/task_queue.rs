@@ -3,25 +3,29 @@
 //! Each task starts on its last attempt, so any error that reaches the queue fails it for good.
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use apalis::prelude::{TaskBuilder, TaskSink};
 use apalis_redis::{Config, RedisStorage};
-use frameworks::orders::Message;
+use lockruntime::LockManager;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::processes::{Folder, terminate};
+use crate::processes::{Folder, send_signal, terminate};
 use crate::service::{soon, until};
 
-const ALONE: &str = env!("CARGO_BIN_EXE_with_apalis");
-const BESIDE_A_SERVER: &str = env!("CARGO_BIN_EXE_with_apalis_and_axum");
+/// The address of a worker's web server.
+const ALONE: Option<&str> = None;
+const BESIDE_A_SERVER: Option<&str> = Some("127.0.0.1:0");
 /// apalis-redis gives up after this number.
 const ATTEMPTS: usize = 25;
 const TASKS: usize = 100;
 
 struct Deployment {
     workers: Vec<Child>,
-    queue: RedisStorage<Message>,
+    queue: RedisStorage<Value>,
     queue_redis: Child,
     lock_redis: Child,
     folder: Folder,
@@ -57,16 +61,21 @@ impl Deployment {
     }
 
     async fn push(&mut self, id: u32, account: u32, body: &str) {
-        let body = body.into();
-        let task = TaskBuilder::new(Message { id, account, body }).attempt(ATTEMPTS - 1);
+        let message = json!({ "id": id, "account": account, "body": body });
+        self.push_json(message).await;
+    }
+
+    async fn push_json(&mut self, message: Value) {
+        let task = TaskBuilder::new(message).attempt(ATTEMPTS - 1);
         self.queue.push_task(task.build()).await.unwrap();
     }
 
-    fn start_worker(&mut self, program: &str) {
-        let worker = Command::new(program)
+    fn start_worker(&mut self, address: Option<&str>) {
+        let worker = Command::new(env!("CARGO_BIN_EXE_with_apalis"))
             .env("LOCK_URL", self.folder.redis_url("locks") + "?app=recipes")
             .env("QUEUE_URL", self.folder.redis_url("queue"))
-            .env("ADDRESS", "127.0.0.1:0")
+            .env_remove("ADDRESS")
+            .envs(address.map(|address| ("ADDRESS", address)))
             .stdout(self.folder.open_log())
             .stderr(self.folder.open_log())
             .kill_on_drop(true)
@@ -102,10 +111,42 @@ impl Deployment {
         until(words, async || self.count(words) >= count).await;
     }
 
-    async fn count_tasks(&self, state: &str) -> usize {
-        let command = redis::Cmd::scard(format!("orders:{state}"));
+    fn connect_locks(&self) -> LockManager {
+        LockManager::from_url(&(self.folder.redis_url("locks") + "?app=recipes")).unwrap()
+    }
+
+    async fn ask_queue<T: redis::FromRedisValue>(&self, command: redis::Cmd) -> T {
         let mut queue = self.queue.clone();
         command.query_async(queue.get_connection()).await.unwrap()
+    }
+
+    async fn count_tasks(&self, state: &str) -> usize {
+        let command = redis::Cmd::scard(format!("orders:{state}"));
+        self.ask_queue(command).await
+    }
+
+    /// Waits for this many restarts of the only worker, and checks that its server still answers.
+    async fn assert_server_outlives(&mut self, restarts: usize) {
+        let mut worker = self.workers.pop().unwrap();
+        tokio::select! {
+            () = self.wait_for("the worker restarts", restarts) => {}
+            status = worker.wait() => panic!("the process has ended with {status:?}"),
+        }
+        self.workers.push(worker);
+        self.assert_server_answers().await;
+    }
+
+    async fn assert_server_answers(&self) {
+        self.wait_for("listening on ", 1).await;
+        let log = self.folder.log();
+        let (_, rest) = log.split_once("listening on ").unwrap();
+        let address = rest.lines().next().unwrap();
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let request = b"GET /health HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
+        stream.write_all(request).await.unwrap();
+        let mut response = String::new();
+        soon(stream.read_to_string(&mut response)).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     }
 
     /// Waits until the queue has settled all tasks, and checks that no two have overlapped.
@@ -184,21 +225,20 @@ async fn sigterm_during_an_outage_ends_the_workers_and_leaves_their_tasks_queued
 
 #[tokio::test]
 async fn a_task_that_is_running_at_the_workers_limit_finishes_and_is_not_repeated() {
-    let run = async |program| {
+    let run = async |address| {
         let mut deployment = Deployment::create().await;
         // At the limit of 10 s, one has finished, one is running, and one is waiting.
         for id in 0..3 {
             deployment.push(id, 0, "8000").await;
         }
-        deployment.start_worker(program);
-        let url = deployment.folder.redis_url("locks") + "?app=recipes";
-        let locks = lockruntime::LockManager::from_url(&url).unwrap();
+        deployment.start_worker(address);
+        let locks = deployment.connect_locks();
         until("two tasks wait", async || {
             locks.snapshot("account:0").await.unwrap().waiting.len() == 2
         })
         .await;
         assert_eq!(deployment.terminate_workers().await, [1]);
-        deployment.start_worker(program);
+        deployment.start_worker(address);
         deployment.assert_outcome(3, 0).await;
         assert_eq!(deployment.count("applying"), 3);
     };
@@ -217,9 +257,84 @@ async fn a_task_that_fails_panics_or_hangs_ends_as_failed_and_frees_its_key() {
 }
 
 #[tokio::test]
-async fn the_workers_error_reaches_main_after_started_tasks_have_finished() {
-    let mut deployment = Deployment::start_backlog().await;
+async fn a_busy_inner_lock_uses_up_an_attempt_and_blocks_no_other_task() {
+    let mut deployment = Deployment::create().await;
+    let locks = deployment.connect_locks();
+    let _ledger = locks.lock("ledger").acquire().await.unwrap();
+    // These fill the worker.
+    for id in 0..4 {
+        deployment.push(id, id, "book").await;
+    }
+    deployment.push(4, 4, "1").await;
+    deployment.start_worker(ALONE);
+    deployment.wait_for("applying", 5).await;
+    deployment.assert_outcome(1, 4).await;
+    assert_eq!(deployment.count("applying"), 5);
+    assert_eq!(deployment.count(" failed: "), 4);
+}
+
+#[tokio::test]
+async fn a_task_of_another_version_uses_up_an_attempt_and_ends_no_worker() {
+    let run = async |address| {
+        let mut deployment = Deployment::create().await;
+        deployment.push_json(json!({ "id": "a text" })).await;
+        deployment.push(1, 1, "1").await;
+        deployment.start_worker(address);
+        deployment.assert_outcome(1, 1).await;
+        assert_eq!(deployment.terminate_workers().await, [0]);
+        assert_eq!(deployment.count("the worker restarts"), 0);
+    };
+    tokio::join!(run(ALONE), run(BESIDE_A_SERVER));
+}
+
+#[tokio::test]
+async fn a_lone_workers_error_reaches_main_after_started_tasks_have_finished() {
+    let mut deployment = Deployment::create().await;
+    for id in (0..).take(TASKS) {
+        deployment.push(id, id % 2 * id, "200").await;
+    }
+    deployment.start_worker(ALONE);
+    deployment.wait_for("applying", 5).await;
     deployment.queue_redis.kill().await.unwrap();
-    assert_eq!(deployment.wait_for_exit_codes().await, [1, 1]);
+    assert_eq!(deployment.wait_for_exit_codes().await, [1]);
     assert_eq!(deployment.count("applying"), deployment.count("applied"));
+}
+
+#[tokio::test]
+async fn a_stall_of_the_queue_stops_no_server_and_repeats_no_task() {
+    let mut deployment = Deployment::create().await;
+    deployment.push(0, 0, "2000").await;
+    deployment.start_worker(BESIDE_A_SERVER);
+    deployment.wait_for("applying", 1).await;
+    send_signal(&deployment.queue_redis, "STOP").await;
+    deployment.assert_server_outlives(1).await;
+    send_signal(&deployment.queue_redis, "CONT").await;
+    deployment.push(1, 0, "1").await;
+    deployment.assert_outcome(2, 0).await;
+    assert_eq!(deployment.count("applying"), 2);
+    assert_eq!(deployment.terminate_workers().await, [0]);
+}
+
+#[tokio::test]
+async fn a_worker_that_ends_at_once_restarts_after_pauses_and_stops_at_sigterm() {
+    let mut deployment = Deployment::create().await;
+    // A worker can't register while this key has the wrong type.
+    let workers = deployment.queue.get_config().workers_set();
+    let () = deployment.ask_queue(redis::Cmd::set(workers, "")).await;
+    let start = Instant::now();
+    deployment.start_worker(BESIDE_A_SERVER);
+    deployment.assert_server_outlives(4).await;
+    assert!(start.elapsed() >= Duration::from_secs(3));
+    // The exit code depends on whether the signal finds a worker or a pause.
+    deployment.terminate_workers().await;
+    assert_eq!(deployment.count("didn't stop in time"), 0);
+}
+
+#[tokio::test]
+async fn the_server_starts_and_stops_while_the_queue_is_down() {
+    let mut deployment = Deployment::create().await;
+    deployment.queue_redis.kill().await.unwrap();
+    deployment.start_worker(BESIDE_A_SERVER);
+    deployment.assert_server_answers().await;
+    assert_eq!(deployment.terminate_workers().await, [0]);
 }
