@@ -1,7 +1,6 @@
 //! The code that the programs of "Other frameworks" share with their tests.
 
 pub mod db;
-pub mod graphql;
 pub mod users;
 
 /// Returns the address to listen on.

@@ -31,11 +31,23 @@ fn the_task_queues_copy_of_handle_and_is_outage_is_tested() {
     }
 }
 
+/// Users copy these files alone, so they can't import from their project or name its pages.
+#[test]
+fn the_examples_for_other_libraries_stand_alone() {
+    for file in [
+        include_str!("../../../examples/frameworks/src/bin/with_apalis.rs"),
+        include_str!("../../../examples/frameworks/src/bin/with_graphql.rs"),
+    ] {
+        for words in ["frameworks::", "#[path", "axum_0_", ".md"] {
+            assert!(!file.contains(words), "an example has {words}");
+        }
+    }
+}
+
 #[test]
 fn the_code_of_frameworks_is_tested() {
     Page::read("lockruntime/src/docs/guide/frameworks.md")
         .file("examples/frameworks/src/users.rs")
-        .file("examples/frameworks/src/graphql.rs")
         .file("examples/frameworks/src/bin/with_tonic.rs")
         .file("examples/frameworks/src/bin/with_axum_0_5.rs")
         .file("examples/frameworks/src/bin/with_axum_0_7.rs")

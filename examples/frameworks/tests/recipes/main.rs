@@ -6,6 +6,9 @@ mod service;
 mod service_layer;
 mod task_queue;
 mod websocket;
+#[expect(dead_code, reason = "only the program runs its `main`")]
+#[path = "../../src/bin/with_graphql.rs"]
+mod with_graphql_source;
 
 use std::time::Duration;
 

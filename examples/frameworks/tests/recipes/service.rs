@@ -116,7 +116,7 @@ impl Service {
         }
     }
 
-    fn send_json(&self, request: &str, body: &str) -> impl Future<Output = TcpStream> + use<> {
+    pub fn send_json(&self, request: &str, body: &str) -> impl Future<Output = TcpStream> + use<> {
         let request = format!(
             "{request} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\
              Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
