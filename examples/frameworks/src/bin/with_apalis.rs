@@ -7,7 +7,7 @@
 //! cargo add apalis@1 apalis-redis@1 axum@0.8 futures-util serde_json tracing-subscriber
 //! cargo add serde tokio uuid --features serde/derive,tokio/full,uuid/v4
 //!
-//! export LOCK_URL='redis://127.0.0.1:6379?app=service' QUEUE_URL=redis://127.0.0.1:6379
+//! export LOCK_URL='redis://127.0.0.1:6379?app=shop&env=dev' QUEUE_URL=redis://127.0.0.1:6379
 //! export ADDRESS=127.0.0.1:3000                      # only for the web server
 //! ```
 //!

@@ -8,7 +8,7 @@
 //! cargo add async-graphql-axum@7 axum@0.8
 //! cargo add futures-util tokio tracing tracing-subscriber --features tokio/full
 //!
-//! export LOCK_URL='redis://127.0.0.1:6379?app=service'
+//! export LOCK_URL='redis://127.0.0.1:6379?app=shop&env=dev'
 //! ```
 //!
 //! A lock's error has a `code` in its `extensions`, which only speaks of the step that needed the
