@@ -104,7 +104,8 @@ fn no_ending_leaves_a_key_or_ticket_in_postgres() {
 async fn an_interrupted_attempt_keeps_its_mark_and_a_finished_one_stores_its_result() {
     let redis = RedisServer::start();
     let postgres = PostgresServer::start(&[]);
-    let urls: [(String, &dyn Fn(&str) -> String); 2] = [
+    type UrlAt<'a> = &'a dyn Fn(&str) -> String;
+    let urls: [(String, UrlAt<'_>); 2] = [
         (redis.address(), &|address| redis.url_at(address)),
         (postgres.address(), &|address| {
             postgres::url(address, DATABASE) + "&app=tests"

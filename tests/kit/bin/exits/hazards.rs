@@ -98,12 +98,11 @@ pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
         if exits_in_callback && matches!(event, Event::Released { .. }) {
             exit();
         }
-        match event {
-            Event::Released { .. } => {
-                seen.store(std::thread::current().name() != Some("lockruntime"), SeqCst);
-            }
-            Event::NotOurs { .. } if seen.load(SeqCst) => exit(),
-            _ => {}
+        if matches!(event, Event::Released { .. }) {
+            seen.store(std::thread::current().name() != Some("lockruntime"), SeqCst);
+        }
+        if matches!(event, Event::NotOurs { .. }) && seen.load(SeqCst) {
+            exit();
         }
     });
     let other = other.build()?;
