@@ -31,27 +31,35 @@ const SPELLINGS: [(&str, &str, bool); 12] = [
     (":", "", false),
 ];
 
-/// The warning for a template of the attribute. `what` is "key" or "fingerprint".
-pub(super) fn check(key: &Key, what: &str, variables: &Variables) -> Option<TokenStream> {
-    let note = Correction::find(key, variables)?.describe(what);
+/// The argument that a template belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Key,
+    Fingerprint,
+}
+
+/// The warning for a template of the attribute.
+pub(super) fn check(key: &Key, role: Role, variables: &Variables) -> Option<TokenStream> {
+    let note = Correction::find(key, role, variables)?.describe();
     let at = key.literal.span();
     Some(warning("PLACEHOLDER_IS_LITERAL_TEXT", &note, at))
 }
 
 /// The warning for `key!`, which can't see variables, and so only finds unmistakable spellings.
 pub(crate) fn check_macro(key: &Key) -> Option<TokenStream> {
-    check(key, "key", &Variables::hidden())
+    check(key, Role::Key, &Variables::hidden())
 }
 
 /// The template as it should be written, if it has mistakes and we know what each one means.
 pub(super) fn correct(key: &Key, variables: &Variables) -> Option<String> {
-    let corrected = Correction::find(key, variables)?.write();
+    let corrected = Correction::find(key, Role::Key, variables)?.write();
     (!corrected.contains(UNKNOWN)).then_some(corrected)
 }
 
 /// A key, as its author seems to have meant it.
 struct Correction<'a> {
     key: &'a Key,
+    role: Role,
     variables: &'a Variables,
     /// The name of each placeholder, after the text before it.
     values: Vec<(String, String)>,
@@ -62,9 +70,10 @@ struct Correction<'a> {
 }
 
 impl<'a> Correction<'a> {
-    fn find(key: &'a Key, variables: &'a Variables) -> Option<Self> {
+    fn find(key: &'a Key, role: Role, variables: &'a Variables) -> Option<Self> {
         let mut correction = Self {
             key,
+            role,
             variables,
             values: Vec::new(),
             text: String::new(),
@@ -126,8 +135,19 @@ impl<'a> Correction<'a> {
             let variable = self.variables.find(word);
             let (fields, rest) = split_fields(rest, variable);
             let rest = rest.strip_prefix(close)?;
+            let is_start = self.text.is_empty() && self.values.is_empty();
+            // Only a route has `:id`. Anywhere else, the `:` is a separator.
+            if open == ":" && !is_start && !self.text.ends_with('/') {
+                return None;
+            }
             let Some(variable) = variable else {
-                let is_certain = is_certain || open == "#" && self.is_concatenation();
+                // A key that is copied from another program can keep that one's name for the ID.
+                let lacks_id = close.is_empty()
+                    && is_id(&to_snake_case(&format!("{word}{fields}")))
+                    && self.key.values().next().is_none()
+                    && !self.variables.positions.is_empty()
+                    && self.match_position(text).is_none();
+                let is_certain = is_certain || lacks_id || open == "#" && self.is_concatenation();
                 let root = if self.variables.are_hidden {
                     word
                 } else {
@@ -135,10 +155,7 @@ impl<'a> Correction<'a> {
                 };
                 return is_certain.then(|| (join_path(root, fields), rest));
             };
-            let is_start = self.text.is_empty() && self.values.is_empty();
             let is_plausible = match open {
-                // Only a route has `:id`. Anywhere else, the `:` is a separator.
-                ":" => is_start || self.text.ends_with('/'),
                 // This may be a hash tag or a label, as in `{{cache}}:<id>`.
                 "{" | "[" if is_start || self.key.values().next().is_some() => {
                     variable.is_value || !fields.is_empty()
@@ -201,41 +218,52 @@ impl<'a> Correction<'a> {
     }
 
     /// Replaces the `id` of `boleto:id`. A word before a placeholder is its label, as in
-    /// `user:id:<n>`, and the first word is the key's, so neither counts. Any name but an ID could
-    /// be a topic, as in `user:<id>:email`, so it only counts at the end of a constant key.
+    /// `user:id:<n>`, so only the text after the last one counts.
     fn replace_bare_names(&mut self) {
         let text = std::mem::take(&mut self.text);
         let segments: Vec<&str> = text.split(':').collect();
         let is_constant = self.values.is_empty();
+        let ends_in_id = segments.last().is_some_and(|it| is_id(it));
         for (index, segment) in segments.iter().enumerate() {
             if index > 0 {
                 self.text.push(':');
             }
             let mut following = segments.iter().skip(index);
             let is_end = is_constant && following.all(|it| self.match_bare(it).is_some());
-            match self.match_bare(segment) {
-                Some(path) if index > 0 && (is_end || is_id(&path)) => {
+            let is_mistake = |(path, variable): &(String, &Variable)| match index {
+                0 if !is_constant => false,
+                _ if self.role == Role::Fingerprint => is_constant || variable.is_value,
+                // The first word is the key's own label, unless it is the whole key.
+                0 => segments.len() == 1 && is_id(path),
+                // `user:<id>:session_id` can be the lock for setting that value.
+                _ if is_id(path) => is_constant || path.rsplit('.').next() == Some("id"),
+                // So can `settings:theme`, but a function with `once` would only ever set one.
+                _ => is_end && (variable.is_computed || self.variables.has_once || ends_in_id),
+            };
+            match self.match_bare(segment).filter(is_mistake) {
+                Some((path, _)) => {
                     self.mistakes.push(format!("`{segment}`"));
                     self.push_value(path);
                 }
-                _ => self.text.push_str(segment),
+                None => self.text.push_str(segment),
             }
         }
     }
 
-    fn match_bare(&self, segment: &str) -> Option<String> {
+    fn match_bare(&self, segment: &str) -> Option<(String, &'a Variable)> {
         let (word, rest) = split_word(segment)?;
         let variable = self.variables.find(word)?;
         let (fields, rest) = split_fields(rest, Some(variable));
         let path = join_path(&variable.name, fields);
-        let is_value = if fields.is_empty() {
-            variable.is_value
-        } else {
+        let is_value = match self.role {
+            Role::Fingerprint => true,
+            Role::Key if fields.is_empty() => variable.is_value,
             // `app.toml` is a file, also beside a parameter `app`.
-            is_id(&path) || variable.name == "self"
+            Role::Key => is_id(&path) || variable.name == "self",
         };
         let is_replaced = self.values.iter().any(|(_, name)| *name == path);
-        (rest.is_empty() && is_value && !is_replaced && !self.is_used(&path)).then_some(path)
+        let is_open = !is_replaced && !self.is_used(&path);
+        (rest.is_empty() && is_value && is_open).then_some((path, variable))
     }
 
     /// Whether the key is an expression of Spring, such as `'boleto:' + #id`.
@@ -299,7 +327,7 @@ impl<'a> Correction<'a> {
         format!("{:?}", template + &escape(&self.text))
     }
 
-    fn describe(&self, what: &str) -> String {
+    fn describe(&self) -> String {
         let mut mistakes: Vec<&str> = Vec::new();
         for mistake in &self.mistakes {
             if !mistakes.contains(&mistake.as_str()) {
@@ -317,10 +345,9 @@ impl<'a> Correction<'a> {
         } else {
             (", which is the same in every call", "")
         };
-        let change = if what == "key" {
-            "which lock a running service takes"
-        } else {
-            "which retries a running service accepts"
+        let (what, change) = match self.role {
+            Role::Key => ("key", "which lock a running service takes"),
+            Role::Fingerprint => ("fingerprint", "which retries a running service accepts"),
         };
         format!(
             "this {what} keeps {mistakes} as literal text{harm}; {advice}. That changes {change}, \
@@ -412,8 +439,13 @@ mod tests {
     }
 
     /// Also checks that a complete suggestion compiles.
-    fn suggest_with(template: &str, names: &Names, variables: &Variables) -> Option<String> {
-        let literal = Correction::find(&resolve(template, names), variables)?.write();
+    fn suggest_with(
+        template: &str,
+        role: Role,
+        names: &Names,
+        variables: &Variables,
+    ) -> Option<String> {
+        let literal = Correction::find(&resolve(template, names), role, variables)?.write();
         let suggestion = syn::parse_str::<LitStr>(&literal).unwrap().value();
         if !suggestion.contains(UNKNOWN) {
             resolve(&suggestion, names);
@@ -421,14 +453,18 @@ mod tests {
         Some(suggestion)
     }
 
-    /// The names of `with` follow the parameters, after a `;`.
     fn suggest(template: &str, parameters: &str) -> Option<String> {
-        let (parameters, with) = parameters.split_once(';').unwrap_or((parameters, ""));
+        suggest_as(Role::Key, template, parameters)
+    }
+
+    /// The attribute's other arguments follow the parameters, after a `;`.
+    fn suggest_as(role: Role, template: &str, parameters: &str) -> Option<String> {
+        let (parameters, args) = parameters.split_once(';').unwrap_or((parameters, ""));
         let item = format!("async fn f({parameters}) {{}}");
         let function = Function::read(item.parse().unwrap()).unwrap();
-        let args = Args::parse(format!("with({with})").parse().unwrap(), &mut Vec::new());
+        let args = Args::parse(args.parse().unwrap(), &mut Vec::new());
         let names = collect_names(&args, &function);
-        suggest_with(template, &names, &Variables::read(&args, &function))
+        suggest_with(template, role, &names, &Variables::read(&args, &function))
     }
 
     fn suggest_for_macro(template: &str) -> Option<String> {
@@ -436,7 +472,7 @@ mod tests {
             captures: true,
             ..Names::default()
         };
-        suggest_with(template, &names, &Variables::hidden())
+        suggest_with(template, Role::Key, &names, &Variables::hidden())
     }
 
     #[track_caller]
@@ -459,7 +495,7 @@ mod tests {
                 "Path((id, _)): Path<(u64, u8)>",
                 "Json(Order { id, .. }): Json<Order>",
                 "tx: &mut Transaction<'_>, r#id: &str",
-                "req: Request; id = req.id",
+                "req: Request; with(id = req.id)",
             ] {
                 assert_suggestions(&[(&format!("boleto:{spelling}"), parameters, "boleto:<id>")]);
             }
@@ -523,15 +559,36 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_word_counts_if_it_is_an_id_or_a_value_that_ends_a_constant_key() {
+    fn a_bare_word_counts_if_it_is_an_id_or_only_makes_sense_as_a_value() {
         assert_suggestions(&[
             ("boleto:id:pay", "id: Id", "boleto:<id>:pay"),
             ("boleto:req.id", "req: R", "boleto:<req.id>"),
-            ("a:self.tenant", "&self", "a:<self.tenant>"),
-            ("signup:email", "email: &str", "signup:<email>"),
-            ("a:n", "Path((_, n)): Path<(A, u8)>", "a:<n>"),
-            ("a:shard", "req: R; shard = req.shard()", "a:<shard>"),
+            ("a:user_id:b", "user_id: Id", "a:<user_id>:b"),
+            ("id", "id: u64", "<id>"),
+            ("a:self.tenant", r#"&self; once = "1h""#, "a:<self.tenant>"),
+            (
+                "signup:email",
+                r#"email: &str; once = "1h""#,
+                "signup:<email>",
+            ),
+            (
+                "a:n",
+                r#"Path((_, n)): Path<(A, u8)>; once = "1h""#,
+                "a:<n>",
+            ),
+            ("a:shard", "req: R; with(shard = req.shard())", "a:<shard>"),
         ]);
+    }
+
+    #[test]
+    fn any_variable_counts_in_a_fingerprint_without_a_placeholder() {
+        let suggest = |template| suggest_as(Role::Fingerprint, template, "cents: u64, req: R");
+        assert_eq!(suggest("cents").unwrap(), "<cents>");
+        assert_eq!(suggest("cents:req.payee").unwrap(), "<cents>:<req.payee>");
+        assert_eq!(suggest("<req.payee>:cents").unwrap(), "<req.payee>:<cents>");
+        for template in ["v2", "cents:<cents>", "<cents>:req"] {
+            assert_eq!(suggest(template), None, "{template}");
+        }
     }
 
     #[test]
@@ -550,6 +607,10 @@ mod tests {
             ("a:#req?.id", "req: R", "a:<…>"),
             ("a:#ids[0]:b", "ids: &[u64]", "a:<…>:b"),
             ("'a:' + #number", "req: R", "a:<…>"),
+            ("a:#orderId", "id: u64", "a:<…>"),
+            ("a:#id", "Json(req): Json<R>", "a:<…>"),
+            ("a:#order.id", "req: R", "a:<…>"),
+            ("/a/:id", "path: Path<u64>", "/a/<…>"),
         ]);
     }
 
@@ -572,6 +633,10 @@ mod tests {
             ("a:type:<r#type> #type:<r#type>", "r#type: &str"),
             ("a:self #self [self] #p0 $1", "&self"),
             ("sync:full migrate:db a:$1", "full: bool, db: &Pool"),
+            ("settings:theme theme next:id [id]", "theme: String"),
+            ("user:<n>:session_id <n>:#id", "n: u64, session_id: &str"),
+            ("cache job:report a:#general", r#"cache: &str; once = "1h""#),
+            ("a:#id", ""),
         ] {
             for template in templates.split(' ') {
                 assert_eq!(suggest(template, parameters), None, "{template}");

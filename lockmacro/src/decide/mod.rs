@@ -16,6 +16,7 @@ use proc_macro2::{Ident, TokenStream};
 use quote::ToTokens;
 use syn::Error;
 
+use self::foreign_placeholders::Role;
 use self::key::{Key, Names, values};
 use self::kind::Kind;
 use self::variables::Variables;
@@ -55,12 +56,12 @@ pub(crate) fn plan<'a>(
     let body = function.body.as_ref()?;
     let mut warnings = warnings::of(args, function, body.block.stream());
     for (index, key) in keys.iter().enumerate() {
-        let what = if index < args.keys.len() {
-            "key"
+        let role = if index < args.keys.len() {
+            Role::Key
         } else {
-            "fingerprint"
+            Role::Fingerprint
         };
-        warnings.extend(foreign_placeholders::check(key, what, &variables));
+        warnings.extend(foreign_placeholders::check(key, role, &variables));
     }
     errors.is_empty().then(|| Plan {
         kind,

@@ -19,6 +19,8 @@ pub(super) struct Variable {
     pub(super) is_scalar: bool,
     /// Whether it plainly belongs in a placeholder, unlike a pool or a whole request.
     pub(super) is_value: bool,
+    /// Whether it comes from `with`, and so only exists for a placeholder.
+    pub(super) is_computed: bool,
 }
 
 #[derive(Default)]
@@ -28,6 +30,8 @@ pub(super) struct Variables {
     pub(super) positions: Vec<Option<String>>,
     /// Whether any other name may be a variable too.
     pub(super) are_hidden: bool,
+    /// Whether calls with the same key also share a result.
+    pub(super) has_once: bool,
 }
 
 impl Variables {
@@ -40,7 +44,10 @@ impl Variables {
     }
 
     pub(super) fn read(args: &Args, function: &Function) -> Self {
-        let mut variables = Self::default();
+        let mut variables = Self {
+            has_once: args.once.is_some(),
+            ..Self::default()
+        };
         for input in &function.signature.inputs {
             match input {
                 FnArg::Receiver(_) => variables.add("self".to_owned(), false, false),
@@ -79,6 +86,7 @@ impl Variables {
         self.all.push(Variable {
             is_value: is_scalar || is_computed || is_id(&name),
             is_scalar,
+            is_computed,
             name,
         });
     }
