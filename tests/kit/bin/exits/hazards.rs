@@ -58,6 +58,11 @@ extern "C" fn await_worker() {
     }
 }
 
+/// Gives a request that isn't held back the time to be sent.
+extern "C" fn linger() {
+    timing::block(STEP * 2);
+}
+
 /// A transaction whose key is busy.
 struct Waiting;
 
@@ -78,10 +83,15 @@ fn exiting_waker() -> Waker {
 
 /// The test stalls the server of `locks`, so the release of "job" would keep the exit waiting.
 pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
-    if hazard == "later_handler" {
+    let later_handler: Option<extern "C" fn()> = match hazard {
+        "later_handler" => Some(await_worker),
+        "late_call" => Some(linger),
+        _ => None,
+    };
+    if let Some(handler) = later_handler {
         // Exit handlers run in reverse order, so this one follows the library's.
         #[expect(unsafe_code, reason = "the standard library has no exit hook")]
-        let status = unsafe { libc::atexit(await_worker) };
+        let status = unsafe { libc::atexit(handler) };
         assert_eq!(status, 0);
     }
     let locks = match hazard {
