@@ -45,7 +45,7 @@ impl Recording {
         let in_redis = [
             "50c7129", "cfaa66f", "5d0f2e8", "e00d9c2", "5b06ac1", "9be78c1", "c880005", "ea02b87",
             "ad2c55f", "ee30de5", "831bb05", "005ba48", "aeecda4b", "0b496ba0", "0dafe169",
-            "6e518007",
+            "6e518007", "f7789746",
         ]
         .into_iter()
         .map(Self::in_redis);
@@ -75,6 +75,7 @@ impl Recording {
             "0b496ba0/postgres",
             "0dafe169/postgres",
             "6e518007/postgres",
+            "f7789746/postgres",
         ]
         .into_iter();
         let cases = folders.flat_map(|folder| [(folder, false), (folder, true)]);
@@ -103,6 +104,7 @@ impl Recording {
             "0b496ba0/within",
             "0dafe169/within",
             "6e518007/within",
+            "f7789746/within",
         ]
         .into_iter()
         .flat_map(Self::with_each_upgrade)
