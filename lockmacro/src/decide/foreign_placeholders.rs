@@ -3,16 +3,25 @@
 //! All values then share one lock, and with `once` one result. The key itself must stay as it is,
 //! because running services hold it. A wrong warning costs more than a missed one, so the more a
 //! spelling looks like ordinary text, the more evidence it needs from the function's signature.
+//!
+//! A suggested key is only ever a respelling: it keeps all other text, and each placeholder comes
+//! from a name or position in the key. A translation or a guess could compile without one of the
+//! values, and `once` would then give one tenant another's result.
 
 use proc_macro2::TokenStream;
 
 use crate::decide::deprecation::warning;
 use crate::decide::key::{Key, KeyPart};
-use crate::decide::variables::{Variable, Variables, is_id, to_snake_case};
+use crate::decide::variables::{Variable, Variables, is_id};
+use crate::parse::spelling::to_snake_case;
 use crate::parse::template;
 
-/// Stands in a suggestion for a value that we can't name.
+/// Stands for a value that we can't name. No placeholder can have this name.
 const UNKNOWN: &str = "…";
+
+/// The advice for a key that has no respelling.
+const HOW_TO_WRITE: &str = "write every value that it needs as a placeholder, such as `<id>` or \
+    `<req.id>`, with a `:` between them, and compute any expression in `with(…)`";
 
 /// What other tools write before and after a name, and whether that is unmistakable. The key is
 /// already parsed here, so `{` was written as `{{`.
@@ -50,10 +59,9 @@ pub(crate) fn check_macro(key: &Key) -> Option<TokenStream> {
     check(key, Role::Key, &Variables::hidden())
 }
 
-/// The template as it should be written, if it has mistakes and we know what each one means.
+/// The key as it should be written, if it has mistakes and a respelling corrects them.
 pub(super) fn correct(key: &Key, variables: &Variables) -> Option<String> {
-    let corrected = Correction::find(key, Role::Key, variables)?.write();
-    (!corrected.contains(UNKNOWN)).then_some(corrected)
+    Correction::find(key, Role::Key, variables)?.respell()
 }
 
 /// A key, as its author seems to have meant it.
@@ -86,8 +94,6 @@ impl<'a> Correction<'a> {
             }
         }
         correction.replace_bare_names();
-        correction.remove_concatenation();
-        correction.guess_only_value();
         (!correction.mistakes.is_empty()).then_some(correction)
     }
 
@@ -273,32 +279,6 @@ impl<'a> Correction<'a> {
             || packed.starts_with('#') && packed.contains("+'")
     }
 
-    /// Keeps only the quoted text of such an expression.
-    fn remove_concatenation(&mut self) {
-        if self.is_concatenation() {
-            let texts = self.values.iter_mut().map(|(text, _)| text);
-            for text in texts.chain([&mut self.text]) {
-                *text = text.split('\'').skip(1).step_by(2).collect();
-            }
-        }
-    }
-
-    /// Names the value of a single `%s` if only one variable can be meant. A wrong guess, such as
-    /// an amount, would compile and lock the wrong thing.
-    fn guess_only_value(&mut self) {
-        let is_open = |it: &&Variable| self.values.iter().all(|(_, name)| *name != it.name);
-        let open: Vec<&Variable> = self.find_unused().filter(is_open).collect();
-        let values: Vec<_> = open.iter().filter(|it| it.is_value).collect();
-        let mut unknown = self.values.iter_mut().filter(|(_, name)| name == UNKNOWN);
-        if let ([only], Some((_, name)), None) = (&*values, unknown.next(), unknown.next())
-            && (open.len() == 1 || only.name == "id")
-            // `#p0` or `$req.getId()` already says that it means something else.
-            && !self.mistakes.iter().any(|it| it.contains(['#', '.', '[']))
-        {
-            name.clone_from(&only.name);
-        }
-    }
-
     fn find_unused(&self) -> impl Iterator<Item = &'a Variable> {
         let all = self.variables.all.iter();
         all.filter(|variable| !self.is_used(&variable.name))
@@ -312,19 +292,17 @@ impl<'a> Correction<'a> {
         })
     }
 
-    /// The corrected template, as a Rust literal.
-    fn write(&self) -> String {
+    /// The template with our placeholders, as a Rust literal, if it needs no other change.
+    fn respell(&self) -> Option<String> {
         let mut template = String::new();
-        for (index, (text, name)) in self.values.iter().enumerate() {
-            // Two placeholders don't compile without a `:` between them.
-            let text = if index == 0 || text.contains(':') {
-                text.clone()
-            } else {
-                format!(":{}:", text.trim_matches(['-', '_', '/', '.', ' '])).replace("::", ":")
-            };
-            template += &format!("{}<{name}>", escape(&text));
+        for (text, name) in &self.values {
+            template += &format!("{text}<{name}>");
         }
-        format!("{:?}", template + &escape(&self.text))
+        template += &self.text;
+        let mut texts = self.values.iter().map(|(text, _)| text);
+        let is_literal = texts.all(|text| is_plain(text)) && is_plain(&self.text);
+        // The parser rejects `UNKNOWN`, and two placeholders without a `:` between them.
+        (is_literal && template::parse(&template).is_ok()).then(|| format!("{template:?}"))
     }
 
     fn describe(&self) -> String {
@@ -335,10 +313,10 @@ impl<'a> Correction<'a> {
             }
         }
         let mistakes = mistakes.join(" and ");
-        let mut advice = format!("write `{}`", self.write());
-        if self.values.iter().any(|(_, name)| name == UNKNOWN) {
-            advice += ", with a name in place of `…`, as in `<id>` or `<req.id>`";
-        }
+        let advice = match self.respell() {
+            Some(literal) => format!("write `{literal}`"),
+            None => HOW_TO_WRITE.to_owned(),
+        };
         let only_has_sigils = self.values.len() == self.key.values().count();
         let (harm, other_way) = if only_has_sigils {
             ("", "write the placeholder with `<>` instead of `{}`, or ")
@@ -363,6 +341,12 @@ fn split_while(text: &str, predicate: impl Fn(char) -> bool) -> (&str, &str) {
 
 fn is_in_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
+}
+
+/// Whether text can only be meant literally. Any other punctuation, or a route's `/:`, may belong
+/// to an expression or to a placeholder that we haven't recognized.
+fn is_plain(text: &str) -> bool {
+    text.chars().all(|c| is_in_word(c) || ":-./".contains(c)) && !text.contains("/:")
 }
 
 fn ends_in_word(text: &str) -> bool {
@@ -438,19 +422,24 @@ mod tests {
         key.unwrap_or_else(|| panic!("{template}: {errors:?}"))
     }
 
-    /// Also checks that a complete suggestion compiles.
+    /// What `suggest` returns for a warning without a suggested key.
+    const NO_KEY: &str = "";
+
+    /// The key in the warning, if there is a warning. Also checks that this key compiles.
     fn suggest_with(
         template: &str,
         role: Role,
         names: &Names,
         variables: &Variables,
     ) -> Option<String> {
-        let literal = Correction::find(&resolve(template, names), role, variables)?.write();
-        let suggestion = syn::parse_str::<LitStr>(&literal).unwrap().value();
-        if !suggestion.contains(UNKNOWN) {
-            resolve(&suggestion, names);
-        }
-        Some(suggestion)
+        let note = Correction::find(&resolve(template, names), role, variables)?.describe();
+        let Some((_, rest)) = note.split_once("; write `\"") else {
+            assert!(note.contains(HOW_TO_WRITE), "{note}");
+            return Some(NO_KEY.to_owned());
+        };
+        let (suggestion, _) = rest.split_once("\"`").unwrap();
+        resolve(suggestion, names);
+        Some(suggestion.to_owned())
     }
 
     fn suggest(template: &str, parameters: &str) -> Option<String> {
@@ -486,7 +475,7 @@ mod tests {
     #[test]
     fn every_spelling_is_found_for_every_kind_of_variable() {
         let spellings = "#id|$id|${id}|#{id}|{{id}}|{{ id }}|${{ id }}|${{id}}|#{{id}}|$(id)|[id]|\
-                         %(id)s|%(id)d|%s|%d|%v|%05d|id";
+                         %(id)s|%(id)d|id";
         for spelling in spellings.split('|') {
             for parameters in [
                 "id: u64",
@@ -519,29 +508,21 @@ mod tests {
             ("a:#type", "r#type: T", "a:<type>"),
             ("a:#r#type.r#fn", "r#type: T", "a:<type.fn>"),
             ("número:#ação:é", "ação: A", "número:<ação>:é"),
-            ("{{eu}}:\"<<:#id", "id: u64", "{{eu}}:\"<<:<id>"),
         ]);
     }
 
     #[test]
-    fn one_suggestion_corrects_every_mistake_and_separates_the_values() {
+    fn one_suggestion_corrects_every_mistake() {
         let both = "tenant: &str, id: u64";
         assert_suggestions(&[
             ("<tenant>:boleto:#id", both, "<tenant>:boleto:<id>"),
-            ("<tenant>:boleto:%s", both, "<tenant>:boleto:<id>"),
             ("<tenant>:boleto:id", both, "<tenant>:boleto:<id>"),
             ("${tenant}:[id]:#id", both, "<tenant>:<id>:<id>"),
-            ("a:$tenant_$id", both, "a:<tenant>:<id>"),
-            ("a:#tenant#id", both, "a:<tenant>:<id>"),
-            ("a:<tenant>-#id", both, "a:<tenant>:<id>"),
-            ("/t/:tenant/b/:id", both, "/t/<tenant>:b:<id>"),
+            ("a:$tenant:b-$id", both, "a:<tenant>:b-<id>"),
             ("a:tenant:id", both, "a:<tenant>:<id>"),
             ("a:id:#id", both, "a:id:<id>"),
             ("a:#id:id", both, "a:<id>:id"),
             ("<req.a>:#req.b", "req: R", "<req.a>:<req.b>"),
-            ("'boleto:' + #id", both, "boleto:<id>"),
-            ("'boleto:'.concat(#id)", both, "boleto:<id>"),
-            ("#tenant+'-'+#id+':x'", both, "<tenant>:<id>:x"),
         ]);
     }
 
@@ -554,7 +535,6 @@ mod tests {
             ("a:$2:$1", both, "a:<to>:<from>"),
             ("a:#p0.id", "req: R", "a:<req.id>"),
             ("a:#p0", "a: u8, p0: u8", "a:<p0>"),
-            ("a:$1", "db: &Pool, id: u64", "a:<id>"),
         ]);
     }
 
@@ -594,24 +574,107 @@ mod tests {
     #[test]
     fn no_argument_is_guessed() {
         assert_suggestions(&[
-            ("a:%s", "", "a:<…>"),
-            ("a:%s", "id: u64, cents: u64", "a:<…>"),
-            ("a:%s", "req: R, cents: u64", "a:<…>"),
-            ("a:%s", "&self, cents: u64", "a:<…>"),
-            ("a:%s_%d", "user: u64, id: u64", "a:<…>:<…>"),
-            ("a:$1:$2", "db: &Pool, user: u64, id: u64", "a:<…>:<…>"),
-            ("a:#p0", "req: R, id: u64", "a:<…>"),
-            ("a:#p0.id", "Order { id, .. }: Order", "a:<…>"),
-            ("a:#p0", "__arg0: (u8, u8)", "a:<…>"),
-            ("a:#req.getId()", "req: R, id: u64", "a:<…>"),
-            ("a:#req?.id", "req: R", "a:<…>"),
-            ("a:#ids[0]:b", "ids: &[u64]", "a:<…>:b"),
-            ("'a:' + #number", "req: R", "a:<…>"),
-            ("a:#orderId", "id: u64", "a:<…>"),
-            ("a:#id", "Json(req): Json<R>", "a:<…>"),
-            ("a:#order.id", "req: R", "a:<…>"),
-            ("/a/:id", "path: Path<u64>", "/a/<…>"),
+            ("a:%s", "", NO_KEY),
+            ("a:%s", "id: u64", NO_KEY),
+            ("a:%v", "id: u64", NO_KEY),
+            ("a:%05d", "id: u64", NO_KEY),
+            ("<tenant>:a:%d", "tenant: &str, id: u64", NO_KEY),
+            ("a:$1", "db: &Pool, id: u64", NO_KEY),
+            ("a:%s", "id: u64, cents: u64", NO_KEY),
+            ("a:%s", "req: R, cents: u64", NO_KEY),
+            ("a:%s", "&self, cents: u64", NO_KEY),
+            ("a:%s_%d", "user: u64, id: u64", NO_KEY),
+            ("a:$1:$2", "db: &Pool, user: u64, id: u64", NO_KEY),
+            ("a:#p0", "req: R, id: u64", NO_KEY),
+            ("a:#p0.id", "Order { id, .. }: Order", NO_KEY),
+            ("a:#p0", "__arg0: (u8, u8)", NO_KEY),
+            ("a:#req.getId()", "req: R, id: u64", NO_KEY),
+            ("a:#req?.id", "req: R", NO_KEY),
+            ("a:#ids[0]:b", "ids: &[u64]", NO_KEY),
+            ("'a:' + #number", "req: R", NO_KEY),
+            ("a:#orderId", "id: u64", NO_KEY),
+            ("a:#id", "Json(req): Json<R>", NO_KEY),
+            ("a:#order.id", "req: R", NO_KEY),
+            ("/a/:id", "path: Path<u64>", NO_KEY),
         ]);
+    }
+
+    #[test]
+    fn a_key_that_needs_more_than_a_respelling_gets_no_suggestion() {
+        for template in [
+            "T(Tenants).current() + ':' + #day + ':' + #id",
+            "T(Tenants).current():#id",
+            "@tenants.current:#id",
+            "'boleto:' + #id",
+            "'boleto:'.concat(#id)",
+            "#day+'-'+#id+':x'",
+            "#id + 1",
+            "#id ?: 'none'",
+            "#all ? #day : #id",
+            "#root.methodName + ':' + #id",
+            "String.format('%s:%s', #day, #id)",
+            "${{tenant:-main}}:#id",
+            "{{}}:#id",
+            "{{tenant}}:#id",
+            "#tenant:#id",
+            "/:tenant/a:b/:id",
+            "'a:' + #{id}",
+            "a:$day_$id",
+            "a:#day#id",
+            "a:<day>-#id",
+            "/days/:day/boletos/:id",
+        ] {
+            assert_suggestions(&[(template, "day: u32, id: u64", NO_KEY)]);
+            let for_macro = suggest_for_macro(template).unwrap_or_default();
+            assert_eq!(for_macro, NO_KEY, "{template}");
+        }
+    }
+
+    /// Builds keys from pieces whose meaning is known, so the right suggestion is known too.
+    #[test]
+    fn a_suggestion_keeps_all_other_text_and_only_has_values_that_the_key_names() {
+        // Each piece has its respelling, if there is one.
+        let values = [
+            ("#day", Some("<day>")),
+            ("${id}", Some("<id>")),
+            ("{{ req.userId }}", Some("<req.user_id>")),
+            ("#p1", Some("<id>")),
+            ("<day>", Some("<day>")),
+            ("boleto", Some("boleto")),
+            ("%s", None),
+            ("{{}}", None),
+            ("#tenant", None),
+            ("#req.getTenant()", None),
+            ("T(Tenants).current()", None),
+            ("${{tenant:-main}}", None),
+            ("'text'", None),
+        ];
+        let separators = [":", ":v2-", "/a:b/", "-", " + ':' + ", " ? ", ".concat("];
+        let mut suggested = 0;
+        for (first, first_meant) in values {
+            for (second, second_meant) in values {
+                for (third, third_meant) in values {
+                    for separator in separators {
+                        let template = format!("{first}{separator}{second}:{third}");
+                        if template::parse(&template).is_err() {
+                            continue;
+                        }
+                        let meant = [first_meant, Some(separator), second_meant, Some(":")];
+                        let meant: Option<String> =
+                            meant.into_iter().chain([third_meant]).collect();
+                        let meant = meant.filter(|_| !separator.contains([' ', '(']));
+                        for role in [Role::Key, Role::Fingerprint] {
+                            let found = suggest_as(role, &template, "day: u32, id: u64, req: R");
+                            if let Some(key) = found.filter(|key| key != NO_KEY) {
+                                assert_eq!(Some(key), meant, "{template}");
+                                suggested += 1;
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        assert!(suggested > 500, "{suggested}");
     }
 
     #[test]
@@ -646,11 +709,11 @@ mod tests {
 
     #[test]
     fn the_macro_only_warns_of_unmistakable_spellings() {
-        for template in ["a:#{id}", "a:${id}", "a:{{ id }}", "a:%(id)s", "'a:' + #id"] {
+        for template in ["a:#{id}", "a:${id}", "a:{{ id }}", "a:%(id)s"] {
             assert_eq!(suggest_for_macro(template).unwrap(), "a:<id>");
         }
-        for template in ["a:%s", "a:%d", "a:#root.args[0]"] {
-            assert_eq!(suggest_for_macro(template).unwrap(), "a:<…>");
+        for template in ["a:%s", "a:%d", "a:#root.args[0]", "'a:' + #id"] {
+            assert_eq!(suggest_for_macro(template).unwrap(), NO_KEY);
         }
         for template in "a:#id a:$id {{id}}:<n> /:id [id] a:id #p0 $1 %d0 #<id>".split(' ') {
             assert_eq!(suggest_for_macro(template), None, "{template}");

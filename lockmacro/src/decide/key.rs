@@ -5,7 +5,7 @@ use quote::{ToTokens, quote_spanned};
 use syn::ext::IdentExt;
 use syn::{Error, LitStr};
 
-use crate::parse::spelling::{listed, nearest};
+use crate::parse::spelling::{is_typo, listed, nearest};
 use crate::parse::template::{self, Field, Piece, Placeholder};
 
 /// The key of one function.
@@ -50,6 +50,13 @@ impl Key {
                 return None;
             }
         };
+        let roots: Vec<String> = pieces
+            .iter()
+            .filter_map(|piece| match piece {
+                Piece::Value(placeholder) => Some(placeholder.root.clone()),
+                Piece::Text(_) => None,
+            })
+            .collect();
         let before = errors.len();
         let mut parts = Vec::new();
         for piece in pieces {
@@ -88,7 +95,7 @@ impl Key {
                                 at,
                             }));
                         }
-                        None => errors.push(Error::new(at, unknown(&placeholder, bound))),
+                        None => errors.push(Error::new(at, unknown(&placeholder, bound, &roots))),
                     }
                 }
             }
@@ -154,7 +161,8 @@ fn is_constant(name: &str) -> bool {
         && (name.chars()).all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
 }
 
-fn unknown(placeholder: &Placeholder, bound: &[Ident]) -> String {
+/// `roots` has the first name of each placeholder in the key.
+fn unknown(placeholder: &Placeholder, bound: &[Ident], roots: &[String]) -> String {
     let (name, root) = (&placeholder.name, &placeholder.root);
     let mut names: Vec<String> = bound.iter().map(|name| name.unraw().to_string()).collect();
     let all = names.len();
@@ -166,7 +174,11 @@ fn unknown(placeholder: &Placeholder, bound: &[Ident]) -> String {
         format!("`<{name}>` in the key is not an argument of this function")
     };
     let words: Vec<&str> = names.iter().map(String::as_str).collect();
-    if let Some(near) = nearest(root, &words) {
+    // A merely similar name, or that of another placeholder, would leave the key without a value.
+    let is_meant = |near: &&str| {
+        is_typo(root, near) && (name != root || roots.iter().all(|used| used != near))
+    };
+    if let Some(near) = nearest(root, &words).filter(is_meant) {
         let fields = name
             .find('.')
             .and_then(|dot| name.get(dot..))
@@ -243,6 +255,21 @@ mod tests {
         assert_eq!(borrowed("<req.id().0>", &["req"]), "& req . id () . 0");
         assert_eq!(borrowed("<type>", &["r#type"]), "& r#type");
         assert_eq!(borrowed("<r#id>", &["id"]), "& id");
+    }
+
+    #[test]
+    fn only_a_typo_is_corrected_to_another_argument() {
+        for (template, bound, expected) in [
+            ("<userId>", "user_id", "did you mean `<user_id>`?"),
+            ("<form>", "from", "did you mean `<from>`?"),
+            ("<req.a>:<rep.b>", "req", "did you mean `<req.b>`?"),
+            ("<user_id>", "order_id", "you can use `order_id`"),
+            ("<tenant_id>", "tenant", "you can use `tenant`"),
+            ("<user_a>:<user_b>", "user_b", "you can use `user_b`"),
+        ] {
+            let errors = key(template, &[bound]).err().unwrap();
+            assert!(errors[0].ends_with(expected), "{errors:?}");
+        }
     }
 
     #[test]

@@ -107,12 +107,49 @@ fn resolve_keys(
             || mentions(fingerprint.clone(), &|word| word == name)
     });
     // `key = "boleto:#id", with(id = …)` doesn't compile, so its warning would never appear.
-    let corrected = keys
-        .iter()
-        .find_map(|key| foreign_placeholders::correct(key, variables));
+    // A fingerprint, or one key of a list, would read as a replacement for the whole `key`.
+    let only_key = keys.first().filter(|_| args.keys.len() == 1);
+    let corrected = only_key.and_then(|key| foreign_placeholders::correct(key, variables));
     errors.extend(unused.into_iter().map(|error| match &corrected {
         Some(key) => Error::new(error.span(), format!("{error}. Did you mean `{key}`?")),
         None => error,
     }));
     Some(keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn only_error(attribute: &str) -> String {
+        let mut errors = Vec::new();
+        let args = Args::parse(attribute.parse().unwrap(), &mut errors);
+        let item = "async fn pay(cents: u64, req: R) -> Result<(), E> {}";
+        let function = Function::read(item.parse().unwrap()).unwrap();
+        assert!(plan(&args, &function, &mut errors).is_none());
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        errors[0].to_string()
+    }
+
+    #[test]
+    fn an_unused_value_only_suggests_a_respelling_of_the_whole_key() {
+        let error = only_error(r#"key = "a:#n", with(n = req.n)"#);
+        assert!(error.ends_with(r#"Did you mean `"a:<n>"`?"#), "{error}");
+        for arguments in [
+            r#"key = "T(Tenants).current() + ':' + #n""#,
+            r#"key = "a:%s""#,
+            r#"key = ["a:<req.id>", "b:#n"]"#,
+            r#"key = "a:<req.id>", once = "1h", fingerprint = "a:#n""#,
+        ] {
+            let error = only_error(&format!("{arguments}, with(n = req.n)"));
+            assert!(error.ends_with("write `<n>` in the key"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_missing_key_is_not_guessed_from_the_arguments() {
+        let error = only_error("");
+        assert!(error.starts_with("the lock needs a key"), "{error}");
+        assert!(!error.contains("cents"), "{error}");
+    }
 }

@@ -32,12 +32,9 @@ pub(crate) fn signature_and_key(
         if !args.has(Argument::Key) {
             errors.push(Error::new(
                 Span::call_site(),
-                format!(
-                    "the lock needs a key: `key = \"{}\"`. Functions that change the same data \
-                     need the same key, such as \"account:<id>\"; with `once`, the key must \
-                     identify the user and the request",
-                    suggest_key(function)
-                ),
+                "the lock needs a key, such as `key = \"account:<id>\"`. Functions that change the \
+                 same data need the same key; with `once`, the key must identify the user and the \
+                 request",
             ));
         }
         return None;
@@ -149,24 +146,4 @@ fn check_shadowing(what: Argument, variable: Option<&Ident>, function: &Function
             ),
         )
     })
-}
-
-/// A key to suggest: the function's name and its first argument.
-fn suggest_key(function: &Function) -> String {
-    let name = &function.signature.ident;
-    let argument = function
-        .signature
-        .inputs
-        .iter()
-        .find_map(|input| match input {
-            FnArg::Typed(typed) => match &*typed.pat {
-                Pat::Ident(argument) => Some(&argument.ident),
-                _ => None,
-            },
-            FnArg::Receiver(_) => None,
-        });
-    argument.map_or_else(
-        || name.to_string(),
-        |argument| format!("{name}:<{argument}>"),
-    )
 }

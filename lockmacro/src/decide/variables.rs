@@ -6,6 +6,7 @@ use syn::{FnArg, GenericArgument, Pat, PathArguments, Type};
 use crate::parse::args::Args;
 use crate::parse::pattern;
 use crate::parse::signature::{Function, ungrouped};
+use crate::parse::spelling::to_snake_case;
 
 const SCALARS: [&str; 15] = [
     "u8", "u16", "u32", "u64", "u128", "usize", "i8", "i16", "i32", "i64", "i128", "isize", "str",
@@ -143,17 +144,4 @@ fn find_wrapped(ty: &Type) -> Option<&Type> {
 /// Whether a name, or the last field of a path, is that of an identifier.
 pub(super) fn is_id(path: &str) -> bool {
     path.rsplit(['_', '.']).next() == Some("id")
-}
-
-/// Only splits after a lowercase letter, so that `ID` and `User` stay different from any variable.
-pub(super) fn to_snake_case(text: &str) -> String {
-    let mut snake = String::new();
-    for c in text.chars() {
-        if c.is_ascii_uppercase() && snake.ends_with(char::is_lowercase) {
-            snake.extend(['_', c.to_ascii_lowercase()]);
-        } else {
-            snake.push(c);
-        }
-    }
-    snake
 }

@@ -15,6 +15,19 @@ pub(crate) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     nearest.map(|(_, candidate)| candidate)
 }
 
+/// Whether two names only differ in case, underscores, and one wrong letter or two swapped ones.
+pub(crate) fn is_typo(word: &str, known: &str) -> bool {
+    let word = word.to_lowercase().replace('_', "");
+    let known = known.to_lowercase().replace('_', "");
+    let sort = |text: &str| {
+        let mut letters: Vec<char> = text.chars().collect();
+        letters.sort_unstable();
+        letters
+    };
+    let edits = distance(&word, &known);
+    edits <= 1 || edits == 2 && sort(&word) == sort(&known)
+}
+
 /// How many letters must be inserted, removed or replaced to turn one word into the other.
 fn distance(from: &str, to: &str) -> usize {
     let mut row: Vec<usize> = (0..=to.chars().count()).collect();
@@ -27,6 +40,19 @@ fn distance(from: &str, to: &str) -> usize {
         row = next;
     }
     row.last().copied().unwrap_or_default()
+}
+
+/// Only splits after a lowercase letter, so that `ID` and `User` stay different from any variable.
+pub(crate) fn to_snake_case(text: &str) -> String {
+    let mut snake = String::new();
+    for c in text.chars() {
+        if c.is_ascii_uppercase() && snake.ends_with(char::is_lowercase) {
+            snake.extend(['_', c.to_ascii_lowercase()]);
+        } else {
+            snake.push(c);
+        }
+    }
+    snake
 }
 
 /// `` `a`, `b` and `c` ``

@@ -109,11 +109,12 @@ impl Reading {
         let plain = format!("`{open}{open}` for a literal `{open}`");
         if inner.is_empty() {
             let name = before
-                .split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '.'))
+                .split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '.' | '(' | ')'))
                 .next()
                 .unwrap_or_default();
+            // Only the name is quoted, because its replacement must not drop the text after it.
             self.mistakes.push(format!(
-                "`{open}{before}` in the key is not closed; write `{open}{name}{close}`, or {plain}"
+                "`{open}{name}` in the key is not closed; write `{open}{name}{close}`, or {plain}"
             ));
             return "";
         }
@@ -156,23 +157,25 @@ impl Reading {
 
     /// Two placeholders need a `:` between them. Values never contain an unescaped `:`, so different values then give different keys.
     fn separated(&mut self) {
-        let mut before: Option<(&str, bool)> = None;
+        let mut previous: Option<&str> = None;
+        let mut between = "";
         for piece in &self.pieces {
             match piece {
-                Piece::Text(text) => {
-                    if let Some((_, separated)) = &mut before {
-                        *separated |= text.contains(':');
-                    }
-                }
-                Piece::Value(value) => {
-                    if let Some((first, false)) = before {
+                Piece::Text(text) => between = text,
+                Piece::Value(Placeholder { name: second, .. }) => {
+                    if let Some(first) = previous.filter(|_| !between.contains(':')) {
+                        // Only another separator can be respelled. Other text must stay in the key.
+                        let advice = match between {
+                            "" | "-" | "_" | "/" | "." => format!("write `<{first}>:<{second}>`"),
+                            _ => format!("add one after `<{first}>`"),
+                        };
                         self.mistakes.push(format!(
                             "`<{first}>` and `<{second}>` need a `:` between them, or different \
-                             values could produce the same key; write `<{first}>:<{second}>`",
-                            second = value.name
+                             values could produce the same key; {advice}"
                         ));
                     }
-                    before = Some((&value.name, false));
+                    previous = Some(second);
+                    between = "";
                 }
             }
         }
@@ -343,6 +346,14 @@ mod tests {
             let mistake = parse(template).unwrap_err().remove(0);
             assert!(mistake.contains(part), "{template:?}: {mistake}");
         }
+    }
+
+    #[test]
+    fn no_advice_drops_text_from_the_key() {
+        assert!(mistake("<a>/orders/<b>").ends_with("add one after `<a>`"));
+        let unclosed = mistake("<tenant:id");
+        assert!(unclosed.starts_with("`<tenant` in the key is not closed; write `<tenant>`"));
+        assert!(mistake("a:<req.id()").contains("write `<req.id()>`"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Looks up the names of arguments and modes, and suggests the right name for a wrong one.
 
 use crate::parse::argument::Argument;
-use crate::parse::spelling::{listed, nearest};
+use crate::parse::spelling::{listed, nearest, to_snake_case};
 
 /// Whether a name is known.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,6 +36,7 @@ const OTHERS: &[(Argument, &[&str])] = &[
         Argument::Lease,
         &[
             "ttl",
+            "lease_time",
             "expire",
             "expires",
             "expiry",
@@ -116,13 +117,24 @@ const OTHER_MODES: [(&str, &[&str]); 3] = [
 ];
 
 pub(crate) fn argument(word: &str) -> Word<Argument> {
+    let snake = to_snake_case(word);
     if let Some(right) = Argument::from_name(word) {
         Word::Right(right)
-    } else if let Some(ours) = in_our_words(OTHERS, word) {
+    } else if let Some(ours) = in_our_words(OTHERS, &snake) {
         let example = ours.example();
-        Word::Meant(
-            ours,
-            format!("unknown argument `{word}`; use `{ours}` instead: `{example}`"),
+        let mut message = format!("unknown argument `{word}`; use `{ours}` instead: `{example}`");
+        // In our default mode, every instance would wait for its turn, and then run the job too.
+        if snake.starts_with("lock_at_") {
+            message += ". To skip a job whose lock is held, as ShedLock does, add \
+                        `mode = \"skip\"`";
+        }
+        Word::Meant(ours, message)
+    } else if word == "unless" {
+        // Spring's `unless` keeps a result out of the cache, so its opposite isn't `when`.
+        Word::Wrong(
+            "unknown argument `unless`; `once` doesn't store an `Err`, so return one if a retry \
+             may run the function again. To run some calls without a lock, use `when`"
+                .to_owned(),
         )
     } else if let Some(near) = nearest(word, Argument::NAMES).and_then(Argument::from_name) {
         Word::Meant(

@@ -1,5 +1,5 @@
 //! Other tools' placeholders are literal text, so each of these keys gets a warning.
-//! Mistakes: 14.
+//! Mistakes: 15.
 
 #![deny(deprecated)]
 #![allow(unused_variables)]
@@ -87,6 +87,12 @@ async fn expression(id: u64) -> Answer {
 
 #[distributed_lock(key = "boleto:#id", with(id = pair.0))]
 async fn computed(pair: (u64, u64)) -> Answer {
+    Ok(())
+}
+
+// An expression isn't translated, because the result could lack the tenant.
+#[distributed_lock(key = "T(Tenants).current() + ':' + #day + ':' + #id")]
+async fn untranslated(day: u32, id: u64) -> Answer {
     Ok(())
 }
 
