@@ -38,6 +38,7 @@ mod idempotency_site;
 mod idempotency_users;
 mod idempotency_waiting;
 mod layers;
+mod libraries;
 mod nested_waits;
 mod once_outputs;
 mod opaque_errors;

@@ -66,6 +66,11 @@
 //! - [Connections](self::connections): slow or dead servers
 //! - [Server replies](self::server_replies): which errors are temporary
 //! - [Redis keys](self::wire): the stored format
+//!
+//! # Examples
+//!
+//! The programs that these pages name aren't part of this crate. You find them in the folder
+//! `examples` of our repository, whose `README.md` says how to run each.
 
 // A page links to another page or to an item by a label. The page's own definitions of these labels lead to files, for those who
 // read it in the repository. Rustdoc takes those of `links.md`, because they come first.

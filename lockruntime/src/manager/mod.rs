@@ -83,7 +83,7 @@ use crate::watchdog::Watchdog;
 /// let locks = LockManager::from_url("memory://")?; // in production: from_env()
 /// locks.install()?;
 /// pay(42).await?;
-/// locks.shutdown(Duration::from_secs(5)).await;
+/// locks.shutdown(Duration::from_secs(10)).await;
 /// assert!(pay(42).await.is_err());
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(service()).unwrap();

@@ -14,8 +14,8 @@ use super::Reply;
 ///
 /// For another client, implement it for a reference to that client's transaction. Rust only allows
 /// that for a foreign type if `Marker` is your own type, so declare an empty one, and make it `pub`
-/// because the compiler infers it. `examples/clients` has implementations for sea-orm and blocking
-/// diesel.
+/// because the compiler infers it. [`examples/clients`](crate::guide#examples) has implementations
+/// for sea-orm and blocking diesel.
 #[diagnostic::on_unimplemented(
     message = "`within` must be an open transaction of an enabled driver, found `{Self}`",
     label = "not a supported transaction",

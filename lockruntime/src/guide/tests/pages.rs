@@ -68,6 +68,10 @@ fn is_same(page: &Path, in_browser: &str, in_rustdoc: &str) -> bool {
     let Ok(file) = page.with_file_name(file).canonicalize() else {
         return false;
     };
+    // The crate doesn't contain the examples, so rustdoc can only say where they are.
+    if in_rustdoc == "crate::guide#examples" {
+        return file.starts_with(in_crate("../examples").canonicalize().unwrap());
+    }
     match rustdoc_pages().iter().find(|(it, _)| it == path) {
         Some((_, page)) => page.canonicalize().unwrap() == file && anchor == rustdoc_anchor,
         None => defines(&file, path),
@@ -139,6 +143,7 @@ fn a_link_that_fails_in_either_place_is_found() {
         "[another page][once]\n\n[once]: guide/payments.md",
         "[another heading][once#limits]\n\n[once#limits]: guide/once.md#handlers",
         "[not in links.md][new]\n\n[new]: guide/once.md",
+        "[`examples/ops`] in another folder\n\n[`examples/ops`]: ../../benches",
         "[`LockError`] in another file\n\n[`LockError`]: ../lib.rs",
     ] {
         assert_eq!(faulty_links(&page, bad).len(), 1, "{bad}");

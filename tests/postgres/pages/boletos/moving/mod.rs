@@ -81,7 +81,7 @@ pub(crate) async fn main() -> Result<(), BankError> {
     let budget = Duration::from_secs(20);
     // Begin key_changes.md
     let served = locks.serve(shutdown_signal(), budget, server).await;
-    NEW_LOCKS.shutdown(budget / 4).await;
+    NEW_LOCKS.shutdown(budget / 3).await;
     Ok(served?)
     // End key_changes.md
 }
