@@ -1,26 +1,46 @@
 //! Blocks a thread until a future has ended, for code that isn't async. The watchdog's thread does the I/O.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::panic::catch_unwind;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
 
-use tokio::sync::Mutex;
+use tokio::runtime::Handle;
 
-/// A thread that blocks.
+use crate::mutex::lock;
+
+thread_local! {
+    /// It has no destructor, so it outlives the others.
+    static ARE_LOCALS_GONE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether a blocking call has found this thread's locals destroyed, as in an exit handler.
+#[cfg(feature = "tracing")]
+#[inline]
+pub(crate) fn are_thread_locals_gone() -> bool {
+    ARE_LOCALS_GONE.get()
+}
+
+/// A thread that blocks. It doesn't park, because `thread::current` can panic in an exit handler.
+#[derive(Default)]
 struct Blocked {
-    thread: Thread,
-    /// Code that runs inside of the future may park this thread too, and then takes an `unpark` that was meant for the future.
-    woken: AtomicBool,
+    is_woken: Mutex<bool>,
+    changed: Condvar,
+}
+
+impl Blocked {
+    fn wait(&self) {
+        let is_woken = self.changed.wait_while(lock(&self.is_woken), |it| !*it);
+        *is_woken.unwrap_or_else(PoisonError::into_inner) = false;
+    }
 }
 
 impl Wake for Blocked {
     fn wake(self: Arc<Self>) {
-        self.woken.store(true, Ordering::Release);
-        self.thread.unpark();
+        *lock(&self.is_woken) = true;
+        self.changed.notify_one();
     }
 }
 
@@ -31,17 +51,21 @@ impl Wake for Blocked {
 /// In async code.
 #[track_caller]
 pub(crate) fn block_on<T>(name: &str, future: impl Future<Output = T>) -> T {
-    // tokio knows whether this thread runs async code, and says so only with a panic
-    let may_block = catch_unwind(|| drop(Mutex::new(()).blocking_lock())).is_ok();
+    let may_block = match Handle::try_current() {
+        // tokio knows whether this thread runs async code, and says so only with a panic. Without
+        // its thread-locals it would panic too, so we only ask inside a runtime.
+        Ok(_) => catch_unwind(|| drop(tokio::sync::Mutex::new(()).blocking_lock())).is_ok(),
+        Err(error) => {
+            ARE_LOCALS_GONE.set(error.is_thread_local_destroyed());
+            true
+        }
+    };
     assert!(
         may_block,
         "`blocking_{name}` was called in async code, where it would block the runtime. Use `{name}` and `.await` there, or move the \
          blocking code into `tokio::task::spawn_blocking`"
     );
-    let blocked = Arc::new(Blocked {
-        thread: thread::current(),
-        woken: AtomicBool::new(false),
-    });
+    let blocked = Arc::new(Blocked::default());
     let waker = Waker::from(Arc::clone(&blocked));
     let mut context = Context::from_waker(&waker);
     let mut future = pin!(future);
@@ -49,9 +73,7 @@ pub(crate) fn block_on<T>(name: &str, future: impl Future<Output = T>) -> T {
         if let Poll::Ready(value) = future.as_mut().poll(&mut context) {
             return value;
         }
-        while !blocked.woken.swap(false, Ordering::Acquire) {
-            thread::park();
-        }
+        blocked.wait();
     }
 }
 
@@ -88,14 +110,14 @@ mod tests {
     }
 
     #[test]
-    fn a_wake_up_that_the_future_took_itself_is_not_lost() {
+    fn a_wake_up_is_not_lost_if_the_future_parks_its_thread() {
         let mut polled = false;
         let future = std::future::poll_fn(|context| {
             if std::mem::replace(&mut polled, true) {
                 return Poll::Ready(());
             }
             context.waker().wake_by_ref();
-            thread::park();
+            std::thread::park_timeout(Duration::ZERO);
             Poll::Pending
         });
         block_on("test", future);

@@ -11,6 +11,8 @@
 //! messages between them, and keep each other's dead waiters alive. That only costs time, whereas a
 //! copied ticket lets every clone hold the same lock.
 
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 /// A random number straight from the operating system.
 ///
 /// # Panics
@@ -38,6 +40,27 @@ impl Origin {
     /// Whether this process was forked from the one that made it.
     pub(crate) fn is_inherited(&self) -> bool {
         self.0.clone().detected_fork()
+    }
+}
+
+/// A flag that a forked process doesn't inherit, because it holds the id of the one that set it.
+pub(crate) struct ProcessFlag(AtomicU32);
+
+impl ProcessFlag {
+    pub(crate) const fn new() -> Self {
+        Self(AtomicU32::new(0))
+    }
+
+    pub(crate) fn set(&self, is_set: bool) {
+        let id = if is_set { std::process::id() } else { 0 };
+        self.0.store(id, Relaxed);
+    }
+
+    /// Only makes a system call once the flag has been set.
+    #[inline]
+    pub(crate) fn is_set(&self) -> bool {
+        let id = self.0.load(Relaxed);
+        id != 0 && id == std::process::id()
     }
 }
 

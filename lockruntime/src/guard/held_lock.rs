@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::KeyHold;
-use crate::acquisition::Input;
+use crate::acquisition::{Input, ReleaseOutcome};
 use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::key::LockKey;
@@ -310,6 +310,9 @@ impl HeldLock {
             let lost = key.acquisition.ended(clock::now());
             let lost = lost.filter(|reason| *reason != LossReason::Released);
             let outcome = watchdog.release(&key.acquisition).await;
+            if outcome == ReleaseOutcome::Unconfirmed {
+                watchdog.note_background_release();
+            }
             key.released(outcome, lost)
         };
         if self.others.is_none() {

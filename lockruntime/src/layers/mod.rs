@@ -98,6 +98,18 @@ fn one_file_knows_the_storages_and_they_do_not_know_each_other() {
 }
 
 #[test]
+fn nothing_logs_past_the_silence_of_the_exit() {
+    let mut code = Source::read().code;
+    code.retain(|_, code| code.contains("tracing::"));
+    let files: Vec<_> = code.keys().collect();
+    assert_eq!(
+        files,
+        ["telemetry/silence", "telemetry/span"],
+        "use `log_line!`"
+    );
+}
+
+#[test]
 fn the_core_does_not_name_redis() {
     // public items, and what users read
     let allowed = [

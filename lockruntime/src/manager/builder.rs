@@ -49,6 +49,7 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// | Tune Redis connections | [`direct`] |
 /// | Cache prepared statements | [`cache_statements`] |
 /// | Monitor locks | [`on_event`], [`warn_after`], [`warn_queue`], [`redact`] |
+/// | Run in a plugin or a sandbox | [`wait_at_exit`] |
 /// | Create the manager | [`build`] |
 ///
 /// [`app`]: Self::app
@@ -70,6 +71,7 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// [`release_timeout`]: Self::release_timeout
 /// [`url`]: Self::url
 /// [`wait`]: Self::wait
+/// [`wait_at_exit`]: Self::wait_at_exit
 /// [`warn_after`]: Self::warn_after
 /// [`warn_queue`]: Self::warn_queue
 /// [`client`]: #method.client
@@ -86,6 +88,7 @@ pub struct LockManagerBuilder {
     hook: Option<Hook>,
     redact: Redact,
     direct: Option<bool>,
+    wait_at_exit: Option<bool>,
 }
 
 impl fmt::Debug for LockManagerBuilder {
@@ -190,6 +193,19 @@ impl LockManagerBuilder {
         self
     }
 
+    /// Sets whether [the process's exit](crate::guide::guarantees#when-the-process-exits) waits
+    /// for this manager's releases. Defaults to `true`.
+    ///
+    /// Set `false` in [a plugin, a Python extension, a sandbox or a program that
+    /// forks](crate::guide::hosts#plugins-sandboxes-and-forks). The manager then registers no exit
+    /// handler, so await your releases or a shutdown: a lock that you drop just before the exit can
+    /// stay locked for its lease. This manager's running calls and lost locks still keep the exit
+    /// from waiting for other managers.
+    pub fn wait_at_exit(mut self, waits: bool) -> Self {
+        self.wait_at_exit = Some(waits);
+        self
+    }
+
     /// Sets the maximum key length in bytes, after escaping. It must be at least 128, and defaults
     /// to 512.
     ///
@@ -205,7 +221,8 @@ impl LockManagerBuilder {
     ///
     /// The hook runs in the caller's task, or on the thread that renews all locks of this manager,
     /// so it must be quick and must not block. Do longer work on another thread. A panic in the
-    /// hook doesn't affect locks.
+    /// hook doesn't affect locks. It is no longer called once
+    /// [the process's exit](crate::guide::guarantees#when-the-process-exits) has begun to wait.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -345,6 +362,7 @@ impl LockManagerBuilder {
             timing: defaults.timing,
             observer: Arc::new(Observer::new(storage, self.hook, warn_after, warn_queue)),
             direct: self.direct.unwrap_or(cfg!(panic = "unwind")),
+            waits_at_exit: self.wait_at_exit.unwrap_or(true),
             is_patient,
             longest_lease: longest.min(LONGEST_LEASE),
         };

@@ -15,6 +15,7 @@ mod metrics {
 mod mistakes;
 mod nested_wait;
 mod observer;
+mod silence;
 #[cfg(feature = "tracing")]
 mod span;
 #[cfg(not(feature = "tracing"))]
@@ -47,6 +48,9 @@ pub(crate) use mistakes::CallSite;
 pub(crate) use mistakes::silence_stderr;
 pub(crate) use nested_wait::NestedWait;
 pub(crate) use observer::{Hook, Observer};
+pub(crate) use silence::{is_silenced, silence_process};
+#[cfg(feature = "tracing")]
+pub(crate) use silence::{log_line, may_trace};
 pub(crate) use span::{CallSpan, in_current_span};
 pub(crate) use trace::{advise, not_run, resolved, started};
 
@@ -73,5 +77,7 @@ pub(crate) fn emit(event: &Event<'_>) {
 /// Logs and counts an event of the job or the leader with this key.
 pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {
     trace::background(key, event);
-    metrics::background(key, event);
+    if !is_silenced() {
+        metrics::background(key, event);
+    }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::log_limit::LogLimit;
-use super::{CutOff, Event, NestedWait, Subject, metrics, trace};
+use super::{CutOff, Event, NestedWait, Subject, is_silenced, metrics, trace};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 use crate::token::OwnerToken;
@@ -75,16 +75,16 @@ impl Observer {
 
     /// Passes the event on.
     pub(crate) fn emit(&self, event: &Event<'_>) {
-        ignore_panic(|| trace::event(event));
+        call_safely(|| trace::event(event));
         self.emit_unlogged(event);
     }
 
     /// Passes the event to the metrics and the callback, for a caller that logs its own line.
     #[inline]
     pub(crate) fn emit_unlogged(&self, event: &Event<'_>) {
-        ignore_panic(|| metrics::event(event));
+        call_safely(|| metrics::event(event));
         if let Some(hook) = &self.hook {
-            ignore_panic(|| hook(event));
+            call_safely(|| hook(event));
         }
     }
 
@@ -97,7 +97,7 @@ impl Observer {
         code: &'static str,
     ) {
         if what != CutOff::Dropped || self.dropped_lines.claim_line(code) {
-            ignore_panic(|| trace::cut_off(what, lock, function));
+            call_safely(|| trace::cut_off(what, lock, function));
         }
     }
 
@@ -106,7 +106,7 @@ impl Observer {
         let may_log = self.deadlock_lines.claim_line(wait.place);
         if may_log {
             lock(&self.deadlock_reporters).insert(wait.place, wait.ticket);
-            ignore_panic(|| trace::possible_deadlock(wait));
+            call_safely(|| trace::possible_deadlock(wait));
         }
         may_log
     }
@@ -131,8 +131,12 @@ impl Observer {
     }
 }
 
-/// A panic in the application's subscriber, recorder or callback must not affect a lock.
-fn ignore_panic(report: impl FnOnce()) {
+/// Calls the application's subscriber, recorder or callback, unless the exit has begun to wait. A
+/// panic in them must not affect a lock.
+fn call_safely(report: impl FnOnce()) {
+    if is_silenced() {
+        return;
+    }
     if let Err(payload) = catch_unwind(AssertUnwindSafe(report)) {
         // Dropping the payload could panic again.
         std::mem::forget(payload);

@@ -3,7 +3,7 @@
 
 use std::panic::Location;
 
-use super::{BackgroundEvent, CutOff, Event, NestedWait, Subject};
+use super::{BackgroundEvent, CutOff, Event, NestedWait, Subject, log_line};
 use crate::error::{BackendErrorKind, LockError};
 use crate::key::LockKey;
 use crate::token::FencingToken;
@@ -12,13 +12,13 @@ use crate::token::FencingToken;
 macro_rules! log {
     ($level:ident, $lock:expr, $($rest:tt)*) => {{
         let Subject { key, mode, .. } = $lock;
-        tracing::$level!(key = %key.logged(), %mode, $($rest)*);
+        log_line!($level, key = %key.logged(), %mode, $($rest)*);
     }};
 }
 
 /// The level is `error`, because that is all that `env_logger` and `EnvFilter` show by default.
 pub(super) fn mistake(at: &Location<'_>, error: &LockError) {
-    tracing::error!(%at, %error, "locked call fails until this is fixed");
+    log_line!(error, %at, %error, "locked call fails until this is fixed");
 }
 
 pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {
@@ -27,7 +27,8 @@ pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {
         .iter()
         .map(|key| key.logged().to_string())
         .collect();
-    tracing::warn!(
+    log_line!(
+        warn,
         key = %wait.key.logged(),
         function = wait.function,
         held = %held.join(", "),
@@ -78,34 +79,34 @@ pub(crate) fn not_run(error: &LockError) {
     if error.is_mistake() {
         return;
     }
-    tracing::warn!(mode = %error.mode(), %error, "call skipped because of an error that its return type can't report");
+    log_line!(warn, mode = %error.mode(), %error, "call skipped because of an error that its return type can't report");
 }
 
 /// Logs a mistake in the set-up or the program, which no error can report.
 pub(crate) fn advise(advice: &str) {
-    tracing::warn!("{advice}");
+    log_line!(warn, "{advice}");
 }
 
 /// Logs the answer of `resolve`, so that an audit can find who decided about a payment.
 pub(crate) fn resolved(key: &LockKey, done: bool) {
-    tracing::info!(key = %key.logged(), done, "interrupted attempt resolved");
+    log_line!(info, key = %key.logged(), done, "interrupted attempt resolved");
 }
 
 /// Logs all that decides with whom a new manager shares its locks.
 pub(crate) fn started(storage: &str, database: Option<&str>, prefix: &str) {
     let mut names = prefix.split(':').skip(1);
     let (app, env) = (names.next(), names.next());
-    tracing::info!(storage, database, app, env, "lock manager started");
+    log_line!(info, storage, database, app, env, "lock manager started");
 }
 
 pub(super) fn background(key: &str, event: &BackgroundEvent<'_>) {
     match *event {
-        BackgroundEvent::Refused(error) => tracing::error!(%key, "{error}"),
+        BackgroundEvent::Refused(error) => log_line!(error, %key, "{error}"),
         BackgroundEvent::NotLocked(error) => {
-            tracing::warn!(%key, %error, "background work can't get its lock, and keeps trying");
+            log_line!(warn, %key, %error, "background work can't get its lock, and keeps trying");
         }
         BackgroundEvent::KeyShared => {
-            tracing::warn!(%key, "this key is used by two schedules, or by a job and a leader, so \
+            log_line!(warn, %key, "this key is used by two schedules, or by a job and a leader, so \
                 some of their work won't run; give each its own key");
         }
         BackgroundEvent::JobScheduled(_)
@@ -113,30 +114,30 @@ pub(super) fn background(key: &str, event: &BackgroundEvent<'_>) {
         | BackgroundEvent::IsLeading(_)
         | BackgroundEvent::StepFinished(_) => {}
         BackgroundEvent::JobFailed { period, error } => {
-            tracing::warn!(%key, period, error, "job failed, so its period is still unfinished");
+            log_line!(warn, %key, period, error, "job failed, so its period is still unfinished");
         }
         BackgroundEvent::JobStopped {
             period,
             is_at_limit: true,
             error,
         } => {
-            tracing::warn!(%key, period, error, "job stopped at its limit, and continues after a \
+            log_line!(warn, %key, period, error, "job stopped at its limit, and continues after a \
                 pause; if that keeps happening, raise its `limit`");
         }
         BackgroundEvent::JobStopped {
             period,
             error: None,
             ..
-        } => tracing::info!(%key, period, "job stopped early, so another instance continues it"),
+        } => log_line!(info, %key, period, "job stopped early, so another instance continues it"),
         BackgroundEvent::JobStopped { period, error, .. } => {
-            tracing::warn!(%key, period, error, "job stopped early, so another instance continues it");
+            log_line!(warn, %key, period, error, "job stopped early, so another instance continues it");
         }
         BackgroundEvent::Elected(token) => {
-            tracing::info!(%key, token = token.get(), "this instance is now the leader");
+            log_line!(info, %key, token = token.get(), "this instance is now the leader");
         }
-        BackgroundEvent::SteppedDown => tracing::info!(%key, "leader stepped down"),
+        BackgroundEvent::SteppedDown => log_line!(info, %key, "leader stepped down"),
         BackgroundEvent::LeaderFailed { error, .. } => {
-            tracing::warn!(%key, error, "leader failed, so the next instance takes over");
+            log_line!(warn, %key, error, "leader failed, so the next instance takes over");
         }
     }
 }
@@ -273,9 +274,9 @@ pub(super) fn event(event: &Event<'_>) {
         } => {
             let kind = error.kind();
             if kind.is_transient() && kind != BackendErrorKind::ReadOnly {
-                tracing::warn!(address, %error, "lock storage lost, calls will wait or fail until it is back");
+                log_line!(warn, address, %error, "lock storage lost, calls will wait or fail until it is back");
             } else {
-                tracing::warn!(address, %error, "lock storage can't be used until this is fixed");
+                log_line!(warn, address, %error, "lock storage can't be used until this is fixed");
             }
         }
         Event::Backend {
@@ -284,34 +285,35 @@ pub(super) fn event(event: &Event<'_>) {
             is_node: false,
             ..
         } => {
-            tracing::info!(address, ?outage, "lock storage is back");
+            log_line!(info, address, ?outage, "lock storage is back");
         }
         Event::Backend {
             address, failure, ..
         } => {
-            tracing::debug!(
+            log_line!(
+                debug,
                 address,
                 reached = failure.is_none(),
                 "lock backend connection changed state"
             );
         }
         Event::Found { address, finding } if finding.is_warning() => {
-            tracing::warn!(address, %finding, "health check found a problem with the lock backend");
+            log_line!(warn, address, %finding, "health check found a problem with the lock backend");
         }
         Event::Found { address, finding } => {
-            tracing::debug!(address, %finding, "health check of the lock backend was incomplete");
+            log_line!(debug, address, %finding, "health check of the lock backend was incomplete");
         }
         Event::Node {
             address,
             failure: Some(error),
         } => {
-            tracing::info!(address, %error, "quorum master is failing, continuing with the others");
+            log_line!(info, address, %error, "quorum master is failing, continuing with the others");
         }
         Event::Node {
             address,
             failure: None,
         } => {
-            tracing::info!(address, "quorum master is healthy");
+            log_line!(info, address, "quorum master is healthy");
         }
     }
 }

@@ -2,33 +2,44 @@
 //!
 //! A drop only hands its release to the watchdog's thread, so a `main` that ends next would leave
 //! the key locked for its lease. The C library's `exit` calls [`await_releases`], while all other
-//! threads still run. It only reads the calls' states, so it releases nothing and stops nothing.
+//! threads still run. It releases nothing and cancels nothing: it reads the calls' states, holds
+//! new calls back while it waits, and ends our reports.
 //!
 //! 1. **It only waits while every call has left.** Otherwise a function would get further than
 //!    without the wait, or a waiter would start only to be killed. A call that arrives during the
-//!    wait ends it too, and is held back briefly, so that it can't set a mark first. Nor does it
-//!    wait while a dropped call's request still needs its manager's first connection, because the
-//!    wait would let that request lock a key.
+//!    wait ends it too, and is held back briefly, so that it can't set a mark first. That includes
+//!    the calls of a manager that is built meanwhile. Nor does it wait while a dropped call's
+//!    request still needs its manager's first connection, because the wait would let that request
+//!    lock a key.
 //! 2. **It never waits after a lost lock**, not even once that call is gone, because the program
 //!    may be exiting to stop threads that work beside the next holder.
 //! 3. **The wait is short.** It ends at the manager's `release_timeout`, at the first deadline of a
 //!    lease that is being released, and after [`LONGEST_WAIT`]. Releases in memory don't count, and
-//!    neither do those of a manager whose shutdown has returned, because its budget is spent.
+//!    neither do those of a manager whose shutdown has returned, because its budget is spent, or
+//!    of one with `wait_at_exit(false)`. Invariants 1 and 2 still cover all of these.
 //! 4. **It can't hang or panic.** The exiting thread may hold any mutex, even the allocator's, and
 //!    its thread-locals may be gone. So this code only tries mutexes, allocates and frees nothing,
 //!    and runs no code of the user's.
 //! 5. **A forked process starts afresh.** It never touches its parent's [`Process`], whose mutex
 //!    may have been locked during the fork.
+//! 6. **It comes early.** Exit handlers run newest first, and a library such as OpenSSL crashes the
+//!    threads that use it after its cleanup. So the hook is registered again at the 1st, 2nd, 4th…
+//!    release in the background. Each registration may wait, because a handler between two of them
+//!    can drop a guard, but the limits of invariant 3 apply to all of their waits together.
+//! 7. **Once it has waited, the process stays silent.** We call no callback, logger or recorder of
+//!    the user's any more. An exit that has nothing to wait for changes nothing.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use super::shared::Shared;
+use super::table::hold_back_calls;
 use crate::clock::{self, Moment};
 use crate::identity::Origin;
 use crate::mutex::{lock, try_lock};
+use crate::telemetry;
 
 /// The limit for all managers together.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
@@ -52,6 +63,12 @@ struct Process {
     calls_without_lease: AtomicUsize,
     /// Whether a manager that is gone has lost a lock (invariant 2).
     has_lost_a_lock: AtomicBool,
+    background_releases: AtomicU64,
+    /// Whether the hook has been called.
+    is_exiting: AtomicBool,
+    /// The nanoseconds that the exit has waited since the last release began, and before that.
+    waited_since_release: AtomicU64,
+    waited_before_release: AtomicU64,
     after_fork: OnceLock<Box<Self>>,
 }
 
@@ -71,6 +88,10 @@ impl Process {
             managers: Mutex::default(),
             calls_without_lease: AtomicUsize::new(0),
             has_lost_a_lock: AtomicBool::new(false),
+            background_releases: AtomicU64::new(0),
+            is_exiting: AtomicBool::new(false),
+            waited_since_release: AtomicU64::new(0),
+            waited_before_release: AtomicU64::new(0),
             after_fork: OnceLock::new(),
         }
     }
@@ -79,15 +100,21 @@ impl Process {
         Self::find_place().get_or_init(|| Box::new(Self::new()))
     }
 
-    /// Locks the list for the whole wait, so that no new manager can make a call meanwhile.
-    fn lock_managers(&self, start: Moment) -> Option<MutexGuard<'_, Vec<Arc<Shared>>>> {
-        loop {
-            let managers = try_lock(&self.managers);
-            let end = start + LONGEST_BLIND_WAIT;
-            if managers.is_some() || self.must_exit() || !pause(SHORTEST_PAUSE, end) {
-                return managers;
-            }
+    /// Returns whether to register the hook again (invariant 6).
+    fn count_background_release(&self) -> bool {
+        if self.is_exiting.load(Relaxed) {
+            // This release gets its own `release_timeout`, from what is left of the second. A new
+            // registration would be too late, because it follows the handlers that have run.
+            let waited = self.waited_since_release.swap(0, Relaxed);
+            self.waited_before_release.fetch_add(waited, Relaxed);
+            return false;
         }
+        (self.background_releases.fetch_add(1, Relaxed) + 1).is_power_of_two()
+    }
+
+    fn latest_end(&self, start: Moment) -> Moment {
+        let waited = Duration::from_nanos(self.waited_before_release.load(Relaxed));
+        start + LONGEST_WAIT.saturating_sub(waited)
     }
 
     fn must_exit(&self) -> bool {
@@ -102,7 +129,7 @@ impl Process {
             return Moment::ZERO;
         }
         let mut needed_until = Moment::ZERO;
-        let mut allowed_until = start + LONGEST_WAIT;
+        let mut allowed_until = self.latest_end(start);
         let mut is_blind = false;
         for manager in managers {
             let calls = manager.table.exit_state();
@@ -111,7 +138,7 @@ impl Process {
             }
             allowed_until = allowed_until.min(calls.limit);
             is_blind |= calls.is_hidden;
-            if calls.is_pending && !manager.is_in_memory() && !manager.has_shut_down.load(Relaxed) {
+            if calls.is_pending && manager.waits_at_exit() && !manager.has_shut_down.load(Relaxed) {
                 needed_until = needed_until.max(start + manager.settings.timing.release_timeout);
             }
         }
@@ -128,25 +155,27 @@ extern "C" fn await_releases() {
     let Some(process) = Process::find_place().get() else {
         return;
     };
+    process.is_exiting.store(true, Relaxed);
     // A watchdog can't send its releases while it waits here.
     if IS_WATCHDOG.get() {
         return;
     }
     // Not `clock::now`, because this thread may have a test's paused clock.
-    let start = clock::machine_now();
-    let Some(managers) = process.lock_managers(start) else {
-        return;
-    };
+    let called = clock::machine_now();
+    // This continues the waits of earlier calls, without the time of the handlers in between.
+    let start = called - Duration::from_nanos(process.waited_since_release.load(Relaxed));
     let mut last_seen = start;
-    let mut find_end = || process.find_end(&managers, start, &mut last_seen);
-    if find_end() <= start {
+    let mut find_end = || match try_lock(&process.managers) {
+        Some(managers) => process.find_end(&managers, start, &mut last_seen),
+        None if process.must_exit() => Moment::ZERO,
+        None => process
+            .latest_end(start)
+            .min(last_seen + LONGEST_BLIND_WAIT),
+    };
+    if find_end() <= called {
         return;
     }
-    let hold_back_calls = |holds_back| {
-        for manager in managers.iter() {
-            manager.table.hold_back_calls(holds_back);
-        }
-    };
+    telemetry::silence_process();
     hold_back_calls(true);
     loop {
         let check_start = clock::machine_now();
@@ -159,6 +188,24 @@ extern "C" fn await_releases() {
     }
     // Another exit handler can run after this one, and need a lock.
     hold_back_calls(false);
+    let ended = clock::machine_now();
+    let waited = ended.as_nanos().saturating_sub(called.as_nanos());
+    process.waited_since_release.fetch_add(waited, Relaxed);
+}
+
+fn register_hook() {
+    // SAFETY: `atexit` only stores the function, which takes no arguments and never unwinds. If it
+    // fails for lack of memory, the exit doesn't wait.
+    #[expect(unsafe_code, reason = "the standard library has no exit hook")]
+    let _status = unsafe { libc::atexit(await_releases) };
+}
+
+#[cold]
+pub(super) fn note_background_release(manager: &Shared) {
+    // On Windows, `atexit` blocks while an exit handler runs, which may be waiting for this thread.
+    if manager.waits_at_exit() && Process::current().count_background_release() && cfg!(unix) {
+        register_hook();
+    }
 }
 
 /// Sleeps, but not beyond `end`. Returns `false` at once if that has passed.
@@ -174,11 +221,8 @@ pub(super) struct Registration(Arc<Shared>);
 impl Registration {
     pub(super) fn new(manager: &Arc<Shared>) -> Self {
         static HAS_HOOK: AtomicBool = AtomicBool::new(false);
-        if !manager.is_in_memory() && !HAS_HOOK.swap(true, Relaxed) {
-            // SAFETY: `atexit` only stores the function, which takes no arguments and never
-            // unwinds. If it fails for lack of memory, the exit doesn't wait.
-            #[expect(unsafe_code, reason = "the standard library has no exit hook")]
-            let _status = unsafe { libc::atexit(await_releases) };
+        if manager.waits_at_exit() && !HAS_HOOK.swap(true, Relaxed) {
+            register_hook();
         }
         lock(&Process::current().managers).push(Arc::clone(manager));
         Self(Arc::clone(manager))
@@ -190,6 +234,10 @@ impl Drop for Registration {
         let process = Process::current();
         let has_lost_a_lock = self.0.has_lost_a_lock.load(Relaxed);
         process.has_lost_a_lock.fetch_or(has_lost_a_lock, Relaxed);
+        if telemetry::is_silenced() {
+            // Dropping the user's callback would run their code too (invariant 7).
+            std::mem::forget(Arc::clone(&self.0.settings.observer));
+        }
         lock(&process.managers).retain(|other| !Arc::ptr_eq(other, &self.0));
     }
 }
@@ -244,6 +292,7 @@ mod tests {
             timing,
             observer: Arc::default(),
             direct: false,
+            waits_at_exit: true,
             is_patient: false,
             longest_lease: Duration::MAX,
         };
@@ -307,6 +356,16 @@ mod tests {
         ] {
             assert_eq!(allowed_wait(managers, MILLI), Duration::ZERO);
         }
+    }
+
+    #[test]
+    fn the_hook_is_registered_again_at_each_power_of_two_and_never_during_the_exit() {
+        let process = Process::new();
+        let registers = |_: &u32| process.count_background_release();
+        let registering: Vec<_> = (1..=100).filter(registers).collect();
+        assert_eq!(registering, [1, 2, 4, 8, 16, 32, 64]);
+        process.is_exiting.store(true, Relaxed);
+        assert_eq!((101..=200).find(registers), None);
     }
 
     #[test]

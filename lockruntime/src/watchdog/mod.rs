@@ -72,6 +72,7 @@ pub(crate) struct Settings {
     pub(crate) observer: Arc<Observer>,
     /// Whether callers may send requests over connections of their own runtimes.
     pub(crate) direct: bool,
+    pub(crate) waits_at_exit: bool,
     /// Whether requests wait for late replies. Those of a custom backend don't.
     pub(crate) is_patient: bool,
     /// The longest lease that the backend supports.
@@ -231,6 +232,9 @@ impl Watchdog {
 
     /// Performs the effects of a step. Its request goes through the thread.
     fn apply(&self, acquisition: &Arc<Acquisition>, effects: &mut Effects, now: Moment) {
+        if effects.blocks_key == Some(true) {
+            self.note_background_release();
+        }
         self.follow(self.0.shared.apply(acquisition, effects, now));
         if let Some(request) = effects.request {
             self.send(acquisition, request, now);
@@ -263,6 +267,14 @@ impl Watchdog {
     pub(crate) fn leave(&self, acquisition: &Arc<Acquisition>) {
         let (awaited, direct) = (false, false);
         self.step(acquisition, Input::Left { awaited, direct });
+    }
+
+    /// Tells the exit that a release or withdrawal goes on without a caller that awaits it.
+    #[cold]
+    pub(crate) fn note_background_release(&self) {
+        if !self.is_inherited() {
+            exit::note_background_release(&self.0.shared);
+        }
     }
 
     /// Calls the backend for something other than a lock: a health check, or an operator's request.

@@ -24,6 +24,7 @@ use super::withdrawn::WithdrawnTickets;
 use crate::acquisition::{Acquisition, Effects, ExitState, Input, QueueChange};
 use crate::backend::HeartbeatReply;
 use crate::clock::Moment;
+use crate::identity::ProcessFlag;
 use crate::mutex::{lock, try_lock};
 use crate::timing::Timing;
 use crate::token::{ByToken, OwnerToken};
@@ -31,13 +32,19 @@ use crate::token::{ByToken, OwnerToken};
 /// Fewer timers than this aren't worth a search.
 const LEAST_TIMERS: usize = 4_096;
 
+/// Set while the exit of the process waits for releases.
+static HOLDS_BACK_CALLS: ProcessFlag = ProcessFlag::new();
+
+/// Applies to the new calls of every table, even of one that is made later.
+pub(super) fn hold_back_calls(holds_back: bool) {
+    HOLDS_BACK_CALLS.set(holds_back);
+}
+
 #[derive(Default)]
 pub(super) struct Table {
     inner: Mutex<TableInner>,
     /// Whether any runtime counts as blocked.
     any_blocked: AtomicBool,
-    /// Set while the exit of the process waits for releases.
-    holds_back_calls: AtomicBool,
 }
 
 #[derive(Default)]
@@ -228,7 +235,7 @@ impl Table {
         if let Some(due) = timer {
             changed.wakes_thread = inner.set_timer(due, ticket);
         }
-        if self.holds_back_calls.load(Ordering::Relaxed) {
+        if HOLDS_BACK_CALLS.is_set() {
             return (Admission::HeldBack, changed);
         }
         if !inner.gates.is_empty()
@@ -467,10 +474,6 @@ impl Table {
         };
         let states = inner.acquisitions.values().map(|call| call.exit_state());
         states.fold(ExitState::DONE, ExitState::join)
-    }
-
-    pub(super) fn hold_back_calls(&self, holds_back: bool) {
-        self.holds_back_calls.store(holds_back, Ordering::Relaxed);
     }
 
     /// Refuses further calls. The state never goes back.

@@ -70,7 +70,8 @@ impl<F> Drop for Movable<F> {
 pub(super) async fn explained(rest: impl Future) {
     if let Err(panic) = AssertUnwindSafe(rest.map(drop)).catch_unwind().await {
         #[cfg(feature = "tracing")]
-        tracing::error!(
+        crate::telemetry::log_line!(
+            error,
             "handler panicked after its client disconnected, so a retry may repeat its work. It \
              had been moved to a new task, which lacks the task-local values of outer layers: put \
              `web::RunToEnd` outside all layers except timeouts"

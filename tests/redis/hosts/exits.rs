@@ -1,5 +1,6 @@
 //! A normal exit waits briefly for the releases that have begun, and for nothing else.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -135,7 +136,7 @@ fn a_fork_waits_for_its_own_release_and_frees_no_lock_of_its_parent() {
     assert_eq!(tidy::left_behind(&server.raw()), [wire::record("leader")]);
 }
 
-/// A program of `kit/bin/exits/hazards.rs`. Its first manager's server is paused before it ends.
+/// A program of `kit/bin/exits` whose first manager's server is paused before it ends.
 struct Hazard {
     program: Program,
     paused: RedisServer,
@@ -143,9 +144,12 @@ struct Hazard {
 
 impl Hazard {
     fn start(name: &str, other: &RedisServer) -> Self {
+        Self::start_ending(&format!("hazard:{name}"), other)
+    }
+
+    fn start_ending(ending: &str, other: &RedisServer) -> Self {
         let mut paused = RedisServer::start();
-        let ending = format!("hazard:{name}");
-        let program = start([&ending, RUNTIMES[1], "new"], &paused.url(), &other.url());
+        let program = start([ending, RUNTIMES[1], "new"], &paused.url(), &other.url());
         paused.pause();
         Self { program, paused }
     }
@@ -273,4 +277,90 @@ fn an_exit_on_a_watchdog_or_under_one_of_our_mutexes_does_not_hang() {
     for name in ["callback", "mutex"] {
         Hazard::start(name, &other).assert_no_full_wait(name);
     }
+}
+
+#[test]
+fn the_wait_comes_before_the_cleanup_of_a_library_that_started_after_the_manager() {
+    let other = RedisServer::start();
+    for name in ["first_drop", "fourth_drop", "unconfirmed", "gave_up"] {
+        // The cleanup complains on stderr if it comes first.
+        Hazard::start_ending(&format!("handler:{name}"), &other).assert_no_full_wait(name);
+    }
+}
+
+#[test]
+fn all_registrations_share_the_release_timeout_and_the_one_second() {
+    let other = RedisServer::start();
+    Hazard::start_ending("handler:many_hooks", &other).assert_no_full_wait("many_hooks");
+    let steps = Hazard::start_ending("handler:shared_second", &other).count_steps();
+    assert!(steps < ALL_STEPS * 5 / 3, "{steps} steps");
+}
+
+#[test]
+fn a_guard_that_an_exit_handler_drops_after_the_first_wait_is_released() {
+    let other = RedisServer::start();
+    Hazard::start_ending("handler:drop_in_handler", &other).count_steps();
+    assert_ne!(other.raw().keys("*flush*"), [""; 0], "it leaves a counter");
+    assert_eq!(tidy::left_behind(&other.raw()), [""; 0]);
+}
+
+/// Returns what the library has called since the host's end, which comes during the exit.
+fn list_late_reports(name: &str) -> Vec<String> {
+    let other = RedisServer::start();
+    let mut hazard = Hazard::start_ending(&format!("reports:{name}"), &other);
+    hazard.program.send("end");
+    assert_eq!(hazard.program.read_line().as_deref(), Some("ended"));
+    hazard.paused.resume();
+    let ended = hazard.program.await_exit();
+    assert_eq!((ended.code, &*ended.stderr), (Some(0), ""), "{ended:?}");
+    BTreeSet::from_iter(ended.lines).into_iter().collect()
+}
+
+#[test]
+fn no_callback_logger_or_recorder_is_called_once_the_wait_has_begun() {
+    assert_eq!(list_late_reports("waits"), [""; 0]);
+}
+
+#[test]
+fn an_exit_without_a_wait_and_a_process_forked_during_one_still_report() {
+    for name in ["nothing_to_wait_for", "waits_and_forks"] {
+        let all = ["callback", "logger", "recorder"];
+        assert_eq!(list_late_reports(name), all, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_manager_that_is_built_during_the_wait_is_held_back_too() {
+    let other = RedisServer::start();
+    Hazard::start("late_manager", &other).assert_no_full_wait("late_manager");
+    assert!(!other.raw().has(&wire::record("payment")));
+    assert_eq!(other.manager().interrupted("payment").await.unwrap(), None);
+}
+
+#[test]
+fn the_blocking_methods_work_in_an_exit_handler() {
+    let server = RedisServer::start();
+    for ending in ["handler:blocking", "handler:blocking_after_async"] {
+        let mut program = start([ending, RUNTIMES[0], "new"], &server.url(), &server.url());
+        program.send("end");
+        let ended = program.await_exit();
+        assert_eq!((ended.code, &*ended.stderr), (Some(0), ""), "{ended:?}");
+        assert!(ended.lines.contains(&"finished".to_owned()), "{ended:?}");
+        assert_eq!(tidy::left_behind(&server.raw()), [""; 0]);
+    }
+}
+
+#[test]
+fn the_exit_does_not_wait_for_a_manager_that_has_switched_it_off() {
+    Hazard::start("switched_off", &RedisServer::start()).assert_no_full_wait("switched_off");
+}
+
+#[test]
+fn a_call_or_a_loss_of_such_a_manager_still_prevents_the_wait_for_others() {
+    let other = RedisServer::start();
+    let hazard = Hazard::start("lost_switched_off", &other);
+    let deleted: u32 = other.raw().run(&["DEL", &wire::record("leader")]);
+    assert_eq!(deleted, 1);
+    hazard.assert_no_full_wait("lost");
+    Hazard::start("inside_switched_off", &other).assert_no_full_wait("inside");
 }

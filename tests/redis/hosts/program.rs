@@ -36,6 +36,10 @@ impl Program {
         self
     }
 
+    pub(crate) fn read_line(&mut self) -> Option<String> {
+        self.lines.next().map(Result::unwrap)
+    }
+
     /// Returns when the program has printed a line, or has exited.
     pub(crate) fn skip_line(&mut self) {
         drop(self.lines.next());

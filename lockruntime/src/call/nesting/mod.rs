@@ -30,7 +30,9 @@ mod deadlock;
 mod dropped_work;
 mod turns;
 
+use std::cell::RefCell;
 use std::future::poll_fn;
+use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
@@ -57,10 +59,23 @@ pub(crate) use dropped_work::{BRIEFLY, DroppedWork, explain, leave_behind};
 pub(crate) use turns::NestedPermit;
 use turns::{TurnGuard, Turns};
 
-tokio::task_local! {
-    /// The running function, and the id of its task. A function can poll other tasks, with `block_on` or a `LocalSet`. Those tasks see this
-    /// value too, but their calls aren't nested.
-    static CHAIN: (Option<task::Id>, Arc<ChainEntry>);
+/// The running function, and the id of its task. A function can poll other tasks, with `block_on`
+/// or a `LocalSet`. Those tasks see this value too, but their calls aren't nested.
+type Chain = Option<(Option<task::Id>, Arc<ChainEntry>)>;
+
+thread_local! {
+    /// Only set during [`ChainEntry::run`], so it needs no destructor. With one, as in tokio's
+    /// `task_local!`, it would be gone in an exit handler, where `blocking_run` needs it.
+    static CHAIN: ManuallyDrop<RefCell<Chain>> = const { ManuallyDrop::new(RefCell::new(None)) };
+}
+
+/// Makes the outer function the running one again when it is dropped, also after a panic.
+struct OuterChain(Chain);
+
+impl Drop for OuterChain {
+    fn drop(&mut self) {
+        CHAIN.with(|chain| chain.replace(self.0.take()));
+    }
 }
 
 /// One key of a running function, and the function that called it. The entry of a function's first key stands for the function.
@@ -206,7 +221,9 @@ impl ChainEntry {
 
     /// Runs one poll of the function, or drops it.
     pub(crate) fn run<T>(self: &Arc<Self>, run: impl FnOnce() -> T) -> T {
-        CHAIN.sync_scope((task::try_id(), Arc::clone(self)), run)
+        let own = Some((task::try_id(), Arc::clone(self)));
+        let _outer = OuterChain(CHAIN.with(|chain| chain.replace(own)));
+        run()
     }
 
     /// Waits for the turn of a nested call, which then runs under this lock. `taken`: the turns of its other keys.
@@ -318,7 +335,7 @@ impl Wake for OwnWaker {
 }
 
 fn innermost() -> Option<Arc<ChainEntry>> {
-    let (owner, entry) = CHAIN.try_with(Clone::clone).ok()?;
+    let (owner, entry) = CHAIN.with(|chain| chain.borrow().clone())?;
     (owner == task::try_id()).then_some(entry)
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 
-use super::exit::Registration;
+use super::exit::{self, Registration};
 use super::shared::Shared;
 use super::table::TableState;
 use crate::acquisition::{Acquisition, Input, Request};
@@ -280,6 +280,9 @@ impl Thread {
     fn step(&mut self, acquisition: &Arc<Acquisition>, input: Input) {
         let now = clock::now();
         let mut effects = acquisition.step(input, now, &self.shared.timing(acquisition));
+        if effects.blocks_key == Some(true) {
+            exit::note_background_release(&self.shared);
+        }
         // no need to wake the thread: this is the thread
         let table = self.shared.apply(acquisition, &mut effects, now);
         for (acquisition, input) in table.others {
@@ -366,6 +369,7 @@ mod tests {
             timing: Timing::default(),
             observer: Arc::default(),
             direct: false,
+            waits_at_exit: true,
             is_patient: false,
             longest_lease: Duration::MAX,
         };

@@ -87,7 +87,7 @@ impl<U> IdempotencyKeys<U> {
     fn warn_once(&self, message: &str) {
         if !self.has_warned.swap(true, Ordering::Relaxed) {
             #[cfg(feature = "tracing")]
-            tracing::warn!(header = &*self.settings.header, "{message}");
+            crate::telemetry::log_line!(warn, header = &*self.settings.header, "{message}");
         }
     }
 }

@@ -73,7 +73,8 @@ impl Attempt {
         let function = async {
             #[cfg(feature = "tracing")]
             if crate::call::nesting::current().is_some_and(|lock| lock.was_interrupted()) {
-                tracing::warn!(
+                crate::telemetry::log_line!(
+                    warn,
                     key = self.key,
                     "running the handler again after an interrupted request, which may repeat its \
                      work; protect its writes with `within`, or set `OnInterrupted::Refuse`"
@@ -103,7 +104,8 @@ impl Attempt {
             responded.end();
             #[cfg(feature = "tracing")]
             if entry.response.is_none() {
-                tracing::warn!(
+                crate::telemetry::log_line!(
+                    warn,
                     key = self.key,
                     largest_response = self.settings.largest_response,
                     "response is too large to store, or its body is incomplete; a retry will get \

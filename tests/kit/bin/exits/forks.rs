@@ -5,7 +5,7 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 use crate::{Outcome, await_test, builder};
 
 /// Runs `work` in a forked process, and waits until that has exited.
-fn run_forked(work: impl FnOnce()) {
+pub(crate) fn run_forked(work: impl FnOnce()) {
     #[expect(unsafe_code, reason = "there is no other way to fork")]
     let child = unsafe { libc::fork() };
     assert!(child >= 0, "fork: {}", std::io::Error::last_os_error());

@@ -15,9 +15,9 @@ use lockruntime::{Event, LockError, LockManager, distributed_lock};
 use tests::timing;
 use tokio::runtime::Runtime;
 
-use crate::{Outcome, await_test, builder};
+use crate::{Outcome, at_exit, await_test, builder};
 
-const STEP: Duration = Duration::from_millis(10);
+pub(crate) const STEP: Duration = Duration::from_millis(10);
 
 fn start_steps() {
     std::thread::spawn(|| {
@@ -28,7 +28,7 @@ fn start_steps() {
     });
 }
 
-fn exit() -> ! {
+pub(crate) fn exit() -> ! {
     start_steps();
     std::process::exit(0)
 }
@@ -52,14 +52,14 @@ fn pay_on_thread(locks: &LockManager, runtime: &Runtime, after_steps: u32) {
 
 static HAS_WORKER_FINISHED: AtomicBool = AtomicBool::new(false);
 
-extern "C" fn await_worker() {
+fn await_worker() {
     while !HAS_WORKER_FINISHED.load(SeqCst) {
         timing::block(STEP);
     }
 }
 
 /// Gives a request that isn't held back the time to be sent.
-extern "C" fn linger() {
+fn linger() {
     timing::block(STEP * 2);
 }
 
@@ -83,21 +83,18 @@ fn exiting_waker() -> Waker {
 
 /// The test stalls the server of `locks`, so the release of "job" would keep the exit waiting.
 pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
-    let later_handler: Option<extern "C" fn()> = match hazard {
-        "later_handler" => Some(await_worker),
-        "late_call" => Some(linger),
-        _ => None,
-    };
-    if let Some(handler) = later_handler {
-        // Exit handlers run in reverse order, so this one follows the library's.
-        #[expect(unsafe_code, reason = "the standard library has no exit hook")]
-        let status = unsafe { libc::atexit(handler) };
-        assert_eq!(status, 0);
+    // Exit handlers run in reverse order, so these follow the library's.
+    match hazard {
+        "later_handler" => at_exit(await_worker),
+        "late_call" => at_exit(linger),
+        "late_manager" => at_exit(|| timing::block(STEP * 5)),
+        _ => {}
     }
     let locks = match hazard {
         "short_timeout" => builder("LOCK_URL").release_timeout(STEP * 10),
         "short_lease" => builder("LOCK_URL").lease(STEP * 30),
         "long_timeout" => builder("LOCK_URL").release_timeout(timing::timeout()),
+        "switched_off" => builder("LOCK_URL").wait_at_exit(false),
         _ => builder("LOCK_URL"),
     };
     let locks = locks.build()?;
@@ -115,10 +112,13 @@ pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
             exit();
         }
     });
-    let other = other.build()?;
+    let (hazard, other) = match hazard.strip_suffix("_switched_off") {
+        Some(hazard) => (hazard, other.wait_at_exit(false).build()?),
+        None => (hazard, other.build()?),
+    };
     let guard = locks.lock("job").blocking_acquire()?;
     match hazard {
-        "none" | "short_timeout" | "short_lease" => await_test(),
+        "none" | "short_timeout" | "short_lease" | "switched_off" => await_test(),
         "long_timeout" => {
             let second = builder("LOCK_URL").release_timeout(timing::timeout());
             let _guard = second.build()?.lock("job:2").blocking_acquire()?;
@@ -186,6 +186,14 @@ pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
             other.lock("warm-up").blocking_run(|| ())?;
             await_test();
             pay_on_thread(&other, runtime, 20);
+        }
+        "late_manager" => {
+            await_test();
+            let runtime = runtime.handle().clone();
+            std::thread::spawn(move || {
+                timing::block(STEP * 20);
+                runtime.block_on(pay(&builder("OTHER_URL").build().unwrap()))
+            });
         }
         "later_handler" => {
             await_test();

@@ -9,9 +9,12 @@
 
 mod endings;
 mod forks;
+mod handlers;
 mod hazards;
+mod reports;
 
 use std::error::Error;
+use std::sync::Mutex;
 
 use lockruntime::{LockManager, LockManagerBuilder};
 use tests::calls;
@@ -32,9 +35,11 @@ fn main() -> Outcome {
         _ => Builder::new_multi_thread(),
     };
     let runtime: Runtime = runtime.enable_all().build()?;
-    match ending.strip_prefix("hazard:") {
-        Some(hazard) => hazards::run(hazard, &runtime),
-        None => endings::run(ending, runtime, connection == "direct"),
+    match ending.split_once(':') {
+        Some(("hazard", name)) => hazards::run(name, &runtime),
+        Some(("handler", name)) => handlers::run(name, &runtime),
+        Some(("reports", name)) => reports::run(name, &runtime),
+        _ => endings::run(ending, runtime, connection == "direct"),
     }
 }
 
@@ -42,6 +47,19 @@ fn main() -> Outcome {
 fn builder(variable: &str) -> LockManagerBuilder {
     let url = std::env::var(variable).unwrap();
     calls::patient(LockManager::builder().url(&url))
+}
+
+/// Registers an exit handler. It runs before all that were registered earlier.
+fn at_exit(handler: impl FnOnce() + Send + 'static) {
+    static HANDLERS: Mutex<Vec<Box<dyn FnOnce() + Send>>> = Mutex::new(Vec::new());
+    extern "C" fn run_newest() {
+        let handler = HANDLERS.lock().unwrap().pop().unwrap();
+        handler();
+    }
+    HANDLERS.lock().unwrap().push(Box::new(handler));
+    #[expect(unsafe_code, reason = "the standard library has no exit hook")]
+    let status = unsafe { libc::atexit(run_newest) };
+    assert_eq!(status, 0);
 }
 
 fn await_test() {
