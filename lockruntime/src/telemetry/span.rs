@@ -18,15 +18,23 @@ use crate::token::FencingToken;
 /// The target of the span.
 const TARGET: &str = module_path!();
 
+/// Without a subscriber, tracing would pass a span to the `log` crate, as a line at INFO.
+#[inline]
+fn has_spans() -> bool {
+    LevelFilter::current() >= LevelFilter::INFO && may_trace()
+}
+
 /// A span that is no longer entered, changed or closed once [`may_trace`] is `false`.
 #[derive(Debug)]
 struct GatedSpan(Span);
 
 impl GatedSpan {
+    #[inline]
     fn get(&self) -> Option<&Span> {
         (!self.0.is_none() && may_trace()).then_some(&self.0)
     }
 
+    #[inline]
     fn run<T>(&self, work: impl FnOnce() -> T) -> T {
         let _entered = self.get().map(Span::enter);
         work()
@@ -34,6 +42,7 @@ impl GatedSpan {
 }
 
 impl Drop for GatedSpan {
+    #[inline]
     fn drop(&mut self) {
         if !self.0.is_none() && !may_trace() {
             std::mem::forget(std::mem::replace(&mut self.0, Span::none()));
@@ -52,8 +61,7 @@ pub(crate) struct CallSpan {
 impl CallSpan {
     /// Creates a span inside the current one.
     pub(crate) fn new() -> Self {
-        // Without a subscriber, tracing would pass the span to the `log` crate, as a line at INFO.
-        if LevelFilter::current() < LevelFilter::INFO || !may_trace() {
+        if !has_spans() {
             return Self {
                 span: GatedSpan(Span::none()),
                 since: None,
@@ -85,7 +93,7 @@ impl CallSpan {
 
     /// Records the key and mode of the call. Must be called inside [`run`](Self::run).
     pub(crate) fn wants(key: &dyn std::fmt::Display, template: &str, mode: Mode) {
-        if !may_trace() {
+        if !has_spans() {
             return;
         }
         let span = Span::current();

@@ -73,6 +73,7 @@ thread_local! {
 struct OuterChain(Chain);
 
 impl Drop for OuterChain {
+    #[inline]
     fn drop(&mut self) {
         CHAIN.with(|chain| chain.replace(self.0.take()));
     }
