@@ -20,6 +20,7 @@ mod fencing;
 mod holders;
 mod lockctl;
 mod mistakes;
+mod mistyped_urls;
 mod names;
 mod once;
 mod outcomes;

@@ -18,7 +18,11 @@ impl NoStorage {
     pub(crate) fn from_url(url: &LockUrl) -> Result<Self, ConfigError> {
         url.check()?;
         match url.parameters.first() {
-            Some((name, _)) => Err(lock_url::unknown_parameter(name, &[], false)),
+            Some((name, _)) => Err(lock_url::unknown_parameter(
+                name,
+                &[],
+                url.has_slipped_password(),
+            )),
             None => Ok(Self),
         }
     }

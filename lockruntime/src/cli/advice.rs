@@ -6,6 +6,7 @@ use std::io;
 use super::Screen;
 use super::args::StorageArguments;
 use crate::key::is_deceptive;
+use crate::lock_url::slipped;
 
 /// Stands for a URL that may have a password. A command that is pasted with it fails.
 const SAME_URL: &str = "THE_SAME_URL";
@@ -61,7 +62,11 @@ pub(super) fn database(url: Option<&str>) -> String {
 fn url_option(option: &str, variable: &str, url: Option<&str>) -> String {
     match url.filter(|url| std::env::var(variable).ok().as_deref() != Some(url)) {
         None => String::new(),
-        Some(url) if url.contains(['@', '%']) || url.to_lowercase().contains("pass") => {
+        Some(url)
+            if url.contains(['@', '%'])
+                || url.to_lowercase().contains("pass")
+                || slipped::contains_password(url) =>
+        {
             format!(" {option} {SAME_URL}")
         }
         Some(url) => format!(" {option} {}", word(url)),

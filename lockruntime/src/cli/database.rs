@@ -28,7 +28,8 @@ mod with_sqlx {
     use crate::backend::{Check, CheckState, ServerInfo};
     use crate::cli::table_lock::{self, TableLock};
     use crate::cli::{NO_REPLY, Stop, USAGE_ERROR};
-    use crate::error::{BackendError, BackendErrorKind, LockError};
+    use crate::error::{BackendError, BackendErrorKind, ConfigError, LockError};
+    use crate::lock_url::slipped;
     use crate::manager::LockManager;
     use crate::schema::checks;
     use crate::stored::StoredResult;
@@ -41,12 +42,23 @@ mod with_sqlx {
             let message = "--database or LOCK_DATABASE_URL must look like postgres://user:password@host:5432/database";
             return Err(Stop::Failed(message.to_owned(), USAGE_ERROR));
         };
+        refuse_slipped_passwords(&login)?;
         // a larger pool would open a second connection, for which a busy server may have no room
         let options = PgPoolOptions::new()
             .max_connections(1)
             .acquire_timeout(Duration::from_secs(5));
         // PgBouncer refuses this parameter by default
         Ok(options.connect_lazy_with(login.extra_float_digits(None)))
+    }
+
+    fn refuse_slipped_passwords(login: &PgConnectOptions) -> Result<(), ConfigError> {
+        slipped::refuse_password_in_path("database URL's host", login.get_host().as_ref())?;
+        if let Some(socket) = login.get_socket() {
+            slipped::refuse_password_in_path("database URL's host", socket)?;
+        }
+        slipped::refuse_password_in_name("database URL's user", login.get_username())?;
+        let database = login.get_database().unwrap_or_default();
+        slipped::refuse_password_in_name("database URL's database", database)
     }
 
     /// The connection of one command. It is opened when it is first used, and again after it has broken.
@@ -70,7 +82,8 @@ mod with_sqlx {
                 .await
             {
                 Err(LockError::Backend { source, .. })
-                    if source.kind() == BackendErrorKind::Timeout =>
+                    if source.kind() == BackendErrorKind::Timeout
+                        || slipped::contains_password(&source.to_string()) =>
                 {
                     Err(Stop::Failed(self.explain(source).await, NO_REPLY))
                 }
@@ -86,8 +99,13 @@ mod with_sqlx {
             }
         }
 
-        /// The message for an error. For a timeout, this looks for the cause.
+        /// The message for an error. The server quotes an option that it refuses.
         async fn explain(&self, error: BackendError) -> String {
+            slipped::hide_password(&self.find_cause(error).await).into_owned()
+        }
+
+        /// The error's text, or the cause of a timeout.
+        async fn find_cause(&self, error: BackendError) -> String {
             let database = Database::new(self.0.clone());
             if let Some(sqlx::Error::PoolTimedOut) = error.source().and_then(|it| it.downcast_ref())
             {

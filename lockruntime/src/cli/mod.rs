@@ -148,8 +148,15 @@ pub fn run(args: impl IntoIterator<Item = OsString>, mut screen: Screen<'_>) -> 
             } else {
                 (screen.out, SUCCESS)
             };
-            // the output may have been closed
-            drop(write!(to, "{}", error.render()));
+            // A space in an unquoted URL makes its password an argument, which clap quotes.
+            for line in error.render().to_string().lines() {
+                // the output may have been closed
+                drop(writeln!(
+                    to,
+                    "{}",
+                    crate::lock_url::slipped::hide_password(line)
+                ));
+            }
             return code;
         }
     };

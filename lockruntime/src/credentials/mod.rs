@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::clock;
 use crate::error::ConfigError;
+use crate::lock_url::slipped;
 pub(crate) use supplier::{NoCredentials, Supplied, Supplier};
 
 /// How often a password file is read for the connections that are open.
@@ -159,9 +160,13 @@ impl CredentialsSource {
             (Some(_), Some(function)) => twice(parameter, &function.name),
             (Some(_), None) if is_fixed => twice("the lock URL", parameter),
             (None, Some(function)) if is_fixed => twice("the lock URL", &function.name),
-            (Some(path), None) => Self::file(parameter, path)
-                .map(Some)
-                .map_err(ConfigError::new),
+            (Some(path), None) => {
+                let what = format!("lock URL's {parameter}");
+                slipped::refuse_password_in_path(&what, path.as_ref())?;
+                Self::file(parameter, path)
+                    .map(Some)
+                    .map_err(ConfigError::new)
+            }
             (None, function) => Ok(function.cloned()),
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! No message shows a part of a URL that may be a password. A password with `#`, `/`, `?`, `@` or `&` continues in another part of the URL.
 
+pub(crate) mod slipped;
 mod typed;
 
 use std::fmt;
@@ -116,6 +117,16 @@ impl LockUrl {
         typed::check_hosts(self.login_and_hosts().1)
     }
 
+    /// Whether a password parameter is part of something else. If that password has an `&`, its
+    /// rest looks like another parameter.
+    pub(crate) fn has_slipped_password(&self) -> bool {
+        let names = [&self.app, &self.environment].into_iter().flatten();
+        let values = self.parameters.iter().map(|(_, value)| value);
+        let mut parts = names.chain(values).chain([&self.path]).map(String::as_str);
+        parts.any(slipped::contains_password)
+            || slipped::contains_password(self.login_and_hosts().1)
+    }
+
     /// `user:password@` or nothing, and the hosts with their ports.
     pub(crate) fn login_and_hosts(&self) -> (&str, &str) {
         let hosts = self.authority.rfind('@').map_or(0, |at| at + 1);
@@ -143,8 +154,13 @@ fn ambiguous(what: &str) -> ConfigError {
 /// password, so this one may be its rest.
 pub(crate) fn unknown_parameter(name: &str, known: &[&str], may_be_secret: bool) -> ConfigError {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    // Without its `=`, a password is part of the name.
+    let lower = name.to_ascii_lowercase();
+    let after_password = lower.split_once("password").map_or("", |(_, rest)| rest);
     let shown = if may_be_secret {
         "an unknown parameter after a password (encode an & in a password as %26)".to_owned()
+    } else if !matches!(after_password, "" | "_file") {
+        "an unknown parameter whose name may contain a password".to_owned()
     } else if name.bytes().all(is_plain) && name.len() <= 40 {
         format!("an unknown parameter {name:?}")
     } else {

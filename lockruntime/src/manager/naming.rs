@@ -9,6 +9,7 @@ use crate::backend::Holder;
 use crate::clock;
 use crate::error::ConfigError;
 use crate::key::LockKey;
+use crate::lock_url::slipped;
 use crate::token::ProcessId;
 
 /// The defaults of `app` and `env`. They are constants, because all programs of one system must use the same names.
@@ -111,6 +112,7 @@ fn checked(given: Option<(&str, String)>, default: &str) -> Result<String, Confi
     let Some((what, name)) = given else {
         return Ok(default.to_owned());
     };
+    slipped::refuse_password(what, &name)?;
     let fits = !name.is_empty()
         && name
             .bytes()

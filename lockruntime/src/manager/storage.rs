@@ -188,7 +188,7 @@ impl Storage {
     fn given(&mut self) -> Result<Option<Opened>, ConfigError> {
         #[cfg(feature = "redis")]
         if let Some(client) = &self.client {
-            let backend = RedisBackend::from_client(client, self.credentials.take());
+            let backend = RedisBackend::from_client(client, self.credentials.take())?;
             let database = client.get_connection_info().redis_settings().db();
             return Ok(Some(Opened {
                 backend: Arc::new(backend),

@@ -9,6 +9,7 @@ mod verifier;
 use std::fmt;
 
 use crate::error::ConfigError;
+use crate::lock_url::slipped;
 pub(crate) use trust::{Tls, Trust, refusal};
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) use {certificate::Certificate, verifier::Scrutiny};
@@ -88,6 +89,7 @@ pub(crate) struct TlsFiles {
 impl TlsFiles {
     pub(crate) fn read(&self) -> Result<TlsSettings, ConfigError> {
         let file = |name: &str, path: &str| {
+            slipped::refuse_password_in_path(&format!("lock URL's {name}"), path.as_ref())?;
             std::fs::read(path).map_err(|error| {
                 // a text that was meant as the file's content may be a key
                 if path.contains("-----BEGIN") {

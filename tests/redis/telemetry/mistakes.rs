@@ -274,7 +274,7 @@ fn the_line_at_startup_names_the_database() {
             format!("postgres://ana@{host}/shop?dbname=bank"),
             Some("bank"),
         ),
-        (format!("postgres://ana@{host}"), Some("ana")),
+        (format!("postgres://secret@{host}"), None),
         ("memory://".to_owned(), None),
     ];
     for (number, (url, database)) in urls.into_iter().enumerate() {

@@ -86,9 +86,10 @@ impl Connector {
         &self.name
     }
 
-    /// Without a name in the URL, the server takes that of the user.
+    /// Without a name in the URL, the server takes that of the user. This doesn't, because the
+    /// user may be a mistyped password.
     pub(super) fn database(&self) -> Option<&str> {
-        self.login.get_dbname().or(self.login.get_user())
+        self.login.get_dbname()
     }
 
     pub(super) fn has_one_host(&self) -> bool {

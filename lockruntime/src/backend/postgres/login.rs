@@ -20,6 +20,7 @@ use crate::credentials::{PERCENT, without_secret};
 use crate::error::{BackendError, BackendErrorKind as Kind, ConfigError};
 use crate::health::Finding;
 use crate::io_thread::lookup_host;
+use crate::lock_url::slipped;
 use crate::mutex::lock;
 use crate::telemetry::{self, Event};
 use crate::tls::{Scrutiny, Tls, Trust, refusal};
@@ -271,6 +272,8 @@ impl Server {
         let is_password = error.code().is_some_and(|code| code.code() == "28P01");
         let hint = if is_password { PERCENT } else { "" };
         let message = without_secret(&format!("{told}{hint}"), &password);
+        // The server also quotes an option that it refuses.
+        let message = slipped::hide_password(&message);
         Err(Refusal {
             of_transport: told.kind() == Kind::Tls || of_login && !is_password,
             error: BackendError::new(told.kind(), message),

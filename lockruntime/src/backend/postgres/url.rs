@@ -1,6 +1,7 @@
 //! Reads `postgres://user:password@host:5432,host:5432/database?parameters`, with the parameters that libpq has.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
@@ -9,7 +10,7 @@ use tokio_postgres::config::ChannelBinding;
 
 use super::parameters::{self, KNOWN};
 use crate::error::ConfigError;
-use crate::lock_url::{LockUrl, number, unknown_parameter, url_alone};
+use crate::lock_url::{LockUrl, number, slipped, unknown_parameter, url_alone};
 
 pub(super) const EXAMPLE: &str = "postgres://user:password@host:5432/database";
 
@@ -27,7 +28,7 @@ pub(super) struct Location {
     pub(super) connect_timeout: Duration,
     pub(super) connections: usize,
     pub(super) listen: Listen,
-    /// The schema that the URL names for another client.
+    /// The schema that the URL names for another client, as a warning may show it.
     pub(super) schema: Option<String>,
 }
 
@@ -139,20 +140,23 @@ impl Location {
         };
         location.login.application_name("lockruntime");
         let (mut names, mut ports, mut ips) = (decoded(authority)?, None, None);
-        // the URL in `listen` may have one too
-        let password = (url.parameters.iter())
-            .position(|(name, value)| name == "password" || value.contains("password="));
+        let password = (url.parameters.iter()).position(|(name, _)| name == "password");
         // the rest of a password with an `&` looks like the parameters behind it
         let first_secret = password.map_or(usize::MAX, |at| all.len() - url.parameters.len() + at);
         for (place, (name, value)) in all.into_iter().enumerate() {
             match parameters::as_in_libpq(&name, &value) {
-                name if parameters::SCHEMA.contains(&name) => location.schema = Some(value),
+                name if parameters::SCHEMA.contains(&name) => {
+                    location.schema = Some(slipped::hide_password(&value).into_owned());
+                }
                 name if parameters::is_ignored(name, &value) => {}
                 "gssencmode" => location.tls.gssapi = value == "require",
                 name if !KNOWN.contains(&name) => {
                     return Err(match parameters::instead_of(name) {
                         Some(cure) => wrong(&format!("{name} isn't supported; {cure}")),
-                        None => unknown_parameter(name, &KNOWN, place > first_secret),
+                        None => {
+                            let may_be_secret = place > first_secret || url.has_slipped_password();
+                            unknown_parameter(name, &KNOWN, may_be_secret)
+                        }
                     });
                 }
                 name if value.contains('\0') => {
@@ -184,7 +188,24 @@ impl Location {
                 ..location.tls.clone()
             };
         }
+        location.refuse_slipped_passwords()?;
         Ok(location)
+    }
+
+    /// Only checks the values in effect, because one that a parameter overrides is never shown.
+    fn refuse_slipped_passwords(&self) -> Result<(), ConfigError> {
+        let user = self.login.get_user().unwrap_or_default();
+        slipped::refuse_password_in_name("lock URL's user", user)?;
+        let database = self.login.get_dbname().unwrap_or_default();
+        slipped::refuse_password_in_name("lock URL's database", database)?;
+        let listeners = match &self.listen {
+            Listen::At(hosts) => hosts.as_slice(),
+            Listen::Nowhere | Listen::LikeRequests | Listen::Url(_) => &[],
+        };
+        for host in self.hosts.iter().chain(listeners) {
+            slipped::refuse_password_in_path("lock URL's host", Path::new(&host.name))?;
+        }
+        Ok(())
     }
 
     fn set(&mut self, name: &str, value: String) -> Result<(), ConfigError> {
@@ -306,6 +327,7 @@ fn hosts(names: &str, ports: Option<&str>) -> Result<Vec<Host>, ConfigError> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
         let is_name = !name.is_empty() && name.chars().all(is_plain);
         if !is_name && !name.starts_with('/') && name.parse::<std::net::Ipv6Addr>().is_err() {
+            slipped::refuse_password("lock URL's host", text)?;
             return Err(wrong(&format!(
                 "host is missing or invalid; use {EXAMPLE}, or \
                  postgres:///database?host=/run/postgresql for a Unix socket"

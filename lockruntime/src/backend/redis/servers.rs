@@ -16,6 +16,7 @@ use super::replicas::Replicas;
 use crate::backend::patience::MinWait;
 use crate::credentials::{CredentialsSource, Supplier};
 use crate::error::ConfigError;
+use crate::lock_url::slipped;
 #[cfg(feature = "tls-no-provider")]
 use crate::tls::{TlsFiles, TlsSettings, Trust};
 
@@ -42,6 +43,7 @@ impl Servers {
     ) -> Result<Self, ConfigError> {
         let infos = urls.into_iter().map(|url| {
             let server = url.as_str().into_connection_info().map_err(unreadable)?;
+            refuse_slipped_passwords(&server)?;
             let settings = server.redis_settings().clone().set_protocol(protocol);
             Ok(server.set_redis_settings(settings))
         });
@@ -157,15 +159,26 @@ impl Servers {
 
 impl RedisBackend {
     /// Uses the server of an application's own client, with its user, database, protocol and TLS.
-    pub(crate) fn from_client(client: &Client, credentials: Option<CredentialsSource>) -> Self {
+    pub(crate) fn from_client(
+        client: &Client,
+        credentials: Option<CredentialsSource>,
+    ) -> Result<Self, ConfigError> {
         let server = client.get_connection_info().clone();
+        refuse_slipped_passwords(&server)?;
         let endpoint = Endpoint::new(server, credentials.map(Supplier::new));
-        Self::on(
-            Topology::new(Source::Server(Box::new(endpoint))),
-            None,
-            None,
-        )
+        let topology = Topology::new(Source::Server(Box::new(endpoint)));
+        Ok(Self::on(topology, None, None))
     }
+}
+
+/// Our messages quote the address, and a server may quote the user.
+fn refuse_slipped_passwords(server: &ConnectionInfo) -> Result<(), ConfigError> {
+    let user = server.redis_settings().username().unwrap_or_default();
+    slipped::refuse_password_in_name("lock URL's user", user)?;
+    if let redis::ConnectionAddr::Unix(path) = server.addr() {
+        return slipped::refuse_password_in_path("lock URL's socket path", path);
+    }
+    slipped::refuse_password("lock URL's host", &server.addr().to_string())
 }
 
 #[cfg(any(feature = "cluster", feature = "sentinel"))]

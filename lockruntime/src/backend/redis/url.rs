@@ -15,7 +15,7 @@ use crate::backend::Backend;
 use crate::backend::patience::MinWait;
 use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
-use crate::lock_url::{self, LockUrl, number};
+use crate::lock_url::{self, LockUrl, number, slipped};
 #[cfg(feature = "tls-no-provider")]
 use crate::tls::{TlsFiles, TlsSettings};
 
@@ -137,18 +137,20 @@ impl Location {
             counter_life: None,
             settings,
         };
-        let database = location.take(url.parameters.clone())?;
+        let database = location.take(url)?;
+        let sentinel_user = location.sentinel.user.as_deref().unwrap_or_default();
+        slipped::refuse_password_in_name("lock URL's sentinel_user", sentinel_user)?;
         let urls = std::iter::once(&mut location.url).chain(&mut location.others);
         location.kind = placed(location.kind, urls, database)?;
         Ok(location)
     }
 
     /// Moves the parameters to their fields. Returns the database of a sentinel URL.
-    fn take(&mut self, parameters: Vec<(String, String)>) -> Result<Option<u32>, ConfigError> {
+    fn take(&mut self, typed: &LockUrl) -> Result<Option<u32>, ConfigError> {
         let (url, kind) = (&mut self.url, &self.kind);
         let of_sentinels = matches!(kind, Kind::Sentinels(_));
         let (mut database, mut rest) = (None, Vec::new());
-        for (name, value) in parameters {
+        for (name, value) in typed.parameters.clone() {
             match &*name {
                 "protocol" if value == "2" => self.protocol = ProtocolVersion::RESP2,
                 "protocol" if value == "3" => self.protocol = ProtocolVersion::RESP3,
@@ -190,8 +192,9 @@ impl Location {
             }
         }
         // don't show it: a password with an `&` continues here
-        let secret =
-            self.sentinel.password.is_some() || rest.iter().any(|(name, _)| name == "pass");
+        let secret = typed.has_slipped_password()
+            || self.sentinel.password.is_some()
+            || rest.iter().any(|(name, _)| name == "pass");
         for (name, value) in rest {
             let known = url.scheme() == "redis+unix" && ["db", "user", "pass"].contains(&&*name);
             if !known {
@@ -357,6 +360,7 @@ fn placed<'a>(
                     ));
                 }
             }
+            slipped::refuse_password_in_name("lock URL's master name", &master)?;
             // don't show it: with an `@` or a comma it may be the rest of a password that contains a slash
             if master.is_empty() || master.contains(['/', '%', '@', ',']) {
                 return Err(ConfigError::new(
@@ -403,6 +407,7 @@ fn split(url: &LockUrl) -> Result<(Kind, Url, Vec<Url>), ConfigError> {
         url.check()?;
     }
     let (login, hosts) = url.login_and_hosts();
+    slipped::refuse_password("lock URL's host", hosts)?;
     let (scheme, kind) = match OF_SEVERAL
         .iter()
         .find(|(several, ..)| *several == url.scheme)
@@ -416,6 +421,9 @@ fn split(url: &LockUrl) -> Result<(Kind, Url, Vec<Url>), ConfigError> {
         }
         None => (&*url.scheme, Kind::One),
     };
+    if scheme != "redis+unix" && !matches!(kind, Kind::Sentinels(_)) {
+        slipped::refuse_password("lock URL's database", &url.path)?;
+    }
     let of_host = |host: &str| read(&format!("{scheme}://{login}{host}{}", url.path));
     let mut hosts = hosts.split(',');
     let first = of_host(hosts.next().unwrap_or_default())?;
