@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
+use crate::placeholder;
 use crate::redact::{Redact, Shown};
 
 /// Longer keys, in bytes after escaping, are shortened to a prefix and a hash.
@@ -298,14 +299,16 @@ impl KeyText {
     /// The text from which [`LockKey::from_text`] makes the attribute's key.
     #[must_use]
     pub fn finish(self) -> String {
-        match self.escaped.wrong {
+        let text = match self.escaped.wrong {
             Some(InvalidKey::EmptyValue(name)) => format!("{ESCAPED}{EMPTY_VALUE}{name}"),
             Some(InvalidKey::Display(name)) => format!("{ESCAPED}{FAILED_VALUE}{name}"),
             _ if self.differs || self.plain.starts_with(ESCAPED) => {
                 ESCAPED.to_owned() + &self.escaped.key
             }
             Some(InvalidKey::Empty | InvalidKey::Serialize) | None => self.plain,
-        }
+        };
+        placeholder::note_filled(&text);
+        text
     }
 }
 

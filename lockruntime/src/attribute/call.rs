@@ -355,7 +355,7 @@ impl Call {
             let site = self.call_site();
             let specs = self.specs(&manager).map_err(|error| site.report(error))?;
             let entered = run::enter(manager.watchdog(), specs).await;
-            entered.map_err(|error| site.report(error))
+            entered.map_err(|error| site.report(manager.watchdog().mark_unreached(error, site)))
         })
     }
 }

@@ -169,5 +169,6 @@ fn unless_skipped(error: &LockError) {
     let ended = error.is_lost() || matches!(error, LockError::HoldCapReached { .. });
     if !error.is_busy() && !ended {
         telemetry::not_run(error);
+        telemetry::report_unreached(error);
     }
 }

@@ -10,7 +10,7 @@ use futures_util::future::{Either, select};
 
 use super::duty::Duty;
 use super::stop::Stop;
-use super::task::{catch_panic, is_bad_setting};
+use super::task::{catch_panic, is_bad_setting, report_unreached};
 use super::term::LeaderTerm;
 use crate::call::nesting;
 use crate::clock;
@@ -70,6 +70,7 @@ impl Election {
                 Err(error) if is_bad_setting(&error) => return Err(error.to_string()),
                 Err(error) if !stop.is_requested() => {
                     if !is_outage_logged {
+                        let error = report_unreached(&self.locks, error);
                         telemetry::background(self.key, &BackgroundEvent::NotLocked(&error));
                     }
                     is_outage_logged = true;

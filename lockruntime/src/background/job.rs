@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::role::Role;
 use super::schedule::Schedule;
 use super::stop::Stop;
-use super::task::{catch_panic, is_bad_setting, run_in_task};
+use super::task::{catch_panic, is_bad_setting, report_unreached, run_in_task};
 use crate::call::nesting;
 use crate::clock::{self, Moment};
 use crate::error::{ConfigError, LockError};
@@ -286,7 +286,7 @@ impl JobRequest {
                 Outcome::Failed(describe_cancellation(&error))
             }
             Ok(Err(outcome)) => outcome,
-            Err(error) => Outcome::NotLocked(error),
+            Err(error) => Outcome::NotLocked(report_unreached(&self.locks, error)),
         }
     }
 }

@@ -11,7 +11,7 @@ use super::role::{KeyUse, Role};
 use super::stop::{Owner, Stop};
 use crate::error::{BackendError, ConfigError, LockError};
 use crate::manager::LockManager;
-use crate::telemetry;
+use crate::telemetry::{self, CallSite};
 
 /// Runs a loop in a new task, so that dropping this future cancels no work (invariant 2).
 pub(super) async fn run_in_task<F>(
@@ -64,6 +64,13 @@ fn find_runtime(locks: &LockManager) -> Result<Handle, String> {
         );
     }
     Handle::try_current().map_err(|_no_runtime| "start it inside a tokio runtime".to_owned())
+}
+
+/// A loop keeps trying, so without a subscriber nothing else would show a wrong address.
+pub(super) fn report_unreached(locks: &LockManager, error: LockError) -> LockError {
+    let error = locks.watchdog().mark_unreached(error, CallSite::SILENT);
+    telemetry::report_unreached(&error);
+    error
 }
 
 /// Whether a loop's own lock call fails like this every time, whatever the backend's state is.

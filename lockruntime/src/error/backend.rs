@@ -1,6 +1,7 @@
 //! The errors of a storage.
 
 use std::error::Error;
+use std::panic::Location;
 
 use crate::key::LockKey;
 
@@ -73,6 +74,14 @@ struct BackendErrorInner {
     rolled_back: bool,
     /// The request was to end a hold or an attempt, so the work under the lock has run.
     after_work: bool,
+    unreached: Option<Unreached>,
+}
+
+/// The backend had never been reached when a call failed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unreached {
+    /// The call's place in the user's code.
+    pub(crate) location: Option<&'static Location<'static>>,
 }
 
 impl BackendError {
@@ -97,6 +106,7 @@ impl BackendError {
             unsent: false,
             rolled_back: false,
             after_work: false,
+            unreached: None,
         }))
     }
 
@@ -123,6 +133,14 @@ impl BackendError {
 
     pub(crate) fn is_after_work(&self) -> bool {
         self.0.after_work
+    }
+
+    pub(crate) fn mark_unreached(&mut self, location: Option<&'static Location<'static>>) {
+        self.0.unreached = Some(Unreached { location });
+    }
+
+    pub(crate) fn unreached(&self) -> Option<Unreached> {
+        self.0.unreached
     }
 
     /// The same error for another lock, without its source.

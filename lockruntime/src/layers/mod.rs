@@ -9,7 +9,7 @@ use source::Source;
 /// The top-level modules. Each imports only from the lines above its own, and from those to its left.
 const ROOMS: &str = "
     clock identity mutex backoff blocking io_thread signal
-    redact key token timing options stored error health fingerprint schema
+    redact placeholder key token timing options stored error health fingerprint schema
     telemetry
     lock_url credentials tls
     backend

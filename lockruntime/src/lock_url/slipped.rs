@@ -43,8 +43,11 @@ fn find_parameters(text: &str) -> Vec<Parameter> {
     found
 }
 
+/// The text may still be percent-encoded.
 pub(crate) fn contains_password(text: &str) -> bool {
-    !find_parameters(text).is_empty()
+    // As the name of a single parameter, it is decoded as a whole.
+    let name = text.replace('&', "%26").replace('=', "%3D");
+    form_urlencoded::parse(name.as_bytes()).any(|(text, _)| !find_parameters(&text).is_empty())
 }
 
 /// Cuts a message off at its first password, because nothing shows where that ends.

@@ -10,7 +10,7 @@ use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::options::Mode;
-use crate::telemetry::NO_TEMPLATE;
+use crate::telemetry::{CallSite, NO_TEMPLATE};
 
 impl LockManager {
     /// The record of a key.
@@ -250,13 +250,19 @@ impl LockManager {
     /// The key for this text as [`lock`](Self::lock) reads it. Also the key that [`list`](Self::list) shows with this text, if that is
     /// another one.
     pub(super) fn named(&self, text: &str) -> Result<(LockKey, Option<LockKey>), LockError> {
-        let key = self.key_by_hand(text)?;
+        let key = self.read_key(text)?;
         let listed = LockKey::as_listed(text).filter(|listed| *listed != key);
         let listed = listed.map(|listed| listed.redact(self.redaction(), NO_TEMPLATE));
         Ok((key, listed))
     }
 
+    /// The key for a text in the user's code. Unlike an operator's, it should have no placeholder.
     pub(super) fn key_by_hand(&self, text: &str) -> Result<LockKey, LockError> {
+        CallSite::SILENT.check_key(text);
+        self.read_key(text)
+    }
+
+    fn read_key(&self, text: &str) -> Result<LockKey, LockError> {
         LockKey::from_text(text, self.key_limit())
             .map(|key| key.redact(self.redaction(), NO_TEMPLATE))
             .map_err(|reason| LockError::invalid_key(text, Mode::Queue, reason))

@@ -567,6 +567,7 @@ impl<'a> LockRequest<'a> {
             LockError::invalid_key(text, mode, reason)
         };
         let key = |text: &&str| {
+            self.site.check_key(text);
             let key = LockKey::from_text(text, self.manager.key_limit())
                 .map_err(|reason| invalid(text, &reason))?;
             let template = self.template;

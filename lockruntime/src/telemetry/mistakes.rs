@@ -6,8 +6,10 @@
 //!
 //! A program whose set-up is wrong often has no subscriber either, so those errors also go to
 //! stderr, once. `tracing` can't tell us whether anybody sees its line, because a layer that exports
-//! traces enables every event.
+//! traces enables every event. Two mistakes that return no error go there too: a key whose
+//! placeholder isn't filled, and work that is skipped because its backend was never reached.
 
+use std::fmt::Display;
 use std::io::Write;
 use std::mem::{Discriminant, discriminant};
 use std::panic::Location;
@@ -17,10 +19,16 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use super::log_limit::LogLimit;
 use super::trace;
 use crate::error::{BackendErrorKind, LockError};
+use crate::placeholder;
 
 type Mistake = (&'static Location<'static>, Discriminant<LockError>);
 
 static LIMIT: LazyLock<LogLimit<Mistake>> = LazyLock::new(LogLimit::default);
+
+const UNFILLED_KEY: &str = "a key seems to contain a placeholder such as <id> or {id}, but a plain \
+    string isn't filled in, so all values share one lock and one stored result; build the key with \
+    `lockruntime::key!(\"boleto:<id>\")`, or ignore this line if the brackets are part of the key \
+    (only debug builds check this)";
 
 /// The place in the source code that makes a call.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +45,18 @@ impl CallSite {
     #[track_caller]
     pub(crate) fn caller() -> Self {
         Self::at(Location::caller())
+    }
+
+    pub(crate) fn location(self) -> Option<&'static Location<'static>> {
+        self.0
+    }
+
+    /// Reports a key that was meant as a template. The line omits it, because it may be private.
+    #[inline]
+    pub(crate) fn check_key(self, text: &str) {
+        if placeholder::is_unfilled(text) {
+            WrongSetUp::UnfilledKey.write_to_stderr_once(self, &UNFILLED_KEY);
+        }
     }
 
     /// Logs the error if it is a mistake that this place hasn't just logged, and returns it.
@@ -57,7 +77,21 @@ impl CallSite {
     }
 }
 
-/// A mistake that fails the calls for every key, until somebody changes a setting.
+/// For an error that no caller gets. A mistake has its own line, and an outage only goes to the log.
+pub(crate) fn report_unreached(error: &LockError) {
+    if let LockError::Backend { source, .. } | LockError::NoQuorum { source, .. } = error
+        && let Some(unreached) = source.unreached()
+        && error.is_retryable()
+    {
+        let line = format!(
+            "work was skipped, because the lock backend hasn't been reached yet; check the lock \
+             URL, and that the server is running: {error}"
+        );
+        WrongSetUp::Unreached.write_to_stderr_once(CallSite(unreached.location), &line);
+    }
+}
+
+/// A mistake that affects every call, until somebody changes a setting or the code.
 #[derive(Clone, Copy)]
 enum WrongSetUp {
     NoManager,
@@ -67,6 +101,8 @@ enum WrongSetUp {
     Unsupported,
     /// The server refuses to set up a connection, for example for its database number.
     Handshake,
+    UnfilledKey,
+    Unreached,
 }
 
 /// One bit for each kind of [`WrongSetUp`].
@@ -94,14 +130,14 @@ impl WrongSetUp {
         }
     }
 
-    fn write_to_stderr_once(self, site: CallSite, error: &LockError) {
+    fn write_to_stderr_once(self, site: CallSite, message: &dyn Display) {
         let bit = 1 << self as u8;
         if WRITTEN.fetch_or(bit, Ordering::Relaxed) & bit != 0 {
             return;
         }
         let line = match site.0 {
-            Some(location) => format!("lockruntime: {location}: {error}\n"),
-            None => format!("lockruntime: {error}\n"),
+            Some(location) => format!("lockruntime: {location}: {message}\n"),
+            None => format!("lockruntime: {message}\n"),
         };
         // `eprint!` would panic if stderr is a closed pipe.
         drop(std::io::stderr().write_all(line.as_bytes()));

@@ -15,6 +15,7 @@ mod metrics {
 mod mistakes;
 mod nested_wait;
 mod observer;
+mod reach;
 mod silence;
 #[cfg(feature = "tracing")]
 mod span;
@@ -43,9 +44,9 @@ use std::sync::Arc;
 pub(crate) use background_event::BackgroundEvent;
 pub(crate) use cut_off::CutOff;
 pub use event::{Event, Subject};
-pub(crate) use mistakes::CallSite;
 #[cfg(feature = "cli")]
 pub(crate) use mistakes::silence_stderr;
+pub(crate) use mistakes::{CallSite, report_unreached};
 pub(crate) use nested_wait::NestedWait;
 pub(crate) use observer::{Hook, Observer};
 pub(crate) use silence::{is_silenced, silence_process};

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::log_limit::LogLimit;
+use super::reach::Reach;
 use super::{CutOff, Event, NestedWait, Subject, is_silenced, metrics, trace};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
@@ -39,6 +40,7 @@ pub(crate) struct Observer {
     dropped_lines: LogLimit<&'static str>,
     /// When the last large result has arrived, in nanoseconds.
     large_result: AtomicU64,
+    reach: Reach,
 }
 
 impl Observer {
@@ -58,7 +60,13 @@ impl Observer {
             deadlock_reporters: Mutex::default(),
             dropped_lines: LogLimit::default(),
             large_result: AtomicU64::new(0),
+            reach: Reach::default(),
         }
+    }
+
+    /// Whether the backend has ever reported a working connection.
+    pub(crate) fn has_reached_backend(&self) -> bool {
+        self.reach.includes(&self.storage)
     }
 
     /// A stored result of this many bytes has arrived.
@@ -75,6 +83,7 @@ impl Observer {
 
     /// Passes the event on.
     pub(crate) fn emit(&self, event: &Event<'_>) {
+        self.reach.note(&self.storage, event);
         call_safely(|| trace::event(event));
         self.emit_unlogged(event);
     }

@@ -51,9 +51,10 @@ use tokio::sync::{mpsc, oneshot};
 use crate::acquisition::{Acquisition, Effects, Input, Request, watchdog_ended};
 use crate::backend::{Backend, BackendError, BoxFuture};
 use crate::clock::{self, Moment};
+use crate::error::LockError;
 use crate::identity::Origin;
 use crate::mutex::lock;
-use crate::telemetry::{self, Observer};
+use crate::telemetry::{self, CallSite, Observer};
 use crate::timing::Timing;
 use crate::token::{OwnerToken, ProcessId};
 use drain::Drain;
@@ -174,6 +175,20 @@ impl Watchdog {
     /// Whether this process was forked after the watchdog started. The thread only exists in the other process.
     pub(crate) fn is_inherited(&self) -> bool {
         self.0.origin.is_inherited()
+    }
+
+    /// Marks the error if the backend has never been reached, so that it isn't taken for an outage.
+    #[cold]
+    pub(crate) fn mark_unreached(&self, mut error: LockError, site: CallSite) -> LockError {
+        let shared = &self.0.shared;
+        if let LockError::Backend { source, .. } | LockError::NoQuorum { source, .. } = &mut error
+            && !shared.is_in_memory()
+            && !shared.known.load(Ordering::Relaxed)
+            && !shared.settings.observer.has_reached_backend()
+        {
+            source.mark_unreached(site.location());
+        }
+        error
     }
 
     /// The id of the manager in the storage.

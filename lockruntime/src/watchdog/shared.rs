@@ -78,10 +78,14 @@ impl Shared {
         }
     }
 
-    /// Whether the exit waits for this manager's releases. Locks in memory end with the process.
+    /// Whether the locks end with this process.
+    pub(super) fn is_in_memory(&self) -> bool {
+        self.tickets.is_some()
+    }
+
+    /// Whether the exit waits for this manager's releases.
     pub(super) fn waits_at_exit(&self) -> bool {
-        let is_in_memory = self.tickets.is_some();
-        self.settings.waits_at_exit && !is_in_memory
+        self.settings.waits_at_exit && !self.is_in_memory()
     }
 
     /// Records the round trip.

@@ -11,4 +11,5 @@ mod events;
 mod metrics;
 mod mistakes;
 mod redaction;
+mod silent_mistakes;
 mod spans;
