@@ -77,7 +77,7 @@ impl CallSite {
     }
 }
 
-/// For an error that no caller gets. A mistake has its own line, and an outage only goes to the log.
+/// For an error that no caller gets. A mistake has its own line, and an outage is only logged.
 pub(crate) fn report_unreached(error: &LockError) {
     if let LockError::Backend { source, .. } | LockError::NoQuorum { source, .. } = error
         && let Some(unreached) = source.unreached()

@@ -177,13 +177,13 @@ impl Watchdog {
         self.0.origin.is_inherited()
     }
 
-    /// Marks the error if the backend has never been reached, so that it isn't taken for an outage.
+    /// Marks the error if the backend has never been reached, which tells it from an outage.
     #[cold]
     pub(crate) fn mark_unreached(&self, mut error: LockError, site: CallSite) -> LockError {
         let shared = &self.0.shared;
         if let LockError::Backend { source, .. } | LockError::NoQuorum { source, .. } = &mut error
             && !shared.is_in_memory()
-            && !shared.known.load(Ordering::Relaxed)
+            && !shared.has_connected.load(Ordering::Relaxed)
             && !shared.settings.observer.has_reached_backend()
         {
             source.mark_unreached(site.location());

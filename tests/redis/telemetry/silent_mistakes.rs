@@ -71,7 +71,7 @@ fn a_silent_skip_gets_one_line_if_the_backend_was_never_reached() {
         ),
         ("unit", format!("postgres://app@{closed}/shop")),
     ] {
-        let words = ["hasn't been reached", "silent_mistakes.rs:"];
+        let words = ["hasn't been reached", "silent_mistakes.rs:", &closed];
         assert_one_line(&read_stderr(scene, &url), &words);
     }
 }
