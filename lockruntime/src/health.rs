@@ -107,7 +107,8 @@ pub enum Finding {
         /// The error.
         reason: String,
     },
-    /// One master of a quorum is failing. Locks work as long as a majority is healthy.
+    /// One master of a quorum is failing, or doesn't count yet after a restart. Locks work as long as
+    /// a majority is healthy.
     #[non_exhaustive]
     MasterFails {
         /// The error, with the master's address.

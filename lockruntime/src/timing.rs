@@ -1,12 +1,12 @@
 //! The times of the protocol: heartbeats, presence, timeouts of requests, and the margin for clocks.
 //!
-//! A slow backend is not a dead one. On Redis and PostgreSQL, an acquire request, a release or a
+//! A slow backend is not a dead one. On the built-in backends, an acquire request, a release or a
 //! withdrawal that misses its timeout is only *late*, and the manager keeps waiting for its reply:
 //! see `backend/patience.rs`. Each time protects something else:
 //!
 //! | time | default | what it protects |
 //! |---|---|---|
-//! | [`Timing::waiting_request_timeout`], [`Timing::request_timeout`] | 400, 500 ms | The server, because late replies shrink the windows. Calls, because lateness starts the checks for a lost request and a cluster's new map. They also end a request to a quorum or a custom backend, and a wait for replicas or for a mutex in PostgreSQL |
+//! | [`Timing::waiting_request_timeout`], [`Timing::request_timeout`] | 400, 500 ms | The server, because late replies shrink the windows. Calls, because lateness starts the checks for a lost request and a cluster's new map. They also end a request to a quorum's minority or a custom backend, and a wait for replicas or for a mutex in PostgreSQL |
 //! | [`Timing::renewal_timeout`], [`Timing::interval`] | 1 s, 500 ms | A lease and a place in a queue, because these requests are repeated in time |
 //! | [`Timing::reply_timeout`], [`Timing::first_reply_timeout`] | 1 s | The caller, who stops waiting for a release or a single attempt |
 //! | the lease | 30 s | The caller in an outage, because a request without a reply ends then |
@@ -131,7 +131,7 @@ impl Timing {
 
     /// How long after its request a confirmed lease is still fresh enough to start a function. It is
     /// at most the part of the lease that a renewed lock uses up anyway, unless every reply takes
-    /// longer: a quorum needs two round trips.
+    /// longer: a quorum can need two round trips.
     pub(crate) fn oldest_confirmation(&self, lease: Duration, is_renewed: bool) -> Duration {
         let share = if is_renewed {
             TOLERATED_AGE.max(lease / 3)

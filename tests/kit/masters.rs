@@ -79,6 +79,13 @@ impl Masters {
         calls::connect(locks).await;
     }
 
+    /// Makes one proxy refuse connections, and waits until this manager knows.
+    pub async fn fail(&self, master: usize, locks: &LockManager) {
+        self.proxies.get(master).expect("it exists").refuse();
+        let is_known = async || (locks.health().await).is_ok_and(|health| !health.is_sound());
+        timing::until_async("the manager knows of the failure", is_known).await;
+    }
+
     /// A manager that connects through the proxies.
     #[must_use]
     pub fn fragile_manager(&self) -> LockManager {

@@ -60,7 +60,7 @@
 //!     acquisition, even if the storage gives them the lock: `Table::own_result` in `watchdog/table.rs`.
 //! 13. **The whole lease comes first.** A function only starts, and a guard is only returned, after
 //!     the backend has confirmed the whole lease. The short reservation of a handoff to another
-//!     process, and a quorum's votes, never carry a function. If the confirmation is older than
+//!     process, and a quorum's short votes, never carry a function. If the confirmation is older than
 //!     [`Timing::oldest_confirmation`], the ticket asks again. A custom backend may grant less than
 //!     was requested, and then the first renewal asks for the rest.
 //! 14. **Only its own tickets.** A manager never releases the lock of a ticket that it didn't

@@ -1,10 +1,12 @@
-//! The first lease on a quorum, and the first call on a new one.
+//! The first lease on a quorum, the first call on a new one, and the checks of its masters.
 
 use std::time::Duration;
 
-use lockruntime::Finding;
+use lockruntime::{Finding, LockManager};
 use tests::fault::{Flow, Proxy};
+use tests::lockctl::lockctl;
 use tests::masters::Masters;
+use tests::server::Settings;
 use tests::wire::Verb;
 use tests::{timing, wire};
 
@@ -95,4 +97,91 @@ async fn health_names_a_dead_master_and_a_majority_that_does_not_count() {
         matches!(&health.findings[0], Finding::MasterFails { reason, .. } if reason.contains(&address)),
         "{health:?}"
     );
+}
+
+/// The masters that `health` names because they don't count yet.
+async fn list_left_out(masters: &Masters, locks: &LockManager) -> Vec<usize> {
+    let findings = locks.health().await.unwrap().findings;
+    let is_named = |master: &usize| {
+        let name = format!(
+            "{}: this master started",
+            masters.servers[*master].address()
+        );
+        let mut texts = findings.iter().map(Finding::to_string);
+        texts.any(|text| text.contains(&name) && text.contains("rejoins the quorum in"))
+    };
+    (0..masters.servers.len()).filter(is_named).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_names_every_master_that_does_not_count() {
+    let masters = Masters::start(5);
+    masters.connect(&masters.manager()).await;
+    for count in 1..=4 {
+        masters.servers[count].raw().run::<()>(&["FLUSHALL"]);
+        let locks = masters.manager();
+        let flushed: Vec<_> = (1..=count).collect();
+        assert_eq!(list_left_out(&masters, &locks).await, flushed);
+        let findings = locks.health().await.unwrap().findings;
+        assert_eq!(findings.iter().any(Finding::is_fatal), count > 2);
+    }
+}
+
+/// Follows the steps in `backends/quorum.md`, with and without a snapshot. The masters' clocks are
+/// set ahead instead of waiting for a minute.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_that_follows_doctor_fails_no_call() {
+    let mut masters = Masters::with((0..3).map(|_| Settings::default().own_clock()));
+    let apps = [masters.url(), masters.url().replace("app=", "app=idle-")];
+    let managers = apps.clone().map(|url| LockManager::from_url(&url).unwrap());
+    for locks in &managers {
+        masters.connect(locks).await;
+    }
+    let list_waiting = |url: &str| -> Vec<usize> {
+        let json = lockctl(url, &["doctor", "--json"]).json();
+        let servers = json["servers"].as_array().unwrap().iter().enumerate();
+        let waiting = servers.filter(|(_, server)| {
+            let mut checks = server["checks"].as_array().unwrap().iter();
+            let check = checks.find(|check| check["topic"] == "quorum");
+            check
+                .inspect(|check| assert_eq!(check["state"], "warning"))
+                .is_some()
+        });
+        waiting.map(|(master, _)| master).collect()
+    };
+    let mut tokens = Vec::new();
+    let mut pay = async || {
+        let lock = managers[0].lock("boleto:rolling").wait(timing::timeout());
+        let guard = lock.acquire().await.unwrap();
+        tokens.push(guard.fencing_token());
+        guard.release().await.unwrap();
+    };
+    let mut ahead = Duration::ZERO;
+    for (master, has_snapshot) in [true, false, true].into_iter().enumerate() {
+        if has_snapshot {
+            masters.servers[master].raw().run::<()>(&["SAVE"]);
+        }
+        masters.servers[master].kill();
+        pay().await;
+        masters.servers[master].restart();
+        for url in &apps {
+            assert_eq!(list_waiting(url), [master]);
+        }
+        let is_named = async || list_left_out(&masters, &managers[0]).await == [master];
+        timing::until_async("the running process names it too", is_named).await;
+        pay().await;
+
+        ahead += Duration::from_secs(63);
+        for server in &masters.servers {
+            server.set_clock_ahead(ahead);
+        }
+        for url in &apps {
+            assert_eq!(list_waiting(url), [0; 0]);
+        }
+    }
+    pay().await;
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    let idle = managers[1].lock("boleto:rolling").wait(timing::timeout());
+    idle.run(async {}).await.unwrap();
 }

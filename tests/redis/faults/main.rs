@@ -28,6 +28,8 @@ mod queue;
 mod quorum;
 mod quorum_masters;
 mod quorum_queues;
+mod quorum_slow;
+mod quorum_votes;
 mod record;
 mod renewing;
 mod resources;

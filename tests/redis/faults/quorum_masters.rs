@@ -316,10 +316,12 @@ async fn masters_that_forget_in_turn_are_no_new_quorum() {
     assert!(error.to_string().contains("without its data"), "{error}");
 }
 
-/// A manager that acquires locks on all masters, but gets no replies and can't release them.
+/// A manager that knows of a failing master. It acquires locks on the others, but gets no replies
+/// and can't release them.
 async fn without_replies(masters: &Masters) -> LockManager {
     let locks = masters.fragile_manager();
     masters.connect(&locks).await;
+    masters.fail(0, &locks).await;
     for proxy in masters.proxies.iter() {
         proxy.flow(Flow::Pass, Flow::Swallow);
         proxy.swallow_requests(|request| {
@@ -329,7 +331,7 @@ async fn without_replies(masters: &Masters) -> LockManager {
     locks
 }
 
-/// A caller disappears during its request. Its locks on the masters end after the presence timeout, not after the lease.
+/// A caller disappears during its request, while a master fails. Its locks on the masters end after the presence timeout, not after the lease.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_nobody_ends_is_over_before_its_lease() {
     const KEY: &str = "boleto:quorum:half";
@@ -344,19 +346,20 @@ async fn a_request_that_nobody_ends_is_over_before_its_lease() {
 /// A request without a majority leaves locks on some masters. When they end, the next waiter gets the lock at once, not a heartbeat later.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_in_passing_sends_nobody_to_sleep() {
-    const KEY: &str = "boleto:quorum:passing";
+    const KEYS: [&str; 4] = ["passing:1", "passing:2", "passing:3", "passing:4"];
     let masters = Masters::start(5);
     let passing = without_replies(&masters).await;
     let locks = patient(manager_builder(&masters.url())).build().unwrap();
     masters.connect(&locks).await;
     let raws: Vec<_> = masters.servers.iter().map(RedisServer::raw).collect();
-    let has = |raw: &Raw| raw.has(&wire::record(KEY));
     // four heartbeats would take longer than the test waits
     let rounds = async {
-        for _ in 0..4 {
+        // A manager holds a key's next call back until its withdrawal has a reply, so the keys differ.
+        for key in KEYS {
+            let has = |raw: &Raw| raw.has(&wire::record(key));
             let passing = passing.clone();
             let request = tokio::spawn(async move {
-                let request = passing.lock(KEY).lease(timing::short_lease());
+                let request = passing.lock(key).lease(timing::short_lease());
                 request.try_acquire().await.map(drop)
             });
             timing::until("it has the votes", timing::timeout(), || {
@@ -364,7 +367,7 @@ async fn a_request_in_passing_sends_nobody_to_sleep() {
             })
             .await;
             // no request reaches the masters any more, so its locks there end after the presence timeout
-            let (waiter, request) = tokio::join!(locks.lock(KEY).run(async {}), request);
+            let (waiter, request) = tokio::join!(locks.lock(key).run(async {}), request);
             waiter.unwrap();
             request.unwrap().unwrap_err();
         }

@@ -87,6 +87,7 @@ async fn a_quorum_that_only_votes_starts_nothing() {
     let masters = Masters::start(3);
     let locks = masters.fragile_manager();
     masters.connect(&locks).await;
+    masters.fail(0, &locks).await;
     let is_renewal = |request: &_| Verb::of(request) == Some(Verb::Renew);
     let proxies = masters.proxies.iter();
     let traps: Vec<_> = proxies.map(|it| it.swallow_requests(is_renewal)).collect();
@@ -127,11 +128,12 @@ async fn a_call_with_several_keys_waits_until_the_first_is_renewed() {
     assert!(remaining > lease / 2, "{remaining:?}");
 }
 
-/// Only one master of three sets the whole lease.
+/// One master of three is down, and only one of the others sets the whole lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_frees_a_lock_whose_second_round_has_failed() {
     let masters = Masters::start(3);
     masters.connect(&masters.manager()).await;
+    masters.proxies[2].refuse();
     let backend = lockruntime::backend_from_url(&masters.proxied_url()).unwrap();
     let _connections = tokio::spawn(backend.run("wake", Notifier::new(|_| {})));
     let is_connected = async || backend.snapshot(&wire::record("any")).await.is_ok();

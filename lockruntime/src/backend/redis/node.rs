@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redis::{Cmd, RedisWrite, Value};
 
-use super::connect::Connection;
+use super::connect::{Connection, Route};
 use super::record;
 use super::script::{Script, Scripts};
 use super::script_texts as texts;
@@ -34,6 +34,7 @@ struct NodeScripts {
     release: Script,
     keep: Script,
     establish: Script,
+    quarantine: Script,
 }
 
 /// One node's reply to an acquire request.
@@ -68,6 +69,7 @@ impl RedisBackend {
             release: Script::new(texts::NODE_RELEASE),
             keep: Script::new(texts::NODE_KEEP),
             establish: Script::new(texts::NODE_ESTABLISH),
+            quarantine: Script::new(texts::NODE_QUARANTINE),
         };
         Node {
             backend: Arc::new(self),
@@ -99,6 +101,18 @@ impl Node {
         let connection = self.backend.shared.topology.single()?.current()?;
         let (least, most) = (connection.clock.now(), connection.clock.at_most());
         Some((least * 1_000, most * 1_000))
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        let supervisor = self.backend.shared.topology.single();
+        supervisor.is_some_and(|supervisor| supervisor.current().is_some())
+    }
+
+    /// The route of a request whose reply is late after `timeout`, but awaited until `reply_by`.
+    fn route<'a>(&'a self, record: &'a str, timeout: Duration, reply_by: Moment) -> Route<'a> {
+        let mut route = self.backend.shared.short_route(record, timeout);
+        route.reply_by = reply_by;
+        route
     }
 
     /// Waits for a connection.
@@ -147,8 +161,9 @@ impl Node {
         tried.err().map(trial::finding).transpose()
     }
 
-    /// Calls a script that must not run after `until`. If `until` is `None`, each request is valid for `valid` after it is sent. `write`
-    /// gets that deadline by the server's clock, and adds the arguments between the keys and the server's run.
+    /// Calls a script that must not run after `until`, and awaits its reply for as long. If `until`
+    /// is `None`, each request is valid for `valid` after it is sent. `write` gets that deadline by
+    /// the server's clock, and adds the arguments between the keys and the server's run.
     async fn timed<T>(
         &self,
         script: &Script,
@@ -167,11 +182,12 @@ impl Node {
             write(connection, last, command);
             let (run, started) = &connection.run;
             command.write_arg(run.as_bytes());
-            command.write_arg_fmt(started);
+            arguments::number(*started, command);
         };
         let shared = &self.backend.shared;
         for _ in 0..=CORRECTIONS {
-            let (mut route, sent) = (shared.short_route(record, valid), clock::now());
+            let mut route = self.route(record, valid, until.unwrap_or_default());
+            let sent = clock::now();
             let called = shared.call(&mut route, script, keys::ALONE + 1, &write);
             let (connection, value) = called.await.map_err(|no| no.error)?;
             let unknown = || connection.unreadable_reply();
@@ -208,8 +224,8 @@ impl Node {
         let write = |connection: &Connection, last: u64, command: &mut Cmd| {
             arguments::acquire(request, connection, last, command);
             command.write_arg(record::digits(token).as_bytes());
-            command.write_arg_fmt(arrival);
-            command.write_arg_fmt(millis_up(forgets));
+            arguments::number(arrival, command);
+            arguments::number(millis_up(forgets), command);
         };
         let read = |word: &str, rest: &[Value]| {
             let number = |place: usize| reply::number(rest.get(place)?);
@@ -236,18 +252,20 @@ impl Node {
             .await
     }
 
-    /// Gives a lock that was just acquired the lease of its request. Returns whether the ticket has the lock here.
+    /// Gives a lock that was just acquired its whole `lease`. Returns whether the ticket has the lock here.
     pub(crate) async fn extend(
         &self,
         request: &AcquireRequest,
         token: FencingToken,
+        lease: Duration,
+        reply_by: Moment,
     ) -> Result<bool, BackendError> {
         let shared = &self.backend.shared;
-        let mut route = shared.short_route(&request.record, request.valid);
+        let mut route = self.route(&request.record, request.valid, reply_by);
         let write = |_: &Connection, command: &mut Cmd| {
             command.write_arg(request.record.as_bytes());
             command.write_arg(record::owned_by(request.ticket, token).as_bytes());
-            arguments::number(millis_up(request.lease), command);
+            arguments::number(millis_up(lease), command);
         };
         let called = shared.call(&mut route, &shared.scripts.renew.alone, 1, write);
         let (connection, value) = called.await.map_err(|no| no.error)?;
@@ -297,15 +315,15 @@ impl Node {
         (ticket, token): (OwnerToken, Option<FencingToken>),
         leaves: &str,
         keep: Option<Duration>,
-        timeout: Duration,
+        (timeout, reply_by): (Duration, Moment),
     ) -> Result<bool, BackendError> {
         let shared = &self.backend.shared;
-        let mut route = shared.short_route(record, timeout);
+        let mut route = self.route(record, timeout, reply_by);
         let write = |_: &Connection, command: &mut Cmd| {
             keys::write(record, keys::ALONE, command);
             match token {
                 Some(token) => command.write_arg(record::owned_by(ticket, token).as_bytes()),
-                None => command.write_arg_fmt(ticket),
+                None => arguments::ticket(ticket, command),
             }
             command.write_arg(leaves.as_bytes());
             if let Some(keep) = keep {
@@ -319,6 +337,29 @@ impl Node {
             Some("HAD_NOT") => Ok(false),
             _ => Err(connection.unreadable_reply()),
         }
+    }
+
+    /// For how long this node doesn't count yet for the manager's app and environment. If the node
+    /// has lost its data, the first request starts that time.
+    pub(crate) async fn counts_in(
+        &self,
+        forgets: Duration,
+        timeout: Duration,
+    ) -> Result<Duration, BackendError> {
+        let supervisor = self.backend.shared.topology.single();
+        let Some(record) = supervisor.and_then(|it| it.unused_record(&trial::name())) else {
+            return Ok(Duration::ZERO);
+        };
+        let write = |_: &Connection, _, command: &mut Cmd| {
+            arguments::number(millis_up(forgets), command);
+        };
+        let read = |word: &str, rest: &[Value]| {
+            let left = reply::number(rest.first()?).filter(|_| word == "LEFT");
+            left.map(Duration::from_millis)
+        };
+        let script = &self.scripts.quarantine;
+        self.timed(script, &record, (timeout, None), write, read)
+            .await
     }
 
     /// Counts this node from now on if it has been without data for less than `young`. Only for a new quorum: no node has any data, so

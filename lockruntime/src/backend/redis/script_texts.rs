@@ -20,6 +20,15 @@ macro_rules! shared {
     };
 }
 
+/// A script for a node of a quorum, with the parts before and after the prelude.
+macro_rules! node {
+    ([$($before:literal),*] [$($after:literal),*] $part:literal) => {
+        script!(
+            "quorum/marker", $($before,)* "prelude", $($after,)* "handoff", "quorum/prelude", $part
+        )
+    };
+}
+
 macro_rules! acquire {
     () => {
         parts!(
@@ -140,18 +149,10 @@ pub(crate) const GROUP: &str = concat!(
 );
 
 // For a node of a quorum.
-pub(crate) const NODE_ACQUIRE: &str = script!(
-    "request",
-    "prelude",
-    "queue",
-    "handoff",
-    "quorum/prelude",
-    "quorum/acquire"
-);
-pub(crate) const NODE_HEARTBEAT: &str =
-    script!("prelude", "queue", "handoff", "quorum/prelude", "heartbeat");
-pub(crate) const NODE_RELEASE: &str =
-    script!("prelude", "handoff", "quorum/prelude", "quorum/release");
-pub(crate) const NODE_KEEP: &str = script!("prelude", "handoff", "quorum/prelude", "quorum/keep");
-pub(crate) const NODE_ESTABLISH: &str =
-    script!("prelude", "handoff", "quorum/prelude", "quorum/establish");
+pub(crate) const NODE_ACQUIRE: &str =
+    node!(["quorum/acquire_fast", "request"] ["queue"] "quorum/acquire");
+pub(crate) const NODE_HEARTBEAT: &str = node!([] ["queue"] "heartbeat");
+pub(crate) const NODE_RELEASE: &str = node!(["quorum/release_fast"] [] "quorum/release");
+pub(crate) const NODE_KEEP: &str = node!([] [] "quorum/keep");
+pub(crate) const NODE_ESTABLISH: &str = node!([] [] "quorum/establish");
+pub(crate) const NODE_QUARANTINE: &str = node!([] [] "quorum/quarantine");

@@ -22,6 +22,8 @@ use crate::token::{FencingToken, OwnerToken};
 /// Pauses between attempts to reach a node that doesn't reply.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
+/// The first pause between two releases for a request that the node may still execute.
+const FIRST_REPETITION: Duration = Duration::from_millis(250);
 /// The shortest timeout of a release. Nobody waits for it, and a busy node may be slow.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest number of concurrent requests.
@@ -30,7 +32,6 @@ const AT_ONCE: usize = 64;
 const MOST: usize = 10_000;
 
 /// What a ticket may have on a node.
-#[derive(Clone)]
 pub(super) struct Leftover {
     pub(super) record: Arc<str>,
     pub(super) ticket: OwnerToken,
@@ -38,16 +39,22 @@ pub(super) struct Leftover {
     pub(super) token: Option<FencingToken>,
     /// The ticket's name, if it leaves the queue as well. If the ticket is first, you may pass its owner token instead.
     pub(super) name: String,
-    /// How long a node may still execute the acquire request.
-    pub(super) valid: Duration,
+    /// Until when the node may still execute the acquire request. A release before that is repeated.
+    pub(super) valid_until: Moment,
+    /// The timeout of the ticket's own requests, which follows the round trip.
+    pub(super) timeout: Duration,
     /// The lease, which ends the lock if nothing else does.
     pub(super) lease: Duration,
 }
 
 impl Leftover {
-    /// Also takes the ticket out of the queue. No lease ends that: this process's heartbeats keep all of its tickets there.
-    pub(super) fn leave_queue(&mut self, name: String) {
-        (self.name, self.lease) = (name, LONGEST_PRESENCE * 2);
+    /// Takes the ticket out of the queue instead. No lease ends that, because this process's
+    /// heartbeats keep all of its tickets there.
+    pub(super) fn only_leave_queue(&mut self, name: String) {
+        self.name = name;
+        self.lease = LONGEST_PRESENCE * 2;
+        // No lock has this token, so a holder keeps its lock.
+        self.token = Some(FencingToken::new(0));
     }
 }
 
@@ -59,9 +66,9 @@ struct Job {
 }
 
 impl Job {
-    /// After a release before this time, another one is needed, because the node may execute the acquire request later.
-    fn valid_until(&self) -> Moment {
-        self.since + self.leftover.valid
+    /// When the leftover has ended by itself.
+    fn expires(&self) -> Moment {
+        self.since.max(self.leftover.valid_until) + self.leftover.lease
     }
 }
 
@@ -119,7 +126,7 @@ impl Cleaner {
     fn next(&self) -> CleanerStep {
         let mut work = lock(&self.work);
         let now = clock::now();
-        (work.jobs).retain(|job| job.valid_until() + job.leftover.lease > now);
+        (work.jobs).retain(|job| job.expires() > now);
         let Some(first) = work.jobs.iter().map(|job| job.due).min() else {
             work.is_running = false;
             return CleanerStep::End;
@@ -176,21 +183,22 @@ impl Cleaner {
             ticket,
             token,
             name,
-            valid,
+            valid_until,
+            timeout,
             ..
         } = &job.leftover;
-        let timeout = (*valid).max(TIMEOUT);
+        let limits = (TIMEOUT.max(*timeout), Moment::ZERO);
         let owner = (*ticket, *token);
-        let replied = self.node.release(record, owner, name, None, timeout).await;
-        if replied.is_err() {
+        let Ok(was_there) = self.node.release(record, owner, name, None, limits).await else {
             return Err(job);
-        }
-        if sent >= job.valid_until() {
+        };
+        // A node never grants a token twice.
+        if sent >= *valid_until || was_there && token.is_some() {
             return Ok(None);
         }
         // the pauses double
-        let next = sent + sent.since(job.since).max(FIRST_PAUSE);
-        job.due = next.min(job.valid_until());
+        let next = sent + sent.since(job.since).max(FIRST_REPETITION);
+        job.due = next.min(*valid_until);
         Ok(Some(job))
     }
 }

@@ -13,13 +13,13 @@
 //! then first there. All this only decides who tries next. It can't give the lock to two tickets.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::Quorum;
 use super::cleaner::Leftover;
 use super::tally::{Tally, Verdict, majority};
 use crate::backend::redis::Node;
 use crate::backend::{Backend, HeartbeatReply, HeartbeatRequest, Replies};
+use crate::clock::Moment;
 use crate::identity;
 use crate::token::{FencingToken, OwnerToken};
 
@@ -51,7 +51,7 @@ impl Quorum {
             };
             let has_ended = |ticket: &mut _| is_ours(ticket) && !notifier.waits(*ticket);
             if let Some(ticket) = reply.first_ticket.take_if(has_ended) {
-                self.clean(&first_in_queue(request, ticket), [node]);
+                self.clean(node, first_in_queue(request, ticket));
                 // the next ticket may have ended too, and the lock is unused meanwhile
                 reply.more = reply.left.is_zero();
             }
@@ -80,7 +80,8 @@ fn first_in_queue(request: &HeartbeatRequest, ticket: OwnerToken) -> Leftover {
         ticket,
         token: Some(FencingToken::new(0)),
         name: ticket.to_string(),
-        valid: Duration::ZERO,
+        valid_until: Moment::ZERO,
+        timeout: request.timeout,
         // the next heartbeat tries again
         lease: request.timeout,
     }

@@ -4,24 +4,44 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::tally::majority;
+use super::round::Round;
+use super::tally::{Tally, majority};
 use super::{Quorum, SNAPSHOT};
-use crate::backend::redis::Node;
 use crate::backend::{
-    Backend, BackendError, CheckState, Held, Listed, Listing, LockState, ServerInfo, Snapshot,
-    WaitingTicket,
+    Backend, BackendError, Held, Listed, Listing, LockState, Snapshot, WaitingTicket,
 };
-use crate::clock;
+use crate::clock::{self, Moment};
 
 /// How long listing all locks of all nodes may take.
-const LIST: Duration = Duration::from_secs(10);
+pub(super) const LIST: Duration = Duration::from_secs(10);
 
 impl Quorum {
+    /// Waits for the replies of all nodes. An error if less than a majority replies.
+    async fn collect<T: Send + 'static>(
+        &self,
+        mut round: Round<T>,
+        until: Moment,
+    ) -> Result<Vec<T>, BackendError> {
+        let mut tally = Tally::new(self.nodes.len());
+        let mut replies = Vec::new();
+        while let Some((node, reply)) = round.next(until).await {
+            replies.extend(tally.count(node, reply));
+        }
+        if tally.is_quorate() {
+            Ok(replies)
+        } else {
+            Err(self.no_quorum(&tally))
+        }
+    }
+
     /// Lists the locks that are held on a majority, and those that somebody waits for. If only a minority reports a holder, nobody holds
     /// the lock: a request is still running, or has left something behind.
-    pub(super) async fn list(&self, listing: &Listing) -> Result<Vec<Listed>, BackendError> {
+    pub(super) async fn list(
+        self: &Arc<Self>,
+        listing: &Listing,
+    ) -> Result<Vec<Listed>, BackendError> {
         let until = clock::now() + LIST + self.min_wait().0;
-        let round = self.all(|node| node.backend.list(listing.clone()));
+        let round = Round::new(self, |_, node| node.backend.list(listing.clone()));
         let inventories = self.collect(round, until).await?;
         let mut locks: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
         // a single server has no gaps
@@ -35,37 +55,12 @@ impl Quorum {
             .collect())
     }
 
-    /// The checks of each node, including those that don't reply.
-    pub(super) async fn server_info(self: &Arc<Self>, listing: &Listing) -> Vec<ServerInfo> {
-        let until = clock::now() + LIST + self.min_wait().0;
-        let mut round = self.all(|node| node.backend.server_info(listing.clone()));
-        let mut replies = BTreeMap::new();
-        while let Some((node, reply)) = round.next(until).await {
-            replies.insert(node, reply);
-        }
-        let info = |(index, node): (usize, &Node)| match replies.remove(&index) {
-            // there is exactly one server
-            Some(Ok(servers)) => servers,
-            Some(Err(error)) => vec![ServerInfo::silent(node.name(), error.to_string())],
-            None => vec![ServerInfo::silent(
-                node.name(),
-                "timed out waiting for a reply",
-            )],
-        };
-        let mut servers: Vec<_> = self.nodes.iter().enumerate().flat_map(info).collect();
-        let failure = match self.try_lock().await {
-            Ok(finding) => finding.map(|finding| finding.to_string()),
-            Err(error) => Some(error.to_string()),
-        };
-        if let (Some(failure), Some(last)) = (failure, servers.last_mut()) {
-            last.add("quorum", CheckState::Bad, failure);
-        }
-        servers
-    }
-
-    pub(super) async fn snapshot(&self, record: String) -> Result<Snapshot, BackendError> {
+    pub(super) async fn snapshot(
+        self: &Arc<Self>,
+        record: String,
+    ) -> Result<Snapshot, BackendError> {
         let until = clock::now() + SNAPSHOT + self.min_wait().0;
-        let round = self.all(|node| node.backend.snapshot(&record));
+        let round = Round::new(self, |_, node| node.backend.snapshot(&record));
         let seen = self.collect(round, until).await?;
         let owner = |snapshot: &Snapshot| Some(snapshot.held.as_ref()?.owner);
         let held = seen.iter().find(|snapshot| {

@@ -1,6 +1,6 @@
 //! Locks on a quorum of independent masters (Redlock). A ticket holds a lock if a majority of the masters has granted the lock.
 //!
-//! Each master, called a node here, stores locks in the same format as a single Redis. A quorum differs from a single Redis in four ways:
+//! Each master, called a node here, stores locks in the same format as a single Redis. A quorum differs from a single Redis in five ways:
 //!
 //! 1. **The caller chooses the fencing token.** The token is greater than all tokens that the caller knows, and the same on all nodes. A
 //!    node refuses a token that isn't greater than the node's last token. Two majorities always share a node, so each holder's token is
@@ -8,35 +8,47 @@
 //! 2. **Every node has the whole queue**, sorted by the time at which the calls began. A node never hands a lock off. When the lock is
 //!    free, each node sends a message to the first ticket. The ticket tries to acquire the lock once a majority of the nodes has sent this
 //!    message. If the messages are lost or the queues differ, a heartbeat wakes the ticket: see `heartbeat.rs`.
-//! 3. **If only a minority grants the lock, the ticket releases the lock at once** on those nodes. If the release fails or the process
-//!    dies, the lock soon expires there, because the first lease is at most the presence timeout. With a majority, a second request sets
-//!    the full lease before the function starts.
+//! 3. **If only a minority grants the lock, the ticket returns these votes at once.** While all
+//!    nodes work, the votes carry the whole lease, so a free lock takes one round trip. While a node
+//!    fails or doesn't count, and after a split, each vote matters to the other callers. The votes
+//!    then only last for the presence timeout, in case their caller dies or is cut off, and a
+//!    second round sets the whole lease before the function starts.
 //! 4. **A node that lost its data doesn't count toward a majority** until the longest possible lease has passed, because the node may have
 //!    lost a lock. Together with the nodes that never had that lock, this node could form a second majority. The waiting period begins with
 //!    the first request that finds the node without data.
+//! 5. **Until its call has left, a cleanup names one attempt's token.** Cleanups are repeated and can
+//!    be late, so one that only named the ticket could delete the winning vote of a later attempt.
 //!
-//! A call returns as soon as enough nodes have replied. Requests to the other nodes continue in the background.
+//! A call returns as soon as enough nodes have replied, and `round.rs` says how long it waits for
+//! them. `acquire.rs` makes the attempts, and `attempt.rs` cleans up after each.
 
 mod acquire;
+mod attempt;
 mod background;
 mod cleaner;
+mod clocks;
+mod health;
 mod heartbeat;
 mod inspection;
+mod late_votes;
+mod new_quorum;
 mod notifications;
+mod release;
 mod round;
 mod tally;
+mod votes;
 mod watch;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use crate::backend::patience::MinWait;
-use crate::backend::redis::Node;
+use crate::backend::redis::{Node, NodeReply};
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
     HeartbeatReply, HeartbeatRequest, Holder, InterruptedList, Inventory, Listing, Notifier,
@@ -45,13 +57,13 @@ use crate::backend::{
 };
 use crate::clock::{self, Moment};
 use crate::error::ConfigError;
-use crate::health::{Finding, Health};
+use crate::health::Health;
 use crate::options::{Mode, Sharing};
-use crate::token::{FencingToken, OwnerToken};
 use background::Background;
 use cleaner::{Cleaner, Leftover};
+use late_votes::LateVotes;
 use notifications::Notifications;
-use round::Round;
+use release::Release;
 use tally::{Tally, Verdict, majority};
 use watch::Watch;
 
@@ -76,8 +88,9 @@ pub struct QuorumBackend {
 
 struct Quorum {
     nodes: Vec<Node>,
-    watches: Vec<Arc<Watch>>,
+    watches: Vec<Watch>,
     cleaners: Vec<Arc<Cleaner>>,
+    late_votes: LateVotes,
     background: Background,
     notifications: Arc<Notifications>,
     /// The notifier of this backend's only manager. `run` sets it before the first request.
@@ -118,7 +131,8 @@ impl QuorumBackend {
         Ok(Self {
             shared: Arc::new(Quorum {
                 cleaners: cleaners.collect(),
-                watches: nodes.iter().map(|_| Arc::default()).collect(),
+                watches: nodes.iter().map(|_| Watch::default()).collect(),
+                late_votes: LateVotes::default(),
                 notifications: Arc::new(Notifications::new(nodes.len(), background.clone())),
                 nodes,
                 background,
@@ -136,63 +150,33 @@ impl Quorum {
         self.nodes.first().map(Node::min_wait).unwrap_or_default()
     }
 
-    /// Calls all nodes.
-    fn all<T, F>(&self, call: impl Fn(Node) -> F) -> Round<T>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, BackendError>> + Send + 'static,
-    {
-        Round::new(self.nodes.iter().enumerate().map(|(index, node)| {
-            let (reply, node) = (call(node.clone()), node.clone());
-            let watch = self.watches.get(index).cloned().unwrap_or_default();
-            let note_outcome = self.outcome_recorder(index);
-            let watched: BoxFuture<_> = Box::pin(async move {
-                let reply = reply.await;
-                note_outcome(reply.is_err());
-                if let Err(error) = &reply {
-                    watch.failed(node.name(), error);
-                }
-                (index, reply)
-            });
-            watched
-        }))
+    /// Whether all nodes work and count, as far as this process knows (rule 3).
+    fn is_healthy(&self) -> bool {
+        self.watches.iter().all(Watch::works) && self.nodes.iter().all(Node::is_connected)
     }
 
-    /// Returns a function that records whether a request to this node has failed, so that the
-    /// timeouts follow the nodes that work.
-    fn outcome_recorder(&self, node: usize) -> impl Fn(bool) + use<> {
-        let notifications = Arc::clone(&self.notifications);
-        let notifier = self.notifier.get().cloned();
-        move |has_failed| {
-            let changed = notifications.request_ended(node, has_failed);
-            if let (Some(round_trip), Some(notifier)) = (changed, &notifier) {
-                notifier.round_trip(round_trip);
-            }
+    /// Records how a request of a [`Round`](round::Round) has ended on one node.
+    fn request_ended(&self, index: usize, error: Option<&BackendError>) {
+        self.follow_round_trip(index, error.is_some());
+        if let Some((node, watch)) = self.nodes.get(index).zip(self.watches.get(index))
+            && let Some(error) = error
+        {
+            watch.failed(node.name(), error);
         }
     }
 
-    /// Waits for the replies of all nodes. An error if less than a majority replies.
-    async fn collect<T: Send + 'static>(
-        &self,
-        mut round: Round<T>,
-        until: Moment,
-    ) -> Result<Vec<T>, BackendError> {
-        let mut tally = Tally::new(self.nodes.len());
-        let mut replies = Vec::new();
-        while let Some((node, reply)) = round.next(until).await {
-            replies.extend(tally.count(node, reply));
-        }
-        if tally.is_quorate() {
-            Ok(replies)
-        } else {
-            Err(self.no_quorum(&tally))
+    /// Records whether a request to this node has failed, so that the timeouts follow the nodes
+    /// that work.
+    fn follow_round_trip(&self, node: usize, has_failed: bool) {
+        let changed = self.notifications.request_ended(node, has_failed);
+        if let Some((round_trip, notifier)) = changed.zip(self.notifier.get()) {
+            notifier.round_trip(round_trip);
         }
     }
 
-    /// Records that a node has executed a write.
-    fn wrote(&self, node: usize) {
-        if let (Some(node), Some(watch)) = (self.nodes.get(node), self.watches.get(node)) {
-            watch.wrote(node.name());
+    fn record_vote(&self, index: usize, reply: NodeReply) {
+        if let Some((node, watch)) = self.nodes.get(index).zip(self.watches.get(index)) {
+            watch.record_vote(node.name(), reply);
         }
     }
 
@@ -200,66 +184,11 @@ impl Quorum {
         tally.no_quorum(|node| self.nodes.get(node).map_or("?", Node::name))
     }
 
-    /// Releases this on these nodes, in the background.
-    fn clean(&self, leftover: &Leftover, nodes: impl IntoIterator<Item = usize>) {
-        for index in nodes {
-            if let Some(cleaner) = self.cleaners.get(index) {
-                cleaner.add(leftover.clone(), &self.background);
-            }
+    /// Releases this on one node, in the background.
+    fn clean(&self, node: usize, leftover: Leftover) {
+        if let Some(cleaner) = self.cleaners.get(node) {
+            cleaner.add(leftover, &self.background);
         }
-    }
-
-    /// Releases the lock on all nodes. With `name`, also removes the ticket from their queues.
-    async fn release(
-        self: &Arc<Self>,
-        record: &Arc<str>,
-        ticket: OwnerToken,
-        name: String,
-        keep: Option<Duration>,
-        timeout: Duration,
-    ) -> Result<Released, BackendError> {
-        let timeout = self.min_wait().raise(timeout);
-        let until = clock::now() + timeout;
-        let mut round = self.all(|node| {
-            let (record, name) = (Arc::clone(record), name.clone());
-            async move {
-                let owner = (ticket, None);
-                node.release(&record, owner, &name, keep, timeout).await
-            }
-        });
-        let mut tally = Tally::new(self.nodes.len());
-        let mut was_ours = false;
-        while tally.verdict() == Verdict::Open
-            && let Some((node, reply)) = round.next(until).await
-        {
-            was_ours |= tally.count(node, reply) == Some(true);
-        }
-        let mut missing: Vec<_> = tally.failures().collect();
-        let leftover = Leftover {
-            record: Arc::clone(record),
-            ticket,
-            token: None,
-            name,
-            valid: timeout,
-            lease: LONGEST_LEASE,
-        };
-        let shared = Arc::clone(self);
-        self.background.add(async move {
-            while let Some((node, reply)) = round.rest().await {
-                missing.extend(reply.is_err().then_some(node));
-            }
-            if keep.is_none() {
-                shared.clean(&leftover, missing);
-            }
-        });
-        if tally.verdict() != Verdict::Won {
-            return Err(self.no_quorum(&tally));
-        }
-        Ok(match (was_ours, keep) {
-            (true, Some(_)) => Released::Kept,
-            (true, None) => Released::Free,
-            (false, _) => Released::NotHeld,
-        })
     }
 
     /// Sends a batch to all nodes. `read` counts each node's reply to a request, and returns a result if there is one to report.
@@ -274,9 +203,9 @@ impl Quorum {
         let (sender, mut received) = tokio::sync::mpsc::unbounded_channel();
         let sent = self.nodes.iter().enumerate().map(|(index, node)| {
             let sender = sender.clone();
-            let note_outcome = self.outcome_recorder(index);
+            let quorum = Arc::clone(self);
             let report = move |request, reply: Result<T, BackendError>| {
-                note_outcome(reply.is_err());
+                quorum.follow_round_trip(index, reply.is_err());
                 // fails if the caller already has its result
                 drop(sender.send((request, (index, reply))));
             };
@@ -322,7 +251,7 @@ impl Quorum {
             match reply {
                 Ok(Renewed::Renewed) => tally.yes(node),
                 Ok(Renewed::Lost) => {
-                    tally.no(Duration::ZERO);
+                    tally.no(node, Duration::ZERO);
                     free.push(node);
                 }
                 Err(error) => tally.failed(node, error),
@@ -369,37 +298,6 @@ impl Quorum {
             let nodes = nodes.iter().filter_map(|node| shared.nodes.get(*node));
             drop(join_all(nodes.map(|node| node.keep(&request, token, FORGETS))).await);
         });
-    }
-
-    /// The findings of all nodes, without duplicates, and of a lock on the quorum. An error if less than a majority could be checked.
-    async fn health(self: &Arc<Self>) -> Result<Health, BackendError> {
-        let mut round = self.all(|node| node.backend.health());
-        let (mut tally, mut health) = (Tally::new(self.nodes.len()), Health::new());
-        while let Some((node, reply)) = round.rest().await {
-            let failed = reply.as_ref().err().map(|error| Finding::MasterFails {
-                reason: error.to_string(),
-            });
-            let mut found = tally.count(node, reply).unwrap_or_default();
-            for finding in &mut found.findings {
-                if let Finding::LockFails { reason } = finding {
-                    let reason = std::mem::take(reason);
-                    *finding = Finding::MasterFails { reason };
-                }
-            }
-            found.findings.extend(failed);
-            health.add(found);
-        }
-        if !tally.is_quorate() {
-            return Err(self.no_quorum(&tally));
-        }
-        health.findings.extend(self.try_lock().await?);
-        Ok(health)
-    }
-
-    /// Tries a lock on the quorum. It can fail although each node works, because nodes that lost their data don't count.
-    async fn try_lock(self: &Arc<Self>) -> Result<Option<Finding>, BackendError> {
-        let shared = Arc::clone(self);
-        Node::try_lock(&self.nodes, &QuorumBackend { shared }, self.min_wait()).await
     }
 }
 
@@ -454,20 +352,30 @@ impl Backend for QuorumBackend {
 
     fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move {
-            let (record, ticket, name) = (&request.record, request.ticket, String::new());
-            let released = shared.release(record, ticket, name, request.keep, request.timeout);
-            released.await
-        })
+        let release = Release {
+            record: request.record,
+            ticket: request.ticket,
+            name: String::new(),
+            keep: request.keep,
+            timeout: request.timeout,
+            reply_by: request.patience.reply_by,
+        };
+        Box::pin(async move { shared.release(release).await })
     }
 
     fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
         let shared = Arc::clone(&self.shared);
+        let release = Release {
+            name: request.ticket_name(),
+            record: request.record,
+            ticket: request.ticket,
+            keep: None,
+            timeout: request.timeout,
+            reply_by: request.patience.reply_by,
+        };
         Box::pin(async move {
             let sent = clock::millis_up(clock::now().since(Moment::ZERO));
-            let (record, ticket, name) = (&request.record, request.ticket, request.ticket_name());
-            let released = shared.release(record, ticket, name, None, request.timeout);
-            Ok(Withdrawn::new(released.await?, sent))
+            Ok(Withdrawn::new(shared.release(release).await?, sent))
         })
     }
 
@@ -510,16 +418,4 @@ impl fmt::Debug for QuorumBackend {
             .field(&names.collect::<Vec<_>>())
             .finish()
     }
-}
-
-/// A token of at least `least`, greater than all that this process has used.
-#[allow(
-    deprecated,
-    clippy::allow_attributes,
-    reason = "Rust 1.99 prefers `try_update`, which our oldest compiler lacks"
-)]
-fn next_token(greatest: &AtomicU64, least: u64) -> FencingToken {
-    let next = |greatest: u64| Some(least.max(greatest + 1));
-    let before = greatest.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-    FencingToken::new(least.max(before.unwrap_or_default() + 1))
 }

@@ -43,6 +43,8 @@ struct NodeEvents {
 enum Forward {
     Now,
     Later,
+    /// Later, unless a majority has sent its messages by then.
+    WithoutMajority,
     No,
 }
 
@@ -93,6 +95,11 @@ impl Notifications {
         lock(&self.state).request_ended(node, has_failed)
     }
 
+    /// Whether the latest request to this node has failed.
+    pub(super) fn fails(&self, node: usize) -> bool {
+        lock(&self.state).fails.get(node) == Some(&true)
+    }
+
     fn forward(self: &Arc<Self>, node: usize, handoff: Handoff, notifier: &Notifier) {
         let (ticket, last) = (handoff.ticket, handoff.token);
         let forward = lock(&self.state).record_message(node, ticket, last, clock::now());
@@ -100,11 +107,14 @@ impl Notifications {
         let handoff = Handoff::new(ticket, handoff.number, FencingToken::new(0));
         match forward {
             Forward::Now => notifier.handoff(handoff),
-            Forward::Later => {
+            Forward::Later | Forward::WithoutMajority => {
                 let notifier = notifier.clone();
+                let all = Arc::clone(self);
                 self.background.add(async move {
                     clock::sleep(CONTENTION_DELAY).await;
-                    notifier.handoff(handoff);
+                    if forward == Forward::Later || !lock(&all.state).was_passed_on(ticket, last) {
+                        notifier.handoff(handoff);
+                    }
                 });
             }
             Forward::No => {}
@@ -115,6 +125,9 @@ impl Notifications {
 impl NodeEvents {
     /// Handles a node's message to a ticket. The ticket tries to acquire the lock once a majority has sent one. Before that it would be
     /// refused.
+    ///
+    /// A failing node sends no message, and one that has just returned doesn't know the ticket. So
+    /// the messages that failing nodes would have sent aren't required.
     fn record_message(
         &mut self,
         node: usize,
@@ -132,8 +145,12 @@ impl NodeEvents {
         });
         messages.since = now;
         messages.nodes.insert(node, last);
-        if messages.nodes.len() < needed || messages.passed_on == Some(last) {
+        let failing = self.fails.iter().filter(|fails| **fails).count();
+        if messages.nodes.len() + failing < needed || messages.passed_on == Some(last) {
             return Forward::No;
+        }
+        if messages.nodes.len() < needed {
+            return Forward::WithoutMajority;
         }
         messages.passed_on = Some(last);
         let same = messages.nodes.values().filter(|seen| **seen == last);
@@ -142,6 +159,11 @@ impl NodeEvents {
         } else {
             Forward::Later
         }
+    }
+
+    fn was_passed_on(&self, ticket: OwnerToken, last: FencingToken) -> bool {
+        let messages = self.tickets.get(&ticket);
+        messages.is_some_and(|messages| messages.passed_on == Some(last))
     }
 
     /// Records that a node has reconnected. Returns whether a majority may have been unreachable.
@@ -236,6 +258,19 @@ mod tests {
             Forward::No,
             "long ago"
         );
+    }
+
+    #[test]
+    fn a_ticket_does_not_need_the_message_of_a_failing_node() {
+        let mut state = state(3);
+        let ticket = OwnerToken::parse(&format!("{:032x}", 1)).unwrap();
+        let last = FencingToken::new(1);
+        state.request_ended(2, true);
+        let forward = state.record_message(0, ticket, last, at(1));
+        assert_eq!(forward, Forward::WithoutMajority);
+        assert!(!state.was_passed_on(ticket, last));
+        assert_eq!(state.record_message(1, ticket, last, at(2)), Forward::Now);
+        assert!(state.was_passed_on(ticket, last));
     }
 
     #[test]

@@ -8,8 +8,8 @@ use crate::backend::{BackendError, BackendErrorKind};
 pub(super) struct Tally {
     nodes: usize,
     yes: Vec<usize>,
-    /// For each node that refused, the time after which it may accept.
-    no: Vec<Duration>,
+    /// Each node that refused, and the time after which it may accept.
+    no: Vec<(usize, Duration)>,
     failed: Vec<(usize, BackendError)>,
 }
 
@@ -48,8 +48,8 @@ impl Tally {
         self.yes.push(node);
     }
 
-    pub(super) fn no(&mut self, left: Duration) {
-        self.no.push(left);
+    pub(super) fn no(&mut self, node: usize, left: Duration) {
+        self.no.push((node, left));
     }
 
     pub(super) fn failed(&mut self, node: usize, error: BackendError) {
@@ -92,6 +92,14 @@ impl Tally {
         self.no.len()
     }
 
+    pub(super) fn has_accepted(&self, node: usize) -> bool {
+        self.yes.contains(&node)
+    }
+
+    pub(super) fn has_refused(&self, node: usize) -> bool {
+        self.no.iter().any(|(refused, _)| *refused == node)
+    }
+
     /// The nodes that failed.
     pub(super) fn failures(&self) -> impl Iterator<Item = usize> + '_ {
         self.failed.iter().map(|(node, _)| *node)
@@ -110,7 +118,7 @@ impl Tally {
     /// The time after which a majority may accept, if nothing else happens.
     pub(super) fn free_in(&self) -> Option<Duration> {
         let mut left: Vec<_> = self.yes.iter().map(|_| Duration::ZERO).collect();
-        left.extend(&self.no);
+        left.extend(self.no.iter().map(|(_, left)| *left));
         left.sort_unstable();
         left.get(majority(self.nodes) - 1).copied()
     }
@@ -175,11 +183,11 @@ mod tests {
     #[test]
     fn it_fails_as_soon_as_no_majority_is_left() {
         let mut tally = Tally::new(5);
-        tally.no(MS * 30);
-        tally.no(MS * 10);
+        tally.no(1, MS * 30);
+        tally.no(2, MS * 10);
         tally.yes(0);
         assert_eq!(tally.verdict(), Verdict::Open);
-        tally.no(MS * 20);
+        tally.no(3, MS * 20);
         assert_eq!(tally.verdict(), Verdict::Failed);
         assert!(tally.is_quorate());
         assert_eq!(
@@ -194,10 +202,10 @@ mod tests {
         let mut tally = Tally::new(5);
         tally.yes(0);
         tally.yes(1);
-        tally.no(MS);
-        tally.no(MS);
+        tally.no(2, MS);
+        tally.no(3, MS);
         assert_eq!(tally.verdict(), Verdict::Open);
-        tally.no(MS);
+        tally.no(4, MS);
         assert_eq!(tally.verdict(), Verdict::Failed);
     }
 
@@ -206,15 +214,15 @@ mod tests {
     #[test]
     fn a_refusal_takes_a_majority_of_replies() {
         let mut tally = Tally::new(5);
-        tally.no(MS);
+        tally.no(0, MS);
         tally.failed(4, silent());
-        tally.no(MS);
+        tally.no(2, MS);
         assert_eq!(tally.verdict(), Verdict::Open);
         tally.yes(1);
         assert_eq!(tally.verdict(), Verdict::Failed);
         assert!(tally.is_quorate());
         let mut tally = Tally::new(5);
-        tally.no(MS);
+        tally.no(0, MS);
         tally.failed(2, silent());
         tally.failed(3, silent());
         assert_eq!(tally.verdict(), Verdict::Open);

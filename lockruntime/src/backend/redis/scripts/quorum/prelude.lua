@@ -1,6 +1,6 @@
 -- Functions for a node of a quorum. A single node can't hand a lock off, because a ticket needs a majority. So `grant` only sends the first
--- ticket a message to try, with the node's last token. The ticket stays in the queue until it has the lock here. Follows handoff.lua.
-local MARK = 2592000000 -- ms for which the marker is kept after its last use
+-- ticket a message to try, with the node's last token. The ticket stays in the queue until it has the lock here. Follows handoff.lua
+-- and marker.lua.
 
 local function mark(since, run)
   redis.call('SET', KEYS[6], string.format('%.0f', since) .. ' ' .. run, 'PX', MARK)

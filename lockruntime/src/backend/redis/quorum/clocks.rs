@@ -1,0 +1,69 @@
+//! What a caller derives from the nodes' clocks: its fencing tokens, and its place in the queues.
+//!
+//! The rules are those in the header of [`quorum`](super).
+
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
+
+use super::Quorum;
+use crate::backend::AcquireRequest;
+use crate::backend::redis::Node;
+use crate::clock;
+use crate::token::FencingToken;
+
+/// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them.
+const CLOCK_JUMP: u64 = 50_000;
+
+impl Quorum {
+    /// A token that is greater than all that this process has used or seen (rule 1).
+    #[allow(
+        deprecated,
+        clippy::allow_attributes,
+        reason = "Rust 1.99 prefers `try_update`, which our oldest compiler lacks"
+    )]
+    pub(super) fn next_token(&self) -> FencingToken {
+        let least = self.server_micros().0;
+        let next = |greatest: u64| Some(least.max(greatest + 1));
+        let before = self
+            .greatest
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        FencingToken::new(least.max(before.unwrap_or_default() + 1))
+    }
+
+    /// When the call began, by the nodes' clocks. All queues are sorted by this (rule 2).
+    pub(super) fn arrival(&self, request: &AcquireRequest) -> u64 {
+        let created = request.holder.created;
+        let created = created
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default();
+        let created = u64::try_from(created.as_micros()).unwrap_or(u64::MAX);
+        // A late reply makes the nodes' clocks look slow, which would move this process's calls to the front of the queue. So the estimate
+        // only changes if it is outside the bounds. Our clock is read twice, so that a pause of this thread only widens the bounds.
+        let (before, (least, most)) = (clock::wall_micros(), self.server_micros());
+        let least = signed_difference(least, clock::wall_micros());
+        let most = signed_difference(most, before);
+        let mut known = self.ahead.load(Ordering::Relaxed);
+        let ahead = known.min(most).max(least);
+        // the requests of a ticket should have the same arrival, but nothing may rely on that
+        if known.abs_diff(ahead) > CLOCK_JUMP {
+            self.ahead.store(ahead, Ordering::Relaxed);
+            known = ahead;
+        }
+        created.saturating_add_signed(known)
+    }
+
+    /// The medians of the lower and of the upper bounds of the nodes' clocks.
+    fn server_micros(&self) -> (u64, u64) {
+        let median = |mut clocks: Vec<u64>| {
+            clocks.sort_unstable();
+            let median = clocks.get(clocks.len() / 2).copied();
+            median.unwrap_or_else(clock::wall_micros)
+        };
+        let (least, most) = self.nodes.iter().filter_map(Node::server_micros).unzip();
+        (median(least), median(most))
+    }
+}
+
+fn signed_difference(a: u64, b: u64) -> i64 {
+    i64::try_from(i128::from(a) - i128::from(b)).unwrap_or_default()
+}

@@ -1,0 +1,117 @@
+//! The checks of `health` and `lockctl doctor`: each node alone, and then the quorum.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use super::inspection::LIST;
+use super::round::Round;
+use super::tally::Tally;
+use super::votes::not_counted;
+use super::{FORGETS, Quorum, QuorumBackend, SNAPSHOT};
+use crate::backend::redis::Node;
+use crate::backend::{Backend, BackendError, CheckState, Listing, ServerInfo};
+use crate::clock;
+use crate::health::{Finding, Health};
+
+impl Quorum {
+    /// The findings of all nodes, without duplicates, and of a lock on the quorum. An error if less than a majority could be checked.
+    pub(super) async fn health(self: &Arc<Self>) -> Result<Health, BackendError> {
+        let mut round = Round::new(self, |_, node| node.backend.health());
+        let mut tally = Tally::new(self.nodes.len());
+        let mut health = Health::new();
+        let mut working = Vec::new();
+        while let Some((node, reply)) = round.rest().await {
+            let failed = reply.as_ref().err().map(|error| Finding::MasterFails {
+                reason: error.to_string(),
+            });
+            let mut found = tally.count(node, reply).unwrap_or_default();
+            if failed.is_none() && !found.findings.iter().any(Finding::is_fatal) {
+                working.push(node);
+            }
+            for finding in &mut found.findings {
+                if let Finding::LockFails { reason } = finding {
+                    let reason = std::mem::take(reason);
+                    *finding = Finding::MasterFails { reason };
+                }
+            }
+            found.findings.extend(failed);
+            health.add(found);
+        }
+        if !tally.is_quorate() {
+            return Err(self.no_quorum(&tally));
+        }
+        let failure = self.try_lock().await?;
+        let failure_text = failure.as_ref().map(Finding::to_string);
+        health.findings.extend(failure);
+        for (node, error) in self.find_left_out(&working).await {
+            let name = format!("{}: ", node.name());
+            // A failed test lock names the nodes that it has waited for.
+            if !failure_text.iter().any(|text| text.contains(&name)) {
+                let reason = format!("{name}{error}");
+                health.findings.push(Finding::MasterFails { reason });
+            }
+        }
+        Ok(health)
+    }
+
+    /// The checks of each node, including those that don't reply.
+    pub(super) async fn server_info(self: &Arc<Self>, listing: &Listing) -> Vec<ServerInfo> {
+        let until = clock::now() + LIST + self.min_wait().0;
+        let mut round = Round::new(self, |_, node| node.backend.server_info(listing.clone()));
+        let mut replies = BTreeMap::new();
+        while let Some((node, reply)) = round.next(until).await {
+            replies.insert(node, reply);
+        }
+        let info = |(index, node): (usize, &Node)| match replies.remove(&index) {
+            // there is exactly one server
+            Some(Ok(servers)) => servers,
+            Some(Err(error)) => vec![ServerInfo::silent(node.name(), error.to_string())],
+            None => vec![ServerInfo::silent(
+                node.name(),
+                "timed out waiting for a reply",
+            )],
+        };
+        let mut servers: Vec<_> = self.nodes.iter().enumerate().flat_map(info).collect();
+        let failure = match self.try_lock().await {
+            Ok(finding) => finding.map(|finding| finding.to_string()),
+            Err(error) => Some(error.to_string()),
+        };
+        let can_lock = |server: &ServerInfo| {
+            let mut checks = server.checks.iter();
+            checks.any(|check| check.topic == "lock" && check.state == CheckState::Good)
+        };
+        let working: Vec<_> = (servers.iter().enumerate())
+            .filter_map(|(index, server)| can_lock(server).then_some(index))
+            .collect();
+        for (node, error) in self.find_left_out(&working).await {
+            if let Some(server) = servers.iter_mut().find(|it| it.address == node.name()) {
+                server.add("quorum", CheckState::Warning, error.to_string());
+            }
+        }
+        if let (Some(failure), Some(last)) = (failure, servers.last_mut()) {
+            last.add("quorum", CheckState::Bad, failure);
+        }
+        servers
+    }
+
+    /// Tries a lock on the quorum. It can fail although each node works, because nodes that lost their data don't count.
+    async fn try_lock(self: &Arc<Self>) -> Result<Option<Finding>, BackendError> {
+        let shared = Arc::clone(self);
+        Node::try_lock(&self.nodes, &QuorumBackend { shared }, self.min_wait()).await
+    }
+
+    /// Finds those of these nodes that don't count, each with the reason. A test lock can't tell,
+    /// because it only waits for a majority. But it must come first, to establish a new quorum.
+    async fn find_left_out(&self, nodes: &[usize]) -> Vec<(&Node, BackendError)> {
+        let timeout = self.min_wait().raise(SNAPSHOT);
+        let nodes = nodes.iter().filter_map(|index| self.nodes.get(*index));
+        let checks = nodes.map(async |node| match node.counts_in(FORGETS, timeout).await {
+            Ok(left) if left.is_zero() => None,
+            Ok(left) => Some((node, not_counted(left))),
+            Err(error) => Some((node, error)),
+        });
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+}
