@@ -15,9 +15,10 @@ mod holds;
 mod left_out;
 mod marks;
 mod quorum;
+mod quorum_fast_paths;
 mod rules;
 #[path = "../../../lockruntime/src/backend/redis/script_texts.rs"]
-#[expect(dead_code, reason = "the model has no quorum and no lists")]
+#[expect(dead_code, reason = "the models don't use every script")]
 mod script_texts;
 mod scripts;
 mod server;

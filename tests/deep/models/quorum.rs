@@ -4,6 +4,9 @@
 //! each reply may get lost. Nodes are free to lose all their data, as often as a run allows it. Callers choose any token, so clocks don't
 //! matter, but for one rule: after a loss of data the clock stands in for the node's last token.
 //!
+//! A try's votes carry the whole lease. In runs with `short_votes` they can also be short, as while a
+//! node fails, and then need a second round.
+//!
 //! The queues of the nodes aren't part of this model. They only say who tries next.
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -13,6 +16,8 @@ const NODES: usize = 3;
 const MAJORITY: u32 = 2;
 /// In ticks. A node without data isn't counted for as long as a lease lasts at most.
 const LEASE: u8 = 2;
+/// How long a short vote lasts.
+const SHORT_LEASE: u8 = 1;
 /// How late a node still executes a request.
 const VALID: u8 = 1;
 
@@ -30,6 +35,12 @@ struct Rules {
     node_compares_token: bool,
     /// What a try releases has the token of that try.
     cleaning_compares_token: bool,
+    /// A try that has returned its votes doesn't win.
+    returned_votes_never_win: bool,
+    /// A vote doesn't count for the ticket's next try.
+    vote_counts_in_its_round: bool,
+    /// Short votes need a second round, which sets the whole lease on a majority.
+    whole_lease_first: bool,
     /// The lease counts from when the request was sent.
     lease_from_send: bool,
     renewal_needs_majority: bool,
@@ -46,6 +57,9 @@ struct Rules {
 const ALL: Rules = Rules {
     node_compares_token: true,
     cleaning_compares_token: true,
+    returned_votes_never_win: true,
+    vote_counts_in_its_round: true,
+    whole_lease_first: true,
     lease_from_send: true,
     renewal_needs_majority: true,
     keep_compares_token: true,
@@ -62,6 +76,7 @@ struct Quorum {
     tokens: &'static [&'static [u8]],
     losses: u8,
     renews: bool,
+    short_votes: bool,
     /// A holder's request to take one more node is executed in this tick only. Then it and the request of another ticket take less
     /// than a lease together.
     keeps_at_once: bool,
@@ -102,6 +117,9 @@ enum Phase {
 struct Try {
     phase: Phase,
     token: u8,
+    /// Whether its votes are short, and whether a second round has made up for that.
+    is_short: bool,
+    is_extended: bool,
     /// Ticks since the request was sent.
     age: u8,
     /// Nodes that have not executed the request.
@@ -136,6 +154,10 @@ enum Step {
         node: usize,
         received: bool,
     },
+    /// A try that has just begun chooses short votes.
+    Shorten(usize),
+    /// The second round reaches these nodes.
+    Extend(usize, u8),
     Win(usize),
     Fail(usize),
     Return(usize),
@@ -170,6 +192,7 @@ impl Quorum {
             Phase::Returned => by_ticket,
             Phase::Failed if !self.rules.cleaning_compares_token => by_ticket,
             Phase::Failed => self.owns(of, state, owner),
+            Phase::Open if !self.rules.returned_votes_never_win => self.owns(of, state, owner),
             Phase::Idle | Phase::Open | Phase::Won => false,
         }
     }
@@ -196,7 +219,14 @@ impl Quorum {
                     0
                 };
                 if this.yes.count_ones() >= MAJORITY && age < LEASE {
-                    steps.push(Step::Win(of));
+                    if this.is_short && !this.is_extended && self.rules.whole_lease_first {
+                        steps.extend((1..bit(NODES)).map(|nodes| Step::Extend(of, nodes)));
+                    } else {
+                        steps.push(Step::Win(of));
+                    }
+                }
+                if self.short_votes && this.pending == bit(NODES) - 1 {
+                    steps.push(Step::Shorten(of));
                 }
             }
             Phase::Won => {
@@ -242,12 +272,13 @@ impl Quorum {
         node.owner = Some(Owner {
             ticket,
             token,
-            left: left.max(LEASE),
+            left: left.max(if this.is_short { SHORT_LEASE } else { LEASE }),
         });
         this.yes |= if received { node_bit } else { 0 };
     }
 
-    fn renew(self, of: usize, state: &mut State, nodes: u8) {
+    /// Sets the whole lease. Returns which of these nodes have the lock, and which don't.
+    fn extend(self, of: usize, state: &mut State, nodes: u8) -> (Vec<usize>, Vec<usize>) {
         let reached = (0..NODES).filter(|node| has(nodes, *node));
         let (yes, no): (Vec<_>, Vec<_>) =
             reached.partition(|node| self.owns(of, state, state.nodes[*node].owner));
@@ -256,6 +287,11 @@ impl Quorum {
                 owner.left = LEASE;
             }
         }
+        (yes, no)
+    }
+
+    fn renew(self, of: usize, state: &mut State, nodes: u8) {
+        let (yes, no) = self.extend(of, state, nodes);
         let this = &mut state.tries[of];
         if yes.len() >= 2 || !self.rules.renewal_needs_majority && !yes.is_empty() {
             this.left = LEASE;
@@ -299,13 +335,17 @@ impl Quorum {
 
 impl State {
     /// Forgets what can't matter any more.
-    fn simplify(&mut self) {
+    fn simplify(&mut self, rules: Rules) {
         for this in &mut self.tries {
             if this.age > VALID {
                 this.pending = 0;
             }
-            if this.phase != Phase::Open {
+            if this.phase != Phase::Open && rules.vote_counts_in_its_round {
                 this.yes = 0;
+            }
+            if this.phase != Phase::Open {
+                this.is_extended = false;
+                this.is_short &= this.pending != 0;
             }
             if this.phase != Phase::Won {
                 this.left = 0;
@@ -372,14 +412,22 @@ impl Model for Quorum {
         let mut state = last.clone();
         match step {
             Step::Start(of, token) => {
+                let earlier = (0..of).filter(|other| self.tickets[*other] == self.tickets[of]);
+                let yes = earlier.fold(0, |yes, other| yes | state.tries[other].yes);
                 state.tries[of] = Try {
                     phase: Phase::Open,
                     token,
+                    yes,
                     pending: bit(NODES) - 1,
                     ..Try::default()
                 };
             }
             Step::Execute { of, node, received } => self.execute(of, &mut state, node, received),
+            Step::Shorten(of) => state.tries[of].is_short = true,
+            Step::Extend(of, nodes) => {
+                let (yes, _) = self.extend(of, &mut state, nodes);
+                state.tries[of].is_extended = yes.len() >= 2;
+            }
             Step::Win(of) => {
                 let this = &mut state.tries[of];
                 this.phase = Phase::Won;
@@ -423,7 +471,7 @@ impl Model for Quorum {
             }
             Step::Tick => self.tick(&mut state),
         }
-        state.simplify();
+        state.simplify(self.rules);
         // the nodes are alike, so they are put in order
         (state != *last).then(|| state.in_order())
     }
@@ -452,6 +500,7 @@ const TWO: Quorum = Quorum {
     tokens: &[&[1, 2], &[1, 2]],
     losses: 0,
     renews: true,
+    short_votes: false,
     keeps_at_once: false,
     rules: ALL,
 };
@@ -461,6 +510,13 @@ const AGAIN: Quorum = Quorum {
     tickets: &[0, 0, 1],
     tokens: &[&[1], &[2], &[1, 2, 3]],
     renews: false,
+    ..TWO
+};
+
+/// Each ticket chooses the length of its votes, as two processes or two releases can.
+const SHORT: Quorum = Quorum {
+    renews: false,
+    short_votes: true,
     ..TWO
 };
 
@@ -505,6 +561,11 @@ fn breaks(rule: &str, quorum: Quorum, check: &str) {
 #[test]
 fn two_tickets() {
     holds("quorum, 2 tickets", TWO);
+}
+
+#[test]
+fn short_and_whole_votes() {
+    holds("quorum, 2 tickets, short and whole votes", SHORT);
 }
 
 #[test]
@@ -564,6 +625,28 @@ fn cleaning_compares_the_token() {
     };
     let quorum = without(quorum, |rules| rules.cleaning_compares_token = false);
     breaks("what a try releases has its token", quorum, ONE_HOLDS);
+}
+
+#[test]
+fn returned_votes_never_win() {
+    let quorum = without(SHORT, |rules| rules.returned_votes_never_win = false);
+    breaks("returned votes never win", quorum, ONE_HOLDS);
+}
+
+#[test]
+fn vote_counts_in_its_round() {
+    let quorum = Quorum {
+        tokens: &[&[1], &[2], &[3]],
+        ..AGAIN
+    };
+    let quorum = without(quorum, |rules| rules.vote_counts_in_its_round = false);
+    breaks("a vote only counts in its round", quorum, ONE_HOLDS);
+}
+
+#[test]
+fn short_votes_need_a_second_round() {
+    let quorum = without(SHORT, |rules| rules.whole_lease_first = false);
+    breaks("short votes need a second round", quorum, ONE_HOLDS);
 }
 
 #[test]
