@@ -7,7 +7,7 @@ use rand::seq::SliceRandom;
 use tests::RedisServer;
 use tokio::runtime::Runtime;
 
-use crate::contender::Contender;
+use crate::contender::{self, Contender};
 use crate::driver::Driver;
 use crate::peers::{DEFAULTS, Peers, TUNED};
 use crate::statistics::median;
@@ -29,6 +29,20 @@ impl Field {
     pub(crate) fn new(runtime: &Arc<Runtime>, address: &str, peers: Option<&Peers>) -> Self {
         let here = runtime.block_on(Contender::all(address, address));
         Self::of(runtime, here, [address; 2], peers.map(Peers::start))
+    }
+
+    /// The attribute and rslock on a quorum of these masters.
+    pub(crate) fn on_quorum(
+        runtime: &Arc<Runtime>,
+        masters: &[String],
+        peers: Option<&Peers>,
+    ) -> Self {
+        let hosts = masters.join(",");
+        let own = format!("redlock://{hosts}");
+        let here = vec![Contender::Attribute(contender::manager(&own))];
+        let mut field = Self::of(runtime, here, [&hosts, &own], peers.map(Peers::start));
+        (field.names).retain(|name| ["attribute", "rslock"].contains(name));
+        field
     }
 
     /// All contenders use TLS, except for the raw commands.

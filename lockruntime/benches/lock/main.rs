@@ -46,7 +46,7 @@ use report::{Goal, Report};
 /// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
 
-const SECTIONS: [Section; 18] = [
+const SECTIONS: [Section; 19] = [
     Section("uncontended", true, uncontended::run),
     Section("tls", true, uncontended::over_tls),
     Section("once", false, once::run),
@@ -60,6 +60,7 @@ const SECTIONS: [Section; 18] = [
     Section("first", false, first::run),
     Section("counts", false, counts::run),
     Section("quorum", false, quorum::run),
+    Section("quorum_speed", true, uncontended::on_quorum),
     Section("overload", false, overload::run),
     Section("overload_recovery", false, recovery::run),
     Section("renewing_1k", false, |bench| renewing::run(bench, 1_000)),

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use tests::RedisServer;
 use tests::fault::Proxy;
+use tests::masters::Masters;
 use tests::server::{ClientCertificate, Settings};
 
 use crate::bench::Bench;
@@ -35,6 +36,10 @@ const OVER_TLS: Limits = [
     [(2.6, 1.82), (2.0, 1.54)],
     [(4.3, 1.97), (2.9, 1.72)],
 ];
+
+/// For one task and for 64, the goal and today's figure against rslock.
+const QUORUM_ON_LOOPBACK: [(f64, f64); 2] = [(0.8, 0.55), (0.8, 0.3)];
+const QUORUM_THROUGH_PROXIES: [(f64, f64); 2] = [(1.0, 0.9), (1.0, 0.65)];
 
 pub(crate) fn over_tls(bench: &mut Bench) {
     let server = RedisServer::with(Settings::default().tls(ClientCertificate::Unasked));
@@ -98,6 +103,37 @@ pub(crate) fn run(bench: &mut Bench) {
     rows(bench, what, &windows, one, Some(goal));
     for peer in PEERS {
         against(bench, (what, peer), &windows, one, goal);
+    }
+}
+
+/// Compares with rslock on three masters.
+pub(crate) fn on_quorum(bench: &mut Bench) {
+    let masters = Masters::start(3);
+    let near: Vec<_> = masters.servers.iter().map(RedisServer::address).collect();
+    let far: Vec<_> = masters.proxies.iter().map(Proxy::address).collect();
+    for proxy in masters.proxies.iter() {
+        proxy.delay(Duration::from_micros(500));
+    }
+    let networks = [
+        ("quorum of 3", near, QUORUM_ON_LOOPBACK),
+        (
+            "quorum of 3 through slow proxies",
+            far,
+            QUORUM_THROUGH_PROXIES,
+        ),
+    ];
+    for (network, hosts, goals) in networks {
+        let mut field = Field::on_quorum(&bench.runtime, &hosts, bench.peers.as_ref());
+        for (tasks, (goal, today)) in [1, 64].into_iter().zip(goals) {
+            let job = field.job(Work::Many, "bench-quorum", tasks, bench.length(200));
+            let windows = field.windows(bench.windows(21), |_| Some(job.clone()));
+            let what = format!("{network}, {tasks} tasks");
+            let speed = number("a second");
+            let calls = windows.median("attribute", speed);
+            (bench.report).row(&what, "attribute", calls, "/s", String::new(), None);
+            let goal = Goal::speed(goal, today);
+            against(bench, (&what, "rslock"), &windows, speed, goal);
+        }
     }
 }
 

@@ -12,8 +12,9 @@ pub(crate) struct RsLock {
 }
 
 impl RsLock {
+    /// For a quorum, `address` has the masters with commas between them.
     pub(crate) fn new(address: &str, lease: Duration, pause: Option<Duration>) -> Self {
-        let mut manager = LockManager::new(vec![url(address)]);
+        let mut manager = LockManager::new(address.split(',').map(url).collect());
         if let Some(pause) = pause {
             manager.set_retry(1_000_000, pause);
         }
