@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use crate::mutex::lock;
 
-/// Bounds [`FILLED`], because clients may choose the values of keys.
+/// Bounds [`FILLED`], because clients may choose the values of keys. The check ends once it is full.
 const MOST_FILLED: usize = 1_000;
 
 /// The texts from `key!` that only look like templates. They are plain strings, which programs
@@ -40,7 +40,8 @@ fn has_placeholder(text: &str) -> bool {
         let after = inside.trim_start_matches(is_in_name);
         let is_name = inside.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
         if open == "{" {
-            let is_hash_tag = before.is_empty() && after != "}";
+            // As in `lock:{tenant}:42`, which is how keys for Redis Cluster are often spelled.
+            let is_hash_tag = after != "}";
             is_name && after.starts_with('}') && !is_hash_tag
         } else {
             let word = before.rsplit(|c: char| !c.is_alphanumeric()).next();
@@ -70,6 +71,7 @@ mod tests {
             "mail:<a1.b@example.com>",
             "cache:Vec<u8>",
             "{orders}:42",
+            "lock:{acme}:42",
             "account:{7}",
             "guid:{a1b2c3d4-0000}",
             "query:{\"id\":1}",

@@ -23,9 +23,10 @@
 //! 5. **A forked process starts afresh.** It never touches its parent's [`Process`], whose mutex
 //!    may have been locked during the fork.
 //! 6. **It comes early.** Exit handlers run newest first, and a library such as OpenSSL crashes the
-//!    threads that use it after its cleanup. So the hook is registered again at the 1st, 2nd, 4th…
-//!    release in the background. Each registration may wait, because a handler between two of them
-//!    can drop a guard, but the limits of invariant 3 apply to all of their waits together.
+//!    threads that use it after its cleanup. So the hook is registered again at each of the first
+//!    [`EARLY_RELEASES`] releases in the background, and then at each power of two. Each
+//!    registration may wait, because a handler between two of them can drop a guard, but the limits
+//!    of invariant 3 apply to all of their waits together.
 //! 7. **Once it has waited, the process stays silent.** We call no callback, logger or recorder of
 //!    the user's any more. An exit that has nothing to wait for changes nothing.
 
@@ -45,6 +46,8 @@ use crate::telemetry;
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 /// How long a locked mutex may hide a call. Its owner is either preempted, or the exiting thread.
 const LONGEST_BLIND_WAIT: Duration = Duration::from_millis(100);
+/// No registration can be removed, so later ones are rare. That makes about 64 at most.
+const EARLY_RELEASES: u64 = 32;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(20);
 
@@ -103,13 +106,13 @@ impl Process {
     /// Returns whether to register the hook again (invariant 6).
     fn count_background_release(&self) -> bool {
         if self.is_exiting.load(Relaxed) {
-            // This release gets its own `release_timeout`, from what is left of the second. A new
-            // registration would be too late, because it follows the handlers that have run.
+            // This release gets its own `release_timeout`, from what is left of the second.
             let waited = self.waited_since_release.swap(0, Relaxed);
             self.waited_before_release.fetch_add(waited, Relaxed);
-            return false;
         }
-        (self.background_releases.fetch_add(1, Relaxed) + 1).is_power_of_two()
+        // A hook that is registered during the exit runs next.
+        let count = self.background_releases.fetch_add(1, Relaxed) + 1;
+        count <= EARLY_RELEASES || count.is_power_of_two()
     }
 
     fn latest_end(&self, start: Moment) -> Moment {
@@ -164,7 +167,7 @@ extern "C" fn await_releases() {
     let called = clock::machine_now();
     // This continues the waits of earlier calls, without the time of the handlers in between.
     let start = called - Duration::from_nanos(process.waited_since_release.load(Relaxed));
-    let mut last_seen = start;
+    let mut last_seen = called;
     let mut find_end = || match try_lock(&process.managers) {
         Some(managers) => process.find_end(&managers, start, &mut last_seen),
         None if process.must_exit() => Moment::ZERO,
@@ -359,13 +362,12 @@ mod tests {
     }
 
     #[test]
-    fn the_hook_is_registered_again_at_each_power_of_two_and_never_during_the_exit() {
+    fn the_hook_is_registered_again_at_the_first_releases_and_then_at_each_power_of_two() {
         let process = Process::new();
         let registers = |_: &u32| process.count_background_release();
-        let registering: Vec<_> = (1..=100).filter(registers).collect();
-        assert_eq!(registering, [1, 2, 4, 8, 16, 32, 64]);
-        process.is_exiting.store(true, Relaxed);
-        assert_eq!((101..=200).find(registers), None);
+        let registering: Vec<_> = (1..=300).filter(registers).collect();
+        let expected: Vec<_> = (1..=32).chain([64, 128, 256]).collect();
+        assert_eq!(registering, expected);
     }
 
     #[test]

@@ -282,7 +282,14 @@ fn an_exit_on_a_watchdog_or_under_one_of_our_mutexes_does_not_hang() {
 #[test]
 fn the_wait_comes_before_the_cleanup_of_a_library_that_started_after_the_manager() {
     let other = RedisServer::start();
-    for name in ["first_drop", "fourth_drop", "unconfirmed", "gave_up"] {
+    for name in [
+        "first_drop",
+        "fifth_drop",
+        "64th_drop",
+        "only_drop_in_handler",
+        "unconfirmed",
+        "gave_up",
+    ] {
         // The cleanup complains on stderr if it comes first.
         Hazard::start_ending(&format!("handler:{name}"), &other).assert_no_full_wait(name);
     }

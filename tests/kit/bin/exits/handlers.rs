@@ -29,7 +29,7 @@ fn clean_up_library() {
     }
 }
 
-/// Makes the library register its hook at each power of two up to `count`.
+/// Makes the library register its hook again.
 fn drop_guards(locks: &LockManager, count: u32) {
     for _ in 0..count {
         drop(locks.lock("warm-up").blocking_acquire().unwrap());
@@ -54,13 +54,23 @@ pub(crate) fn run(name: &str, runtime: &Runtime) -> Outcome {
     let locks = locks.build()?;
     let other = builder("OTHER_URL").build()?;
     match name {
-        "fourth_drop" => drop_guards(&locks, 3),
+        "fifth_drop" => drop_guards(&locks, 4),
+        "64th_drop" => drop_guards(&locks, 63),
         "many_hooks" => drop_guards(&locks, 15),
         _ => {}
     }
     let guard = locks.lock("job").blocking_acquire()?;
     match name {
-        "first_drop" | "fourth_drop" | "many_hooks" => at_exit(clean_up_library),
+        "first_drop" | "fifth_drop" | "64th_drop" | "many_hooks" => at_exit(clean_up_library),
+        "only_drop_in_handler" => {
+            at_exit(clean_up_library);
+            at_exit(move || {
+                note_leaving();
+                drop(guard);
+            });
+            await_test();
+            exit();
+        }
         "unconfirmed" => {
             at_exit(clean_up_library);
             await_test();
