@@ -52,7 +52,10 @@ impl Side {
         let call = [&["EVALSHA", &self.hash, "6"][..], &KEYS, arguments].concat();
         // A vote's clock is a number or its digits, and an error names its script's line.
         let reply = self.raw.attempt::<Vec<String>>(&call);
-        let reply = reply.map_err(|error| error.code().map(str::to_owned));
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(error) => return format!("{:?} {}", error.code(), self.raw.has("lock")),
+        };
         let keys = KEYS.map(|key| {
             let content = self.raw.attempt::<Option<String>>(&["GET", key]).ok();
             let left = u64::try_from(self.raw.run::<i64>(&["PTTL", key])).ok();

@@ -99,6 +99,19 @@ async fn health_names_a_dead_master_and_a_majority_that_does_not_count() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_leaves_no_trace_on_a_minority_of_a_new_quorum() {
+    let masters = Masters::start(3);
+    masters.proxies[1..].iter().for_each(Proxy::refuse);
+    let output = lockctl(&masters.proxied_url(), &["doctor"]);
+    assert!(
+        output.out.contains("a test lock was acquired"),
+        "{output:?}"
+    );
+    assert!(!output.out.contains("rejoins"), "{output:?}");
+    assert_eq!(masters.servers[0].raw().keys("lib_*"), [""; 0]);
+}
+
 /// The masters that `health` names because they don't count yet.
 async fn list_left_out(masters: &Masters, locks: &LockManager) -> Vec<usize> {
     let findings = locks.health().await.unwrap().findings;

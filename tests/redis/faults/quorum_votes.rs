@@ -172,6 +172,14 @@ impl StuckVote {
         Self(arguments)
     }
 
+    /// Returns the first word of the master's reply.
+    fn deliver(&self, server: &RedisServer) -> String {
+        let arguments = self.0.lock().unwrap().clone();
+        let mut command = vec!["EVALSHA"];
+        command.extend(arguments.iter().map(String::as_str));
+        server.raw().run::<Vec<String>>(&command).remove(0)
+    }
+
     /// Delivers the vote after a release of `key`, and waits until the manager has removed it.
     async fn deliver_late(self, server: &RedisServer, monitor: &Monitor, key: &str) {
         let mark = monitor.mark();
@@ -180,11 +188,7 @@ impl StuckVote {
             seen.iter().any(|seen| seen.has(&wire::record(key)))
         };
         timing::until("the manager cleans again", timing::timeout(), is_cleaned).await;
-        let arguments = self.0.lock().unwrap().clone();
-        let mut command = vec!["EVALSHA"];
-        command.extend(arguments.iter().map(String::as_str));
-        let reply: Vec<String> = server.raw().run(&command);
-        assert_eq!(reply[0], "HELD");
+        assert_eq!(self.deliver(server), "HELD");
         until_locked(server, key, false).await;
     }
 }
@@ -263,4 +267,36 @@ async fn callers_that_only_reach_a_minority_starve_nobody() {
         ended = futures_util::future::join_all(attempts) => panic!("{ended:?}"),
         () = timing::soon("the others are served", others) => {}
     }
+}
+
+/// A rolling restart would otherwise cancel a leader at its second master.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_gives_the_whole_lease_to_a_master_that_lacks_the_lock() {
+    const KEY: &str = "boleto:taken-along";
+    let masters = Masters::start(3);
+    let locks = patient_manager(&masters).await;
+    let guard = locks.lock(KEY).acquire().await.unwrap();
+    until_locked(&masters.servers[2], KEY, true).await;
+    // It replies after the majority.
+    masters.proxies[2].delay(timing::millis(5));
+    let raw = masters.servers[2].raw();
+    raw.run::<()>(&["DEL", &wire::record(KEY)]);
+    timing::until_async("it has the whole lease", async || {
+        guard.extend(timing::long_lease()).await.unwrap();
+        timing::pass(timing::moment()).await;
+        raw.left(&wire::record(KEY)) > Some(timing::long_lease() / 2)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_copy_of_a_vote_leaves_no_ticket_in_the_queue() {
+    const KEY: &str = "boleto:late-copy";
+    let masters = Masters::start(3);
+    let locks = patient_manager(&masters).await;
+    masters.fail(0, &locks).await;
+    let vote = StuckVote::catch(&masters.proxies[1]);
+    locks.lock(KEY).run(async {}).await.unwrap();
+    assert_eq!(vote.deliver(&masters.servers[1]), "OLD");
+    assert!(!masters.servers[1].raw().has(&wire::queue(KEY)));
 }

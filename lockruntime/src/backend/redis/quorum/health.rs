@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use super::inspection::LIST;
 use super::round::Round;
-use super::tally::Tally;
+use super::tally::{Tally, majority};
 use super::votes::not_counted;
 use super::{FORGETS, Quorum, QuorumBackend, SNAPSHOT};
 use crate::backend::redis::Node;
@@ -105,6 +105,10 @@ impl Quorum {
     /// Finds those of these nodes that don't count, each with the reason. A test lock can't tell,
     /// because it only waits for a majority. But it must come first, to establish a new quorum.
     async fn find_left_out(&self, nodes: &[usize]) -> Vec<(&Node, BackendError)> {
+        // The check starts a node's time without data, so it would spoil a new quorum.
+        if nodes.len() < majority(self.nodes.len()) {
+            return Vec::new();
+        }
         let timeout = self.min_wait().raise(SNAPSHOT);
         let nodes = nodes.iter().filter_map(|index| self.nodes.get(*index));
         let checks = nodes.map(async |node| match node.counts_in(FORGETS, timeout).await {

@@ -34,6 +34,7 @@ mod late_votes;
 mod new_quorum;
 mod notifications;
 mod release;
+mod renew;
 mod round;
 mod tally;
 mod votes;
@@ -51,20 +52,19 @@ use crate::backend::patience::MinWait;
 use crate::backend::redis::{Node, NodeReply};
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, Holder, InterruptedList, Inventory, Listing, Notifier,
-    Patience, ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
+    HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
     WithdrawRequest, Withdrawn,
 };
 use crate::clock::{self, Moment};
 use crate::error::ConfigError;
 use crate::health::Health;
-use crate::options::{Mode, Sharing};
 use background::Background;
 use cleaner::{Cleaner, Leftover};
 use late_votes::LateVotes;
 use notifications::Notifications;
 use release::Release;
-use tally::{Tally, Verdict, majority};
+use tally::Tally;
 use watch::Watch;
 
 /// The longest lease on a quorum.
@@ -235,69 +235,6 @@ impl Quorum {
                 replies.report(request, result);
             }
         }
-    }
-
-    async fn renew(self: &Arc<Self>, batch: Vec<RenewRequest>, replies: Replies<Renewed>) {
-        let send = |node: Node, replies| node.backend.renew(batch.clone(), replies);
-        let read = |request: usize, (node, reply), tally: &mut Tally, free: &mut Vec<usize>| {
-            // too many nodes refused, so the others don't matter
-            let is_lost =
-                |tally: &Tally| tally.refusals() > self.nodes.len() - majority(self.nodes.len());
-            let verdict = tally.verdict();
-            if verdict == Verdict::Won || verdict == Verdict::Failed && is_lost(tally) {
-                return None;
-            }
-            tally.forget_failure(node);
-            match reply {
-                Ok(Renewed::Renewed) => tally.yes(node),
-                Ok(Renewed::Lost) => {
-                    tally.no(node, Duration::ZERO);
-                    free.push(node);
-                }
-                Err(error) => tally.failed(node, error),
-            }
-            match tally.verdict() {
-                Verdict::Open => None,
-                Verdict::Won => {
-                    if let Some(renew) = batch.get(request) {
-                        self.take_along(renew, std::mem::take(free));
-                    }
-                    Some(Ok(Renewed::Renewed))
-                }
-                Verdict::Failed if is_lost(tally) => Some(Ok(Renewed::Lost)),
-                Verdict::Failed => Some(Err(self.no_quorum(tally))),
-            }
-        };
-        self.batch(batch.len(), replies, send, read).await;
-    }
-
-    /// Also stores the lock on nodes that don't have it, for a ticket that has it on a majority. Then it survives more failures.
-    fn take_along(self: &Arc<Self>, renew: &RenewRequest, nodes: Vec<usize>) {
-        if nodes.is_empty() {
-            return;
-        }
-        let request = AcquireRequest {
-            record: Arc::clone(&renew.record),
-            ticket: renew.ticket,
-            mode: Mode::Reject,
-            sharing: Sharing::Alone,
-            once: false,
-            waited_as: None,
-            mark: None,
-            max_waiters: None,
-            // a short lease: if the lock is released meanwhile, these few nodes keep it for at most this time
-            lease: renew.lease.min(renew.timeout * 4),
-            presence_timeout: Duration::ZERO,
-            valid: renew.timeout,
-            channel: "".into(),
-            holder: Holder::default(),
-            patience: Patience::default(),
-        };
-        let (shared, token) = (Arc::clone(self), renew.token);
-        self.background.add(async move {
-            let nodes = nodes.iter().filter_map(|node| shared.nodes.get(*node));
-            drop(join_all(nodes.map(|node| node.keep(&request, token, FORGETS))).await);
-        });
     }
 }
 

@@ -94,11 +94,17 @@ impl Quorum {
                 continue;
             }
             let in_doubt = unanswered.as_ref().filter(|votes| votes.has(node));
+            // A late request that finds the lock taken puts its ticket into the queue instead.
+            let name = if in_doubt.is_some() && release.name.is_empty() {
+                release.ticket.to_string()
+            } else {
+                release.name.clone()
+            };
             let leftover = Leftover {
                 record: Arc::clone(&release.record),
                 ticket: release.ticket,
                 token: None,
-                name: release.name.clone(),
+                name,
                 valid_until: in_doubt.map_or(Moment::ZERO, |votes| votes.valid_until),
                 timeout: release.timeout,
                 lease: LONGEST_LEASE,

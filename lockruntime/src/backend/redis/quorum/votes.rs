@@ -199,7 +199,7 @@ pub(super) fn not_counted(left: Duration) -> BackendError {
         format!(
             "this master started without its data, or from a snapshot, and may have lost a lock; \
              it rejoins the quorum in {} s",
-            left.as_secs() + 1
+            left.as_millis().div_ceil(1_000)
         ),
     )
 }

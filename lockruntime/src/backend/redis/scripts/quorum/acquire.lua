@@ -26,6 +26,12 @@ if record then
   end
 end
 
+-- A late copy of an earlier attempt must not leave its ticket in the queue of a free lock.
+if not record and quarantine_ms == 0 and redis.call('EXISTS', Q) == 0 then
+  local last = redis.call('GET', N)
+  if last and last >= token then return { 'OLD', now, last } end
+end
+
 if mode == 'queue' then
   local waits = redis.call('ZSCORE', Q, own_name)
   local ends = extend_presence(string.sub(ticket, 1, 16), presence, waits)
