@@ -167,7 +167,8 @@ extern "C" fn await_releases() {
     let called = clock::machine_now();
     // This continues the waits of earlier calls, without the time of the handlers in between.
     let start = called - Duration::from_nanos(process.waited_since_release.load(Relaxed));
-    let mut last_seen = called;
+    // Backdated too, so that all hooks share `LONGEST_BLIND_WAIT`.
+    let mut last_seen = start;
     let mut find_end = || match try_lock(&process.managers) {
         Some(managers) => process.find_end(&managers, start, &mut last_seen),
         None if process.must_exit() => Moment::ZERO,

@@ -290,6 +290,24 @@ async fn a_renewal_gives_the_whole_lease_to_a_master_that_lacks_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_late_reply_to_a_renewal_stores_no_lock_that_was_released() {
+    const KEY: &str = "boleto:not-taken-along";
+    let masters = Masters::start(3);
+    let locks = patient_manager(&masters).await;
+    let guard = locks.lock(KEY).acquire().await.unwrap();
+    until_locked(&masters.servers[2], KEY, true).await;
+    let raw = masters.servers[2].raw();
+    raw.run::<()>(&["DEL", &wire::record(KEY)]);
+    masters.proxies[2].flow(Flow::Pass, Flow::Hold);
+    guard.extend(timing::long_lease()).await.unwrap();
+    guard.release().await.unwrap();
+    masters.proxies[2].heal();
+    // This waits for the manager's work in the background.
+    locks.shutdown(timing::timeout()).await;
+    assert!(!raw.has(&wire::record(KEY)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_late_copy_of_a_vote_leaves_no_ticket_in_the_queue() {
     const KEY: &str = "boleto:late-copy";
     let masters = Masters::start(3);

@@ -279,13 +279,14 @@ impl Node {
         Some((supervisor.endpoint()?.awaits_credentials()?).into_error(supervisor.name()))
     }
 
-    /// Also stores the lock on this node, for a ticket that has it on a majority.
+    /// Also stores the lock on this node, for a ticket that has it on a majority. Returns whether
+    /// the node has taken it.
     pub(crate) async fn keep(
         &self,
         request: &AcquireRequest,
         token: FencingToken,
         forgets: Duration,
-    ) -> Result<(), BackendError> {
+    ) -> Result<bool, BackendError> {
         let write = |_: &Connection, last: u64, command: &mut Cmd| {
             arguments::ticket(request.ticket, command);
             command.write_arg(record::digits(token).as_bytes());
@@ -297,13 +298,9 @@ impl Node {
             command.write_arg_fmt(millis_up(forgets));
         };
         let (script, record) = (&self.scripts.keep, &request.record);
-        self.timed(
-            script,
-            record,
-            (request.valid, None),
-            write,
-            |_, _| Some(()),
-        )
+        self.timed(script, record, (request.valid, None), write, |word, _| {
+            Some(word == "DONE")
+        })
         .await
     }
 

@@ -92,9 +92,11 @@ impl Quorum {
                 let extended = node.extend(&request, token, lease, Moment::ZERO).await;
                 extended.unwrap_or(false)
             };
-            // The short lease may end before the next renewal. If the witness still has the lock,
-            // no release has overtaken the new copy, so that can have the whole lease.
-            if node.keep(&request, token, FORGETS).await.is_ok()
+            // The witness shows whether the lock has been released: first to avoid a needless
+            // copy, and then to prove that no release has overtaken the copy. Only then can that
+            // get the whole lease, which it needs to last until the next renewal.
+            if extend(&witness, Duration::ZERO).await
+                && matches!(node.keep(&request, token, FORGETS).await, Ok(true))
                 && extend(&witness, Duration::ZERO).await
             {
                 extend(&node, lease).await;
