@@ -38,8 +38,8 @@ const OVER_TLS: Limits = [
 ];
 
 /// For one task and for 64, the goal and today's figure against rslock.
-const QUORUM_ON_LOOPBACK: [(f64, f64); 2] = [(0.8, 0.55), (0.8, 0.3)];
-const QUORUM_THROUGH_PROXIES: [(f64, f64); 2] = [(1.0, 0.9), (1.0, 0.65)];
+const QUORUM_ON_LOOPBACK: [(f64, f64); 2] = [(0.8, 0.52), (0.8, 0.31)];
+const QUORUM_THROUGH_PROXIES: [(f64, f64); 2] = [(1.0, 1.09), (1.0, 0.64)];
 
 pub(crate) fn over_tls(bench: &mut Bench) {
     let server = RedisServer::with(Settings::default().tls(ClientCertificate::Unasked));
@@ -124,10 +124,12 @@ pub(crate) fn on_quorum(bench: &mut Bench) {
     ];
     for (network, hosts, goals) in networks {
         let mut field = Field::on_quorum(&bench.runtime, &hosts, bench.peers.as_ref());
-        for (tasks, (goal, today)) in [1, 64].into_iter().zip(goals) {
+        for ((tasks, load), (goal, today)) in
+            [(1, "one task"), (64, "64 tasks")].into_iter().zip(goals)
+        {
             let job = field.job(Work::Many, "bench-quorum", tasks, bench.length(200));
             let windows = field.windows(bench.windows(21), |_| Some(job.clone()));
-            let what = format!("{network}, {tasks} tasks");
+            let what = format!("{network}, {load}");
             let speed = number("a second");
             let calls = windows.median("attribute", speed);
             (bench.report).row(&what, "attribute", calls, "/s", String::new(), None);

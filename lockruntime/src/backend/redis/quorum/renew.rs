@@ -93,8 +93,8 @@ impl Quorum {
                 extended.unwrap_or(false)
             };
             // The witness shows whether the lock has been released: first to avoid a needless
-            // copy, and then to prove that no release has overtaken the copy. Only then can that
-            // get the whole lease, which it needs to last until the next renewal.
+            // copy, and then in case a release has overtaken the copy. Only then does that get the
+            // whole lease, which it needs to last until the next renewal.
             if extend(&witness, Duration::ZERO).await
                 && matches!(node.keep(&request, token, FORGETS).await, Ok(true))
                 && extend(&witness, Duration::ZERO).await
