@@ -144,7 +144,7 @@ async fn commits_as_advised(mut tx: PgTransaction) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "boleto:%s", within = tx)] //~ write `"boleto:<id>"`
+#[distributed_lock(key = "boleto:%s", within = tx)] //~ write every value that it needs as a placeholder
 async fn literal_key_within(tx: &mut Open, id: u64) -> Result<(), LockError> {
     Ok(())
 }
