@@ -113,9 +113,14 @@ fn take_turn(locks: &LockManager, key: &str) -> tokio::task::JoinHandle<FencingT
     tokio::spawn(async move { locks.lock(&key).run(token).await.unwrap() })
 }
 
-/// Each caller reaches another of the two working masters first.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_split_needs_no_heartbeat_and_keeps_the_order() {
+    split_votes(RedisServer::kill).await;
+    split_votes(|server| server.raw().run(&["FLUSHALL"])).await;
+}
+
+/// Each caller reaches another of the two working masters first.
+async fn split_votes(fail: impl FnOnce(&mut RedisServer)) {
     let mut masters = Masters::start(3);
     let before = |server: &RedisServer| Proxy::before(&server.address());
     let proxies: Vec<_> = masters.servers.iter().map(before).collect();
@@ -124,7 +129,7 @@ async fn a_split_needs_no_heartbeat_and_keeps_the_order() {
         .map(|url| patient(manager_builder(&url)).build().unwrap());
     masters.connect(&older).await;
     masters.connect(&younger).await;
-    masters.servers[2].kill();
+    fail(&mut masters.servers[2]);
     let splits = async {
         for round in 0..4 {
             let key = format!("boleto:split-{round}");
@@ -137,6 +142,12 @@ async fn a_split_needs_no_heartbeat_and_keeps_the_order() {
             timing::pass(timing::moment()).await;
             let second = take_turn(&younger, &key);
             timing::until("the second has one", timing::timeout(), || has_vote(1)).await;
+            // Otherwise one could return its vote before the other has asked for it.
+            masters.proxies[1].flow(Flow::Pass, Flow::Hold);
+            proxies[0].flow(Flow::Pass, Flow::Hold);
+            let has_queue = |server: &RedisServer| server.raw().has(&wire::queue(&key));
+            let is_split = || masters.servers[..2].iter().all(has_queue);
+            timing::until("both are refused", timing::timeout(), is_split).await;
             masters.proxies[1].heal();
             proxies[0].heal();
             assert!(first.await.unwrap() < second.await.unwrap());
