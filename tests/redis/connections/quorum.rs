@@ -142,7 +142,6 @@ async fn health_names_every_master_that_does_not_count() {
 
 /// Follows the steps in `backends/quorum.md`, with and without a snapshot. The masters' clocks are
 /// set ahead instead of waiting for a minute.
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_that_follows_doctor_fails_no_call() {
     let mut masters = Masters::with((0..3).map(|_| Settings::default().own_clock()));
