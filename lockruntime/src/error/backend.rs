@@ -75,6 +75,9 @@ struct BackendErrorInner {
     /// The request was to end a hold or an attempt, so the work under the lock has run.
     after_work: bool,
     unreached: Option<Unreached>,
+    /// The nodes of a quorum whose failures the message describes.
+    #[cfg(feature = "quorum")]
+    failed_nodes: Vec<usize>,
 }
 
 /// The backend had never been reached when a call failed.
@@ -107,12 +110,25 @@ impl BackendError {
             rolled_back: false,
             after_work: false,
             unreached: None,
+            #[cfg(feature = "quorum")]
+            failed_nodes: Vec::new(),
         }))
     }
 
     pub(crate) fn unsent(mut self) -> Self {
         self.0.unsent = true;
         self
+    }
+
+    #[cfg(feature = "quorum")]
+    pub(crate) fn with_failed_nodes(mut self, nodes: Vec<usize>) -> Self {
+        self.0.failed_nodes = nodes;
+        self
+    }
+
+    #[cfg(feature = "quorum")]
+    pub(crate) fn failed_nodes(&self) -> &[usize] {
+        &self.0.failed_nodes
     }
 
     #[cfg(feature = "transaction")]

@@ -75,6 +75,12 @@ pub(crate) fn emit(event: &Event<'_>) {
     observer.emit(event);
 }
 
+/// Says that this thread's backend is a quorum, which is reached when this many of its masters are.
+#[cfg(feature = "quorum")]
+pub(crate) fn expect_masters(majority: usize) {
+    OBSERVER.with_borrow(|observer| observer.expect_masters(majority));
+}
+
 /// Logs and counts an event of the job or the leader with this key.
 pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {
     trace::background(key, event);

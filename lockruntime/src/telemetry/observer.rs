@@ -69,6 +69,12 @@ impl Observer {
         self.reach.includes(&self.storage)
     }
 
+    /// The backend is a quorum, which is reached when this many of its masters are.
+    #[cfg(feature = "quorum")]
+    pub(super) fn expect_masters(&self, majority: usize) {
+        self.reach.majority.store(majority, Ordering::Relaxed);
+    }
+
     /// A stored result of this many bytes has arrived.
     pub(crate) fn result_arrived(&self, bytes: usize, now: Moment) {
         if bytes > LARGE_RESULT {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use super::Event;
 use crate::mutex::lock;
@@ -18,10 +18,12 @@ pub(super) struct Reach {
     is_reached: AtomicBool,
     /// The addresses of a quorum's masters.
     masters: Mutex<BTreeSet<String>>,
+    /// How many of them make a quorum reached.
+    pub(super) majority: AtomicUsize,
 }
 
 impl Reach {
-    /// `backend` is the backend's name. That of a quorum lists its masters, and needs a majority.
+    /// `backend` is the backend's name.
     pub(super) fn note(&self, backend: &str, event: &Event<'_>) {
         let Event::Backend {
             address,
@@ -35,7 +37,7 @@ impl Reach {
         if is_node {
             let mut masters = lock(&self.masters);
             masters.insert(address.to_owned());
-            if masters.len() <= backend.split(',').count() / 2 {
+            if masters.len() < self.majority.load(Relaxed) {
                 return;
             }
         }

@@ -1,6 +1,6 @@
 //! One Redis as a node of a quorum.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{Cmd, RedisWrite, Value};
@@ -16,8 +16,6 @@ use super::{
 use crate::backend::patience::MinWait;
 use crate::backend::{AcquireRequest, Backend, BackendError, Renewed};
 use crate::clock::{self, Moment, millis_up};
-use crate::health::Finding;
-use crate::mutex::lock;
 use crate::token::{FencingToken, OwnerToken};
 
 /// One Redis of a quorum. Heartbeats, renewals and the requests of operators work like on a single Redis.
@@ -25,8 +23,6 @@ use crate::token::{FencingToken, OwnerToken};
 pub(crate) struct Node {
     pub(crate) backend: Arc<RedisBackend>,
     scripts: Arc<NodeScripts>,
-    /// The server's `run_id`, and when this process was about to send it the first request.
-    first_asked: Arc<Mutex<Option<(String, Moment)>>>,
 }
 
 struct NodeScripts {
@@ -56,6 +52,52 @@ pub(crate) enum NodeReply {
     Full { left: Duration, waiting: u64 },
 }
 
+/// What a release removes of one ticket on a node.
+#[derive(Clone)]
+pub(crate) struct Removal {
+    pub(crate) record: Arc<str>,
+    pub(crate) ticket: OwnerToken,
+    pub(crate) lock: RemoveLock,
+    pub(crate) place: RemovePlace,
+}
+
+/// Whether a release removes the ticket's lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RemoveLock {
+    No,
+    /// Only if the ticket has acquired it under this token.
+    WithToken(FencingToken),
+    Always,
+}
+
+/// Whether a release removes the ticket's place in the queue.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum RemovePlace {
+    No,
+    /// Only at the front, where the script can find the ticket without its name.
+    IfFirst,
+    /// Anywhere. This is the ticket's name in the queue.
+    Named(String),
+}
+
+impl Removal {
+    /// Adds the first two arguments of `release.lua`.
+    fn write(&self, command: &mut Cmd) {
+        let owned_by = |token| record::owned_by(self.ticket, token);
+        match self.lock {
+            // No lock has this token.
+            RemoveLock::No => command.write_arg(owned_by(FencingToken::new(0)).as_bytes()),
+            RemoveLock::WithToken(token) => command.write_arg(owned_by(token).as_bytes()),
+            RemoveLock::Always => arguments::ticket(self.ticket, command),
+        }
+        match &self.place {
+            RemovePlace::No => command.write_arg(b""),
+            RemovePlace::IfFirst => arguments::ticket(self.ticket, command),
+            RemovePlace::Named(name) => command.write_arg(name.as_bytes()),
+        }
+    }
+}
+
 impl RedisBackend {
     /// This server as a node of a quorum.
     pub(crate) fn into_node(mut self) -> Node {
@@ -74,7 +116,6 @@ impl RedisBackend {
         Node {
             backend: Arc::new(self),
             scripts: Arc::new(scripts),
-            first_asked: Arc::default(),
         }
     }
 }
@@ -122,35 +163,28 @@ impl Node {
             .short_route("", limit)
             .connection()
             .await?;
-        self.asked_for();
         Ok(())
     }
 
-    /// For how long this process has asked the server for locks, since the server's last start. The first call begins that time.
-    pub(crate) fn asked_for(&self) -> Duration {
-        let supervisor = self.backend.shared.topology.single();
-        let Some(connection) = supervisor.and_then(|supervisor| supervisor.current()) else {
-            return Duration::ZERO;
-        };
-        let (now, (run, _)) = (clock::now(), &connection.run);
-        let mut first = lock(&self.first_asked);
-        first.take_if(|(known, _)| known != run);
-        now.since(first.get_or_insert_with(|| (run.clone(), now)).1)
+    /// The `run_id` of the connected server. It is empty if the server doesn't tell it.
+    pub(crate) fn run_id(&self) -> Option<String> {
+        let connection = self.backend.shared.topology.single()?.current()?;
+        Some(connection.run.0.clone())
     }
 
-    /// Tries a lock on the quorum that these nodes belong to. Returns the finding if it fails.
+    /// Tries a lock on the quorum that these nodes belong to.
     pub(crate) async fn try_lock(
         nodes: &[Self],
         quorum: &dyn Backend,
         min_wait: MinWait,
-    ) -> Result<Option<Finding>, BackendError> {
+    ) -> Result<(), BackendError> {
         let supervisors = || {
             nodes
                 .iter()
                 .filter_map(|node| node.backend.shared.topology.single())
         };
         let Some(record) = supervisors().find_map(|it| it.unused_record(&trial::name())) else {
-            return Ok(None);
+            return Ok(());
         };
         let tried = trial::run(quorum, &record, min_wait).await;
         let connections: Vec<_> = supervisors().filter_map(|it| it.current()).collect();
@@ -158,7 +192,7 @@ impl Node {
             .iter()
             .map(|it| operating::forget_counter(it, &record));
         futures_util::future::join_all(each).await;
-        tried.err().map(trial::finding).transpose()
+        tried
     }
 
     /// Calls a script that must not run after `until`, and awaits its reply for as long. If `until`
@@ -304,25 +338,19 @@ impl Node {
         .await
     }
 
-    /// Releases the ticket's lock on this node; with `token` only if it was acquired under that token. `leaves`: the ticket's name if it
-    /// also leaves the queue. Returns whether the ticket had the lock.
+    /// Removes a ticket's lock or its place in the queue. With `keep`, the lock stays for that long.
+    /// Returns whether the ticket had the lock.
     pub(crate) async fn release(
         &self,
-        record: &str,
-        (ticket, token): (OwnerToken, Option<FencingToken>),
-        leaves: &str,
+        removal: &Removal,
         keep: Option<Duration>,
         (timeout, reply_by): (Duration, Moment),
     ) -> Result<bool, BackendError> {
         let shared = &self.backend.shared;
-        let mut route = self.route(record, timeout, reply_by);
+        let mut route = self.route(&removal.record, timeout, reply_by);
         let write = |_: &Connection, command: &mut Cmd| {
-            keys::write(record, keys::ALONE, command);
-            match token {
-                Some(token) => command.write_arg(record::owned_by(ticket, token).as_bytes()),
-                None => arguments::ticket(ticket, command),
-            }
-            command.write_arg(leaves.as_bytes());
+            keys::write(&removal.record, keys::ALONE, command);
+            removal.write(command);
             if let Some(keep) = keep {
                 command.write_arg_fmt(millis_up(keep));
             }

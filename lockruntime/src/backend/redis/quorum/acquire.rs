@@ -9,7 +9,7 @@
 //!                                       split, or they came too late to be extended
 //! ```
 //!
-//! Rules 1 to 5 are the numbered points in the header of [`quorum`](super). The watchdog only drops
+//! The numbered rules are those in the header of [`quorum`](super). The watchdog only drops
 //! a request when its thread ends. The votes then expire.
 
 use std::sync::Arc;
@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use super::Quorum;
 use super::attempt::{Attempt, Ballot};
-use super::new_quorum::JUST_STARTED;
 use super::round::{Round, last_chance};
 use super::tally::{Tally, Verdict};
 use super::votes::Outcome;
@@ -64,6 +63,12 @@ impl Quorum {
         }
         let arrival = self.arrival(request);
         let short_lease = find_short_lease(request);
+        // After this time, short votes would expire before a second round reaches them.
+        let slowest_short_win = short_lease * 3 / 4;
+        // With less time than this, an attempt would get no replies.
+        let shortest_attempt = request.valid / 4;
+        // A call that doesn't queue retries splits until one such attempt is left of its timeout.
+        let last_retry_of_split = started + (request.valid - shortest_attempt);
         let mut splits = 0;
         // The duration of an attempt that a majority has granted too late.
         let mut slow_win: Option<Duration> = None;
@@ -81,17 +86,17 @@ impl Quorum {
             let is_short = ballot.request.lease < request.lease;
             let token = ballot.token;
             let sent = clock::now();
-            let longest_hold = short_lease + slow_win.unwrap_or_default() * 2;
+            let longest_hold = find_longest_hold(short_lease, slow_win.unwrap_or_default());
             let mut attempt = Attempt::run(self, ballot, longest_hold).await;
             let took = clock::now().since(sent);
             let outcome = self.judge(&attempt);
-            if outcome == Outcome::Held && is_short && took >= short_lease * 3 / 4 {
+            if outcome == Outcome::Held && is_short && took >= slowest_short_win {
                 attempt.let_votes_expire();
             } else if outcome == Outcome::Held && !attempt.has_returned_votes() {
                 let ballot = Arc::clone(&attempt.ballot);
                 attempt.win();
                 if is_short {
-                    self.extend(&ballot, request.lease, short_lease + took * 2)
+                    self.extend(&ballot, request.lease, find_longest_hold(short_lease, took))
                         .await?;
                 }
                 let lease = request.lease;
@@ -99,7 +104,7 @@ impl Quorum {
             }
 
             let votes = &attempt.votes;
-            let has_a_vote = votes.tally.votes() > votes.tally.refusals();
+            let has_a_vote = votes.tally.votes() > 0;
             let result = if votes.tally.is_quorate() {
                 Ok(votes.to_refusal(request.mode, arrival))
             } else {
@@ -110,14 +115,13 @@ impl Quorum {
             }
             attempt.lose();
             let pause = PAUSES.after(splits).mul_f64(identity::spread());
-            // a request at the last moment would get no reply in time
-            let has_time = clock::now() + pause + took.max(request.valid / 4) < until;
+            let has_time = clock::now() + pause + took.max(shortest_attempt) < until;
             let retries_split = match request.mode {
                 // A waiter without a vote is in all queues, so it gets a message at its turn.
                 Mode::Queue => has_a_vote && splits < MOST_SPLITS_OF_A_WAITER,
                 // Otherwise all callers could be refused although the lock is free.
                 Mode::Reject | Mode::Skip => {
-                    splits == 0 || clock::now() + pause < started + request.valid * 3 / 4
+                    splits == 0 || clock::now() + pause < last_retry_of_split
                 }
             };
             match outcome {
@@ -133,7 +137,7 @@ impl Quorum {
                 }
                 Outcome::NewQuorum => {
                     self.establish(request, until).await;
-                    if clock::now() + request.valid / 4 >= until {
+                    if clock::now() + shortest_attempt >= until {
                         let message = "the quorum is still initializing, because its masters are \
                             slow to respond; retry shortly";
                         return Err(BackendError::new(BackendErrorKind::NotReady, message));
@@ -162,15 +166,10 @@ impl Quorum {
         if votes.has_data {
             self.has_seen_data.store(true, Ordering::Relaxed);
         }
-        let young = |node| {
-            self.nodes
-                .get(node)
-                .map_or(JUST_STARTED, |node| self.young(node))
-        };
-        votes.outcome(young, clock::now())
+        votes.outcome(|node| self.young(node), clock::now())
     }
 
-    /// Gives the short votes of a majority the whole `lease` (rule 3). It waits for at most
+    /// Gives the short votes of a majority the whole `lease` (rule S4). It waits for at most
     /// `longest_hold`, because a minority may have that lease meanwhile, and block others.
     async fn extend(
         self: &Arc<Self>,
@@ -228,6 +227,12 @@ impl Quorum {
 fn find_validity(request: &AcquireRequest) -> Duration {
     let validity = request.patience.validity(request.valid);
     validity.saturating_sub(REPORTING_TIME).max(request.valid)
+}
+
+/// For how long a minority's votes may block others while a majority is awaited: as long as a short
+/// vote would, plus the time for two rounds that each take `round`.
+fn find_longest_hold(short_lease: Duration, round: Duration) -> Duration {
+    short_lease + round * 2
 }
 
 /// The lease of a short vote. If the process dies, such votes end after the presence timeout.

@@ -9,7 +9,7 @@
 //!
 //! 1. **A vote only counts in its own attempt**, and only until it is returned. An attempt that has
 //!    returned its votes never wins, because a delayed cleanup could delete a vote that it needs.
-//! 2. **Each cleanup names the attempt's token** (rule 5 of [`quorum`](super)).
+//! 2. **Each cleanup names the attempt's token** (rule S3 of [`quorum`](super)).
 //! 3. **Nobody keeps votes for long without a majority.** An attempt returns them early if its call
 //!    has left, or if a node is failing, because others may need those votes. It still awaits its
 //!    late replies, so that it repeats no request.
@@ -29,10 +29,11 @@ use super::late_votes::Unanswered;
 use super::round::{Round, last_chance};
 use super::votes::{Votes, is_in_doubt};
 use super::{FORGETS, Quorum};
-use crate::backend::redis::{Node, NodeReply};
+use crate::backend::redis::{Node, NodeReply, Removal, RemoveLock, RemovePlace};
 use crate::backend::{AcquireRequest, BackendError, BoxFuture};
 use crate::clock::{self, Moment};
 use crate::options::Mode;
+use crate::timing::LONGEST_PRESENCE;
 use crate::token::FencingToken;
 
 /// How often an attempt with late replies checks whether to return its votes (invariant 3).
@@ -63,13 +64,19 @@ impl Ballot {
         })
     }
 
+    fn to_removal(&self, lock: RemoveLock, place: RemovePlace) -> Removal {
+        Removal {
+            record: Arc::clone(&self.request.record),
+            ticket: self.request.ticket,
+            lock,
+            place,
+        }
+    }
+
     /// The vote on one node. If it `is_in_doubt`, the node may still execute the request.
     pub(super) fn to_leftover(&self, is_in_doubt: bool) -> Leftover {
         Leftover {
-            record: Arc::clone(&self.request.record),
-            ticket: self.request.ticket,
-            token: Some(self.token),
-            name: String::new(),
+            removal: self.to_removal(RemoveLock::WithToken(self.token), RemovePlace::No),
             valid_until: if is_in_doubt {
                 self.until
             } else {
@@ -139,7 +146,7 @@ impl Attempt {
         let timeout = self.ballot.request.valid;
         if self.votes.tally.is_quorate() {
             let until = last_chance(timeout).min(self.ballot.until);
-            let works = |quorum: &Quorum, node: usize| !quorum.notifications.fails(node);
+            let works = |quorum: &Quorum, node: usize| !quorum.states.has_just_failed(node);
             while self.votes.is_open()
                 && (self.round.awaited().iter()).any(|node| works(&self.quorum, *node))
                 && let Some((node, reply)) = self.round.next_or_give_up(until).await
@@ -188,28 +195,27 @@ impl Attempt {
         let request = &self.ballot.request;
         // Without a majority, a ticket that is first on one node would block those behind it.
         let leaves_queue = request.mode == Mode::Queue && !self.votes.tally.is_quorate();
+        let vote = RemoveLock::WithToken(self.ballot.token);
         let releases: Vec<_> = (self.quorum.nodes.iter().enumerate())
             .filter_map(|(index, node)| {
                 let may_have_voted =
                     self.votes.to_clean.contains(&index) || self.round.awaited().contains(&index);
                 let leaves_queue = leaves_queue && self.votes.tally.has_refused(index);
-                let name = if leaves_queue {
-                    request.ticket_name()
+                let place = if leaves_queue {
+                    RemovePlace::Named(request.ticket_name())
                 } else {
-                    String::new()
+                    RemovePlace::No
                 };
-                (may_have_voted || leaves_queue).then(|| (index, node.clone(), name))
+                let removal = self.ballot.to_removal(vote, place);
+                (may_have_voted || leaves_queue).then(|| (index, node.clone(), removal))
             })
             .collect();
-        let ballot = Arc::clone(&self.ballot);
+        let limits = (request.valid, Moment::ZERO);
         let (sender, receiver) = oneshot::channel();
         self.returned = Some(receiver);
         self.quorum.background.add(async move {
-            let request = &ballot.request;
-            let owner = (request.ticket, Some(ballot.token));
-            let limits = (request.valid, Moment::ZERO);
-            let releases = releases.iter().map(async |(index, node, name)| {
-                let released = node.release(&request.record, owner, name, None, limits);
+            let releases = releases.iter().map(async |(index, node, removal)| {
+                let released = node.release(removal, None, limits);
                 matches!(released.await, Ok(true)).then_some(*index)
             });
             let deleted = join_all(releases).await.into_iter().flatten().collect();
@@ -290,8 +296,14 @@ impl Attempt {
     fn leave_queue(&self, node: usize) {
         let request = &self.ballot.request;
         if request.mode == Mode::Queue {
-            let mut leftover = self.ballot.to_leftover(false);
-            leftover.only_leave_queue(request.ticket_name());
+            let place = RemovePlace::Named(request.ticket_name());
+            let leftover = Leftover {
+                removal: self.ballot.to_removal(RemoveLock::No, place),
+                valid_until: Moment::ZERO,
+                timeout: request.valid,
+                // No lease ends a place, because our heartbeats keep all of our tickets there.
+                lease: LONGEST_PRESENCE * 2,
+            };
             self.quorum.clean(node, leftover);
         }
     }
@@ -310,7 +322,7 @@ impl Quorum {
     pub(super) fn clean_late_votes(&self, ballot: &Ballot, late: &Unanswered) {
         for node in &late.nodes {
             let mut leftover = ballot.to_leftover(true);
-            leftover.token = Some(late.token);
+            leftover.removal.lock = RemoveLock::WithToken(late.token);
             leftover.valid_until = late.valid_until;
             self.clean(*node, leftover);
         }

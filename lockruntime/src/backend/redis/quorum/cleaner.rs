@@ -12,12 +12,10 @@ use futures_util::future::join_all;
 use tokio::sync::Notify;
 
 use super::background::Background;
-use crate::backend::redis::Node;
+use crate::backend::redis::{Node, Removal, RemoveLock};
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
-use crate::timing::LONGEST_PRESENCE;
-use crate::token::{FencingToken, OwnerToken};
 
 /// Pauses between attempts to reach a node that doesn't reply.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -33,29 +31,13 @@ const MOST: usize = 10_000;
 
 /// What a ticket may have on a node.
 pub(super) struct Leftover {
-    pub(super) record: Arc<str>,
-    pub(super) ticket: OwnerToken,
-    /// Only what the ticket acquired under this token.
-    pub(super) token: Option<FencingToken>,
-    /// The ticket's name, if it leaves the queue as well. If the ticket is first, you may pass its owner token instead.
-    pub(super) name: String,
+    pub(super) removal: Removal,
     /// Until when the node may still execute the acquire request. A release before that is repeated.
     pub(super) valid_until: Moment,
     /// The timeout of the ticket's own requests, which follows the round trip.
     pub(super) timeout: Duration,
     /// The lease, which ends the lock if nothing else does.
     pub(super) lease: Duration,
-}
-
-impl Leftover {
-    /// Takes the ticket out of the queue instead. No lease ends that, because this process's
-    /// heartbeats keep all of its tickets there.
-    pub(super) fn only_leave_queue(&mut self, name: String) {
-        self.name = name;
-        self.lease = LONGEST_PRESENCE * 2;
-        // No lock has this token, so a holder keeps its lock.
-        self.token = Some(FencingToken::new(0));
-    }
 }
 
 struct Job {
@@ -179,21 +161,17 @@ impl Cleaner {
     async fn release(&self, mut job: Job) -> Result<Option<Job>, Job> {
         let sent = clock::now();
         let Leftover {
-            record,
-            ticket,
-            token,
-            name,
+            removal,
             valid_until,
             timeout,
             ..
         } = &job.leftover;
         let limits = (TIMEOUT.max(*timeout), Moment::ZERO);
-        let owner = (*ticket, *token);
-        let Ok(was_there) = self.node.release(record, owner, name, None, limits).await else {
+        let Ok(was_there) = self.node.release(removal, None, limits).await else {
             return Err(job);
         };
         // A node never grants a token twice.
-        if sent >= *valid_until || was_there && token.is_some() {
+        if sent >= *valid_until || was_there && matches!(removal.lock, RemoveLock::WithToken(_)) {
             return Ok(None);
         }
         // the pauses double

@@ -15,7 +15,7 @@ use crate::token::FencingToken;
 const CLOCK_JUMP: u64 = 50_000;
 
 impl Quorum {
-    /// A token that is greater than all that this process has used or seen (rule 1).
+    /// A token that is greater than all that this process has used or seen (rules S1 and S7).
     #[allow(
         deprecated,
         clippy::allow_attributes,

@@ -10,7 +10,7 @@ use super::round::Round;
 use super::tally::{Tally, majority};
 use super::votes::not_counted;
 use super::{FORGETS, Quorum, QuorumBackend, SNAPSHOT};
-use crate::backend::redis::Node;
+use crate::backend::redis::{Node, trial};
 use crate::backend::{Backend, BackendError, CheckState, Listing, ServerInfo};
 use crate::clock;
 use crate::health::{Finding, Health};
@@ -42,14 +42,14 @@ impl Quorum {
         if !tally.is_quorate() {
             return Err(self.no_quorum(&tally));
         }
-        let failure = self.try_lock().await?;
-        let failure_text = failure.as_ref().map(Finding::to_string);
-        health.findings.extend(failure);
+        let mut named = Vec::new();
+        if let Err(error) = self.try_lock().await {
+            named.extend_from_slice(error.failed_nodes());
+            health.findings.push(trial::finding(error)?);
+        }
         for (node, error) in self.find_left_out(&working).await {
-            let name = format!("{}: ", node.name());
-            // A failed test lock names the nodes that it has waited for.
-            if !failure_text.iter().any(|text| text.contains(&name)) {
-                let reason = format!("{name}{error}");
+            if !named.contains(&node) {
+                let reason = format!("{}: {error}", self.name_of(node));
                 health.findings.push(Finding::MasterFails { reason });
             }
         }
@@ -74,10 +74,14 @@ impl Quorum {
             )],
         };
         let mut servers: Vec<_> = self.nodes.iter().enumerate().flat_map(info).collect();
-        let failure = match self.try_lock().await {
-            Ok(finding) => finding.map(|finding| finding.to_string()),
-            Err(error) => Some(error.to_string()),
-        };
+        let failure = self
+            .try_lock()
+            .await
+            .err()
+            .map(|error| match trial::finding(error) {
+                Ok(finding) => finding.to_string(),
+                Err(error) => error.to_string(),
+            });
         let can_lock = |server: &ServerInfo| {
             let mut checks = server.checks.iter();
             checks.any(|check| check.topic == "lock" && check.state == CheckState::Good)
@@ -86,7 +90,10 @@ impl Quorum {
             .filter_map(|(index, server)| can_lock(server).then_some(index))
             .collect();
         for (node, error) in self.find_left_out(&working).await {
-            if let Some(server) = servers.iter_mut().find(|it| it.address == node.name()) {
+            if let Some(server) = servers
+                .iter_mut()
+                .find(|it| it.address == self.name_of(node))
+            {
                 server.add("quorum", CheckState::Warning, error.to_string());
             }
         }
@@ -97,24 +104,25 @@ impl Quorum {
     }
 
     /// Tries a lock on the quorum. It can fail although each node works, because nodes that lost their data don't count.
-    async fn try_lock(self: &Arc<Self>) -> Result<Option<Finding>, BackendError> {
+    async fn try_lock(self: &Arc<Self>) -> Result<(), BackendError> {
         let shared = Arc::clone(self);
         Node::try_lock(&self.nodes, &QuorumBackend { shared }, self.min_wait()).await
     }
 
     /// Finds those of these nodes that don't count, each with the reason. A test lock can't tell,
     /// because it only waits for a majority. But it must come first, to establish a new quorum.
-    async fn find_left_out(&self, nodes: &[usize]) -> Vec<(&Node, BackendError)> {
+    async fn find_left_out(&self, nodes: &[usize]) -> Vec<(usize, BackendError)> {
         // The check starts a node's time without data, so it would spoil a new quorum.
         if nodes.len() < majority(self.nodes.len()) {
             return Vec::new();
         }
         let timeout = self.min_wait().raise(SNAPSHOT);
-        let nodes = nodes.iter().filter_map(|index| self.nodes.get(*index));
-        let checks = nodes.map(async |node| match node.counts_in(FORGETS, timeout).await {
-            Ok(left) if left.is_zero() => None,
-            Ok(left) => Some((node, not_counted(left))),
-            Err(error) => Some((node, error)),
+        let checks = nodes.iter().map(async |&index| {
+            match self.nodes.get(index)?.counts_in(FORGETS, timeout).await {
+                Ok(left) if left.is_zero() => None,
+                Ok(left) => Some((index, not_counted(left))),
+                Err(error) => Some((index, error)),
+            }
         });
         join_all(checks).await.into_iter().flatten().collect()
     }

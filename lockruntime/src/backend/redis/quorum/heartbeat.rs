@@ -17,11 +17,11 @@ use std::sync::Arc;
 use super::Quorum;
 use super::cleaner::Leftover;
 use super::tally::{Tally, Verdict, majority};
-use crate::backend::redis::Node;
+use crate::backend::redis::{Node, Removal, RemoveLock, RemovePlace};
 use crate::backend::{Backend, HeartbeatReply, HeartbeatRequest, Replies};
 use crate::clock::Moment;
 use crate::identity;
-use crate::token::{FencingToken, OwnerToken};
+use crate::token::OwnerToken;
 
 /// One heartbeat so far.
 #[derive(Default)]
@@ -73,13 +73,15 @@ impl Quorum {
     }
 }
 
-/// Makes the cleaner remove a ticket from the front of the queue. No lock has the token 0, so if the ticket holds the lock, it keeps it.
+/// Makes the cleaner remove a ticket from the front of the queue. If it holds the lock, it keeps it.
 fn first_in_queue(request: &HeartbeatRequest, ticket: OwnerToken) -> Leftover {
     Leftover {
-        record: Arc::clone(&request.record),
-        ticket,
-        token: Some(FencingToken::new(0)),
-        name: ticket.to_string(),
+        removal: Removal {
+            record: Arc::clone(&request.record),
+            ticket,
+            lock: RemoveLock::No,
+            place: RemovePlace::IfFirst,
+        },
         valid_until: Moment::ZERO,
         timeout: request.timeout,
         // the next heartbeat tries again

@@ -1,26 +1,40 @@
-//! Locks on a quorum of independent masters (Redlock). A ticket holds a lock if a majority of the masters has granted the lock.
+//! Locks on a quorum of independent masters (Redlock), which are called nodes here. Each node stores
+//! locks in the same format as a single Redis. A node that grants a lock gives a *vote*, and a
+//! ticket holds the lock while it has a majority of them.
 //!
-//! Each master, called a node here, stores locks in the same format as a single Redis. A quorum differs from a single Redis in five ways:
+//! # How it differs from a single Redis
 //!
-//! 1. **The caller chooses the fencing token.** The token is greater than all tokens that the caller knows, and the same on all nodes. A
-//!    node refuses a token that isn't greater than the node's last token. Two majorities always share a node, so each holder's token is
-//!    greater than the previous holder's token, even if clocks are wrong.
-//! 2. **Every node has the whole queue**, sorted by the time at which the calls began. A node never hands a lock off. When the lock is
-//!    free, each node sends a message to the first ticket. The ticket tries to acquire the lock once a majority of the nodes has sent this
-//!    message. If the messages are lost or the queues differ, a heartbeat wakes the ticket: see `heartbeat.rs`.
-//! 3. **If only a minority grants the lock, the ticket returns these votes at once.** While all
-//!    nodes work, the votes carry the whole lease, so a free lock takes one round trip. While a node
-//!    fails or doesn't count, and after a split, each vote matters to the other callers. The votes
-//!    then only last for the presence timeout, in case their caller dies or is cut off, and a
-//!    second round sets the whole lease before the function starts.
-//! 4. **A node that lost its data doesn't count toward a majority** until the longest possible lease has passed, because the node may have
-//!    lost a lock. Together with the nodes that never had that lock, this node could form a second majority. The waiting period begins with
-//!    the first request that finds the node without data.
-//! 5. **Until its call has left, a cleanup names one attempt's token.** Cleanups are repeated and can
-//!    be late, so one that only named the ticket could delete the winning vote of a later attempt.
+//! 1. **The caller chooses the fencing token**, which is the same on all nodes (`clocks.rs`).
+//! 2. **Every node has the whole queue**, sorted by the time at which the calls began. A node never
+//!    hands a lock off, but sends a message to its first ticket, which tries to acquire the lock
+//!    once a majority has sent one (`notifications.rs`). If the messages are lost or the queues
+//!    differ, a heartbeat wakes the ticket (`heartbeat.rs`).
+//! 3. **A ticket that only gets a minority returns its votes at once** (`attempt.rs`). While all
+//!    nodes work, votes carry the whole lease, so a free lock takes one round trip. While a node
+//!    fails or doesn't count, and after a split, each vote matters to the other callers. Votes are
+//!    then *short*: they only last for the presence timeout, in case their caller dies or is cut off.
+//! 4. **A renewal goes to all nodes.** When it has won, the holder copies its lock to the nodes that
+//!    lack it, so that the lock survives the loss of any minority (`renew.rs`).
 //!
 //! A call returns as soon as enough nodes have replied, and `round.rs` says how long it waits for
-//! them. `acquire.rs` makes the attempts, and `attempt.rs` cleans up after each.
+//! them. `acquire.rs` makes the attempts, and `node_states.rs` knows which nodes work.
+//!
+//! # Safety rules
+//!
+//! Any two majorities share a node. With these rules, that node keeps two tickets from holding a
+//! lock together, and makes each holder's token greater than the last one's. The model in
+//! `tests/deep/models/quorum.rs` fails without any one of them.
+//!
+//! | | rule | where |
+//! |---|---|---|
+//! | S1 | A node refuses a vote whose token isn't greater than its counter for the key | `acquire.lua` |
+//! | S2 | A vote only counts in its own attempt, and an attempt that has returned its votes never wins | `attempt.rs` |
+//! | S3 | Until its call has left, a cleanup names one attempt's token. Cleanups are repeated and can be late, so one that only named the ticket could delete the winning vote of a later attempt | `attempt.rs` |
+//! | S4 | Short votes need a second round, which sets the whole lease on a majority before the function starts | `acquire.rs` |
+//! | S5 | A lease counts from when its request was sent, and a renewal needs a majority | `acquisition/lease.rs`, `renew.rs` |
+//! | S6 | A node that lost its data neither votes nor takes a copy until the longest lease has passed, counted from the first request that finds it so. Otherwise it could form a second majority with the nodes that never had the lock | `prelude.lua` |
+//! | S7 | Tokens follow the nodes' clocks, which stand in for a counter that is lost or has expired | `clocks.rs` |
+//! | S8 | A copy only goes to a node that has seen no greater token | `keep.lua` |
 
 mod acquire;
 mod attempt;
@@ -32,13 +46,13 @@ mod heartbeat;
 mod inspection;
 mod late_votes;
 mod new_quorum;
+mod node_states;
 mod notifications;
 mod release;
 mod renew;
 mod round;
 mod tally;
 mod votes;
-mod watch;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -49,7 +63,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::backend::patience::MinWait;
-use crate::backend::redis::{Node, NodeReply};
+use crate::backend::redis::{Node, Removal, RemoveLock, RemovePlace};
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
     HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
@@ -59,13 +73,14 @@ use crate::backend::{
 use crate::clock::{self, Moment};
 use crate::error::ConfigError;
 use crate::health::Health;
+use crate::telemetry;
 use background::Background;
 use cleaner::{Cleaner, Leftover};
 use late_votes::LateVotes;
+use node_states::NodeStates;
 use notifications::Notifications;
 use release::Release;
-use tally::Tally;
-use watch::Watch;
+use tally::{Tally, majority};
 
 /// The longest lease on a quorum.
 pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(60);
@@ -80,7 +95,8 @@ const SNAPSHOT: Duration = Duration::from_secs(1);
 /// A backend that locks on a majority of independent masters (Redlock).
 ///
 /// Locks stay exclusive as long as only a minority of the masters fails. If a master loses its
-/// data, it doesn't count toward a majority for 62 s. This rule needs no configuration. Callers get
+/// data, it doesn't count toward a majority for 62 s. To notice that, the manager needs the
+/// permission `+info`, and a master with an append-only file needs `appendfsync always`. Callers get
 /// the lock in roughly FIFO order.
 pub struct QuorumBackend {
     shared: Arc<Quorum>,
@@ -88,7 +104,7 @@ pub struct QuorumBackend {
 
 struct Quorum {
     nodes: Vec<Node>,
-    watches: Vec<Watch>,
+    states: Arc<NodeStates>,
     cleaners: Vec<Arc<Cleaner>>,
     late_votes: LateVotes,
     background: Background,
@@ -128,12 +144,15 @@ impl QuorumBackend {
             .iter()
             .map(|node| Arc::new(Cleaner::new(node.clone())));
         let background = Background::default();
+        let states = Arc::new(NodeStates::new(nodes.len()));
+        let notifications =
+            Notifications::new(nodes.len(), Arc::clone(&states), background.clone());
         Ok(Self {
             shared: Arc::new(Quorum {
                 cleaners: cleaners.collect(),
-                watches: nodes.iter().map(|_| Watch::default()).collect(),
+                states,
                 late_votes: LateVotes::default(),
-                notifications: Arc::new(Notifications::new(nodes.len(), background.clone())),
+                notifications: Arc::new(notifications),
                 nodes,
                 background,
                 notifier: OnceLock::new(),
@@ -150,38 +169,12 @@ impl Quorum {
         self.nodes.first().map(Node::min_wait).unwrap_or_default()
     }
 
-    /// Whether all nodes work and count, as far as this process knows (rule 3).
-    fn is_healthy(&self) -> bool {
-        self.watches.iter().all(Watch::works) && self.nodes.iter().all(Node::is_connected)
-    }
-
-    /// Records how a request of a [`Round`](round::Round) has ended on one node.
-    fn request_ended(&self, index: usize, error: Option<&BackendError>) {
-        self.follow_round_trip(index, error.is_some());
-        if let Some((node, watch)) = self.nodes.get(index).zip(self.watches.get(index))
-            && let Some(error) = error
-        {
-            watch.failed(node.name(), error);
-        }
-    }
-
-    /// Records whether a request to this node has failed, so that the timeouts follow the nodes
-    /// that work.
-    fn follow_round_trip(&self, node: usize, has_failed: bool) {
-        let changed = self.notifications.request_ended(node, has_failed);
-        if let Some((round_trip, notifier)) = changed.zip(self.notifier.get()) {
-            notifier.round_trip(round_trip);
-        }
-    }
-
-    fn record_vote(&self, index: usize, reply: NodeReply) {
-        if let Some((node, watch)) = self.nodes.get(index).zip(self.watches.get(index)) {
-            watch.record_vote(node.name(), reply);
-        }
+    fn name_of(&self, node: usize) -> &str {
+        self.nodes.get(node).map_or("?", Node::name)
     }
 
     fn no_quorum(&self, tally: &Tally) -> BackendError {
-        tally.no_quorum(|node| self.nodes.get(node).map_or("?", Node::name))
+        tally.no_quorum(|node| self.name_of(node))
     }
 
     /// Releases this on one node, in the background.
@@ -265,7 +258,10 @@ impl Backend for QuorumBackend {
                 node.backend.run(channel, notifier)
             })
             .collect();
-        Box::pin(async move { drop(join_all(nodes).await) })
+        Box::pin(async move {
+            telemetry::expect_masters(majority(nodes.len()));
+            join_all(nodes).await;
+        })
     }
 
     fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
@@ -290,9 +286,12 @@ impl Backend for QuorumBackend {
     fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
         let shared = Arc::clone(&self.shared);
         let release = Release {
-            record: request.record,
-            ticket: request.ticket,
-            name: String::new(),
+            removal: Removal {
+                record: request.record,
+                ticket: request.ticket,
+                lock: RemoveLock::Always,
+                place: RemovePlace::No,
+            },
             keep: request.keep,
             timeout: request.timeout,
             reply_by: request.patience.reply_by,
@@ -303,9 +302,12 @@ impl Backend for QuorumBackend {
     fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
         let shared = Arc::clone(&self.shared);
         let release = Release {
-            name: request.ticket_name(),
-            record: request.record,
-            ticket: request.ticket,
+            removal: Removal {
+                place: RemovePlace::Named(request.ticket_name()),
+                record: request.record,
+                ticket: request.ticket,
+                lock: RemoveLock::Always,
+            },
             keep: None,
             timeout: request.timeout,
             reply_by: request.patience.reply_by,

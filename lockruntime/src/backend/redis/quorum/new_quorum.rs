@@ -30,7 +30,14 @@ impl Quorum {
     ) -> Result<(), BackendError> {
         // longer than the round, because a node that is only slow must not look like a wrong address
         let limit = until.since(clock::now()) * 2;
-        let call = |_, node: Node| async move { node.connected(limit).await };
+        let call = |index, node: Node| {
+            let quorum = Arc::clone(self);
+            async move {
+                node.connected(limit).await?;
+                quorum.asked_for(index);
+                Ok(())
+            }
+        };
         let mut round = Round::new(self, call);
         let mut tally = Tally::new(self.nodes.len());
         while tally.verdict() == Verdict::Open
@@ -45,26 +52,26 @@ impl Quorum {
             return Err(awaited.unwrap_or_else(|| self.no_quorum(&tally)));
         }
         // the others may be connected too, and get their first request now
-        for node in &self.nodes {
-            node.asked_for();
+        for node in 0..self.nodes.len() {
+            self.asked_for(node);
         }
         Ok(())
     }
 
     /// For how long this node may have been without data if the quorum is new. After a restart its time begins a second before this
     /// process can have asked it, so it is never young enough.
-    pub(super) fn young(&self, node: &Node) -> Duration {
+    pub(super) fn young(&self, node: usize) -> Duration {
         if self.has_seen_data.load(Ordering::Relaxed) {
             return JUST_STARTED;
         }
-        (node.asked_for() + JUST_STARTED / 2).clamp(JUST_STARTED, SLOWEST_START)
+        (self.asked_for(node) + JUST_STARTED / 2).clamp(JUST_STARTED, SLOWEST_START)
     }
 
     /// Marks the nodes as those of a new quorum. The requests go on after `until`.
     pub(super) async fn establish(self: &Arc<Self>, request: &AcquireRequest, until: Moment) {
         let timeout = request.valid.max(JUST_STARTED);
-        let mut round = Round::new(self, |_, node| {
-            let (record, young) = (Arc::clone(&request.record), self.young(&node));
+        let mut round = Round::new(self, |index, node| {
+            let (record, young) = (Arc::clone(&request.record), self.young(index));
             async move { node.establish(&record, (young, FORGETS), timeout).await }
         });
         let mut done = 0;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::background::Background;
+use super::node_states::NodeStates;
 use super::tally::majority;
 use crate::backend::{Handoff, Notification, Notifier};
 use crate::clock::{self, Moment};
@@ -31,10 +32,6 @@ struct TicketMessages {
 struct NodeEvents {
     /// When each node reconnected.
     back: Vec<Moment>,
-    /// The round trip to each node.
-    round_trips: Vec<Duration>,
-    /// Whether the latest request to each node has failed.
-    fails: Vec<bool>,
     tickets: BTreeMap<OwnerToken, TicketMessages>,
 }
 
@@ -50,18 +47,18 @@ enum Forward {
 
 pub(super) struct Notifications {
     state: Mutex<NodeEvents>,
+    nodes: Arc<NodeStates>,
     background: Background,
 }
 
 impl Notifications {
-    pub(super) fn new(nodes: usize, background: Background) -> Self {
+    pub(super) fn new(count: usize, nodes: Arc<NodeStates>, background: Background) -> Self {
         Self {
             state: Mutex::new(NodeEvents {
-                back: vec![Moment::ZERO; nodes],
-                round_trips: vec![Duration::ZERO; nodes],
-                fails: vec![false; nodes],
+                back: vec![Moment::ZERO; count],
                 tickets: BTreeMap::new(),
             }),
+            nodes,
             background,
         }
     }
@@ -83,26 +80,16 @@ impl Notifications {
                     is_back.then_some(notification)
                 }
                 Notification::RoundTrip(time) => {
-                    let time = lock(&all.state).round_trip(node, time);
+                    let time = all.nodes.record_round_trip(node, time);
                     Some(Notification::RoundTrip(time))
                 }
             })
     }
 
-    /// Records whether a request to a node has failed. Returns the round trip to a majority if that
-    /// has changed it.
-    pub(super) fn request_ended(&self, node: usize, has_failed: bool) -> Option<Duration> {
-        lock(&self.state).request_ended(node, has_failed)
-    }
-
-    /// Whether the latest request to this node has failed.
-    pub(super) fn fails(&self, node: usize) -> bool {
-        lock(&self.state).fails.get(node) == Some(&true)
-    }
-
     fn forward(self: &Arc<Self>, node: usize, handoff: Handoff, notifier: &Notifier) {
         let (ticket, last) = (handoff.ticket, handoff.token);
-        let forward = lock(&self.state).record_message(node, ticket, last, clock::now());
+        let failing = self.nodes.count_just_failed();
+        let forward = lock(&self.state).record_message(node, ticket, last, failing, clock::now());
         // token 0: the ticket doesn't have the lock yet, but should try
         let handoff = Handoff::new(ticket, handoff.number, FencingToken::new(0));
         match forward {
@@ -127,12 +114,13 @@ impl NodeEvents {
     /// refused.
     ///
     /// A failing node sends no message, and one that has just returned doesn't know the ticket. So
-    /// the messages that failing nodes would have sent aren't required.
+    /// the messages that the `failing` nodes would have sent aren't required.
     fn record_message(
         &mut self,
         node: usize,
         ticket: OwnerToken,
         last: FencingToken,
+        failing: usize,
         now: Moment,
     ) -> Forward {
         self.tickets
@@ -145,7 +133,6 @@ impl NodeEvents {
         });
         messages.since = now;
         messages.nodes.insert(node, last);
-        let failing = self.fails.iter().filter(|fails| **fails).count();
         if messages.nodes.len() + failing < needed || messages.passed_on == Some(last) {
             return Forward::No;
         }
@@ -178,35 +165,6 @@ impl NodeEvents {
         }
         is_back
     }
-
-    /// Records the round trip to a node. Returns the round trip to a majority.
-    fn round_trip(&mut self, node: usize, time: Duration) -> Duration {
-        if let Some(known) = self.round_trips.get_mut(node) {
-            *known = time;
-        }
-        self.majority_round_trip()
-    }
-
-    fn request_ended(&mut self, node: usize, has_failed: bool) -> Option<Duration> {
-        if self.fails.get(node) == Some(&has_failed) {
-            return None;
-        }
-        let before = self.majority_round_trip();
-        *self.fails.get_mut(node)? = has_failed;
-        Some(self.majority_round_trip()).filter(|time| *time != before)
-    }
-
-    /// A node that fails counts like the slowest one, because a majority may need that one instead.
-    fn majority_round_trip(&self) -> Duration {
-        let longest = self.round_trips.iter().max().copied().unwrap_or_default();
-        let nodes = self.round_trips.iter().zip(&self.fails);
-        let mut times: Vec<_> = nodes
-            .map(|(time, fails)| if *fails { longest } else { *time })
-            .collect();
-        times.sort_unstable();
-        let slowest = times.get(majority(times.len()) - 1);
-        slowest.copied().unwrap_or_default()
-    }
 }
 
 #[cfg(test)]
@@ -218,7 +176,8 @@ mod tests {
     }
 
     fn state(nodes: usize) -> NodeEvents {
-        let notifications = Notifications::new(nodes, Background::default());
+        let states = Arc::new(NodeStates::new(nodes));
+        let notifications = Notifications::new(nodes, states, Background::default());
         notifications.state.into_inner().unwrap()
     }
 
@@ -239,22 +198,22 @@ mod tests {
         let mut state = state(3);
         let [first, second] = [1, 2].map(|n| OwnerToken::parse(&format!("{n:032x}")).unwrap());
         let [one, two] = [1, 2].map(FencingToken::new);
-        assert_eq!(state.record_message(0, first, one, at(1)), Forward::No);
-        assert_eq!(state.record_message(1, second, one, at(1)), Forward::No);
-        assert_eq!(state.record_message(2, first, one, at(2)), Forward::Now);
+        assert_eq!(state.record_message(0, first, one, 0, at(1)), Forward::No);
+        assert_eq!(state.record_message(1, second, one, 0, at(1)), Forward::No);
+        assert_eq!(state.record_message(2, first, one, 0, at(2)), Forward::Now);
         assert_eq!(
-            state.record_message(1, first, one, at(3)),
+            state.record_message(1, first, one, 0, at(3)),
             Forward::No,
             "once"
         );
         assert_eq!(
-            state.record_message(2, first, two, at(4)),
+            state.record_message(2, first, two, 0, at(4)),
             Forward::Later,
             "others try"
         );
-        assert_eq!(state.record_message(0, first, two, at(5)), Forward::No);
+        assert_eq!(state.record_message(0, first, two, 0, at(5)), Forward::No);
         assert_eq!(
-            state.record_message(0, second, two, at(300)),
+            state.record_message(0, second, two, 0, at(300)),
             Forward::No,
             "long ago"
         );
@@ -265,32 +224,13 @@ mod tests {
         let mut state = state(3);
         let ticket = OwnerToken::parse(&format!("{:032x}", 1)).unwrap();
         let last = FencingToken::new(1);
-        state.request_ended(2, true);
-        let forward = state.record_message(0, ticket, last, at(1));
+        let forward = state.record_message(0, ticket, last, 1, at(1));
         assert_eq!(forward, Forward::WithoutMajority);
         assert!(!state.was_passed_on(ticket, last));
-        assert_eq!(state.record_message(1, ticket, last, at(2)), Forward::Now);
+        assert_eq!(
+            state.record_message(1, ticket, last, 1, at(2)),
+            Forward::Now
+        );
         assert!(state.was_passed_on(ticket, last));
-    }
-
-    #[test]
-    fn a_slow_minority_makes_no_request_slow() {
-        let mut state = state(3);
-        let ms = Duration::from_millis;
-        assert_eq!(state.round_trip(0, ms(300)), Duration::ZERO);
-        assert_eq!(state.round_trip(1, ms(200)), ms(200));
-        assert_eq!(state.round_trip(2, ms(100)), ms(200));
-        assert_eq!(state.round_trip(1, ms(0)), ms(100));
-    }
-
-    #[test]
-    fn a_dead_node_is_not_the_fastest() {
-        let mut state = state(3);
-        let slow = Duration::from_millis(600);
-        assert_eq!(state.request_ended(0, true), None);
-        assert_eq!(state.round_trip(1, slow), slow);
-        assert_eq!(state.request_ended(0, false), Some(Duration::ZERO));
-        assert_eq!(state.request_ended(1, true), None, "a minority");
-        assert_eq!(state.request_ended(0, true), Some(slow));
     }
 }

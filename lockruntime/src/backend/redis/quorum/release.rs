@@ -1,7 +1,7 @@
 //! Releases a lock, or withdraws a ticket, on all nodes.
 //!
 //! The call has left by now and its ticket is never used again, so a cleanup may name the whole
-//! ticket (rule 5 of [`quorum`](super)).
+//! ticket (rule S3 of [`quorum`](super)).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +11,13 @@ use super::late_votes::Unanswered;
 use super::round::{Round, last_chance};
 use super::tally::{Tally, Verdict};
 use super::{LONGEST_LEASE, Quorum};
-use crate::backend::redis::Node;
+use crate::backend::redis::{Node, Removal, RemoveLock, RemovePlace};
 use crate::backend::{BackendError, Released};
 use crate::clock::{self, Moment};
-use crate::token::OwnerToken;
 
 /// A release or a withdrawal.
 pub(super) struct Release {
-    pub(super) record: Arc<str>,
-    pub(super) ticket: OwnerToken,
-    /// The ticket's name if it also leaves the queues, or else empty.
-    pub(super) name: String,
+    pub(super) removal: Removal,
     /// For how long the key stays locked, because of `min_hold`.
     pub(super) keep: Option<Duration>,
     pub(super) timeout: Duration,
@@ -37,18 +33,14 @@ impl Quorum {
         let timeout = self.min_wait().raise(release.timeout);
         let until = release.reply_by.max(clock::now() + timeout);
         let keep = release.keep;
-        let late = self.late_votes.get(release.ticket);
-        let release = Arc::new(release);
+        let late = self.late_votes.get(release.removal.ticket);
         let call = |index: usize, node: Node| {
-            let release = Arc::clone(&release);
+            let mut removal = release.removal.clone();
             // With the token, a node's `true` proves that the late vote has arrived and is gone.
-            let late = late.as_ref().filter(|late| late.has(index));
-            let owner = (release.ticket, late.map(|late| late.token));
-            async move {
-                let limits = (timeout, until);
-                node.release(&release.record, owner, &release.name, keep, limits)
-                    .await
+            if let Some(late) = late.as_ref().filter(|late| late.has(index)) {
+                removal.lock = RemoveLock::WithToken(late.token);
             }
+            async move { node.release(&removal, keep, (timeout, until)).await }
         };
         let mut round = Round::new(self, call);
         let mut tally = Tally::new(self.nodes.len());
@@ -85,7 +77,7 @@ impl Quorum {
     /// Releases again where the ticket may still have something. `late` has the votes that were
     /// unanswered when the release began, and `replies` whether each node had the lock.
     fn clean_after(&self, release: &Release, late: Option<&Unanswered>, replies: &[(usize, bool)]) {
-        let unanswered = self.late_votes.take(release.ticket);
+        let unanswered = self.late_votes.take(release.removal.ticket);
         for node in 0..self.nodes.len() {
             let may_have_overtaken = late.is_some_and(|late| late.has(node));
             let is_clean = replies.contains(&(node, true))
@@ -94,17 +86,13 @@ impl Quorum {
                 continue;
             }
             let in_doubt = unanswered.as_ref().filter(|votes| votes.has(node));
+            let mut removal = release.removal.clone();
             // A late request that finds the lock taken puts its ticket into the queue instead.
-            let name = if in_doubt.is_some() && release.name.is_empty() {
-                release.ticket.to_string()
-            } else {
-                release.name.clone()
-            };
+            if in_doubt.is_some() && removal.place == RemovePlace::No {
+                removal.place = RemovePlace::IfFirst;
+            }
             let leftover = Leftover {
-                record: Arc::clone(&release.record),
-                ticket: release.ticket,
-                token: None,
-                name,
+                removal,
                 valid_until: in_doubt.map_or(Moment::ZERO, |votes| votes.valid_until),
                 timeout: release.timeout,
                 lease: LONGEST_LEASE,

@@ -79,12 +79,17 @@ impl Tally {
 
     /// The number of nodes that haven't replied yet.
     pub(super) fn outstanding(&self) -> usize {
-        self.nodes - self.votes() - self.failed.len()
+        self.nodes - self.answers() - self.failed.len()
     }
 
     /// The number of nodes that accepted or refused.
-    pub(super) fn votes(&self) -> usize {
+    pub(super) fn answers(&self) -> usize {
         self.yes.len() + self.no.len()
+    }
+
+    /// The number of nodes that accepted.
+    pub(super) fn votes(&self) -> usize {
+        self.yes.len()
     }
 
     /// The number of nodes that refused.
@@ -106,13 +111,13 @@ impl Tally {
     }
 
     /// Whether any node accepted or refused.
-    pub(super) fn has_votes(&self) -> bool {
+    pub(super) fn has_answers(&self) -> bool {
         !self.yes.is_empty() || !self.no.is_empty()
     }
 
     /// Whether a majority replied. If not, missing nodes are the reason for a failure.
     pub(super) fn is_quorate(&self) -> bool {
-        self.votes() >= majority(self.nodes)
+        self.answers() >= majority(self.nodes)
     }
 
     /// The time after which a majority may accept, if nothing else happens.
@@ -137,7 +142,7 @@ impl Tally {
             |kind: BackendErrorKind| !kind.is_transient() || kind == BackendErrorKind::Unreachable;
         let kind = match &self.failed[..] {
             [(_, first), rest @ ..]
-                if !self.has_votes()
+                if !self.has_answers()
                     && self.failed.len() >= majority(self.nodes)
                     && lasts(first.kind())
                     && rest.iter().all(|(_, error)| error.kind() == first.kind()) =>
@@ -150,12 +155,13 @@ impl Tally {
             kind,
             format!(
                 "{} of {} nodes replied, but {} are required ({})",
-                self.votes(),
+                self.answers(),
                 self.nodes,
                 majority(self.nodes),
                 why.join("; ")
             ),
         )
+        .with_failed_nodes(self.failures().collect())
     }
 }
 

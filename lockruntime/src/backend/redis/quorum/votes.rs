@@ -131,7 +131,7 @@ impl Votes {
     }
 
     fn with_room(&self) -> usize {
-        self.tally.votes() - self.full.len()
+        self.tally.answers() - self.full.len()
     }
 
     /// Whether the missing replies can still give the ticket the lock, or a place in the queue.
@@ -142,7 +142,7 @@ impl Votes {
 
     /// Whether all nodes that have replied so far lack their data.
     pub(super) fn may_be_new_quorum(&self) -> bool {
-        !self.empty.is_empty() && !self.tally.has_votes()
+        !self.empty.is_empty() && !self.tally.has_answers()
     }
 
     /// Whether the quorum is new: no node that replied has data, and none has been without data for long. A node that has been without data
@@ -192,7 +192,7 @@ impl Votes {
     }
 }
 
-/// The error for a node that lost its data and doesn't count (rule 4 of [`quorum`](super)).
+/// The error for a node that lost its data and doesn't count (rule S6 of [`quorum`](super)).
 pub(super) fn not_counted(left: Duration) -> BackendError {
     BackendError::new(
         BackendErrorKind::NotReady,

@@ -1,0 +1,172 @@
+//! What this process has learned about each node: whether it works, whether it counts, and how far
+//! away it is. None of it decides who holds a lock. It only chooses timeouts, the length of votes,
+//! and what is reported.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use super::Quorum;
+use super::tally::majority;
+use crate::backend::BackendError;
+use crate::backend::redis::{Node, NodeReply};
+use crate::clock::{self, Moment};
+use crate::mutex::lock;
+use crate::telemetry::{self, Event};
+
+#[derive(Clone, Default)]
+struct NodeState {
+    /// Whether its latest request of any kind has failed.
+    has_just_failed: bool,
+    /// Whether a round has failed on it since it last granted a lock. No other reply proves that
+    /// it works, because a node that can't write still refuses locks and answers heartbeats.
+    is_failing: bool,
+    /// Whether it doesn't count, because it has lost its data.
+    is_left_out: bool,
+    round_trip: Duration,
+    /// The server's `run_id`, and when this process was about to send it the first request.
+    first_asked: Option<(String, Moment)>,
+}
+
+pub(super) struct NodeStates(Mutex<Vec<NodeState>>);
+
+impl NodeStates {
+    pub(super) fn new(nodes: usize) -> Self {
+        Self(Mutex::new(vec![NodeState::default(); nodes]))
+    }
+
+    fn with<T: Default>(&self, node: usize, access: impl FnOnce(&mut NodeState) -> T) -> T {
+        lock(&self.0).get_mut(node).map(access).unwrap_or_default()
+    }
+
+    /// Whether the latest request to this node has failed.
+    pub(super) fn has_just_failed(&self, node: usize) -> bool {
+        self.with(node, |state| state.has_just_failed)
+    }
+
+    /// The number of nodes whose latest request has failed.
+    pub(super) fn count_just_failed(&self) -> usize {
+        let states = lock(&self.0);
+        states.iter().filter(|state| state.has_just_failed).count()
+    }
+
+    /// Records the round trip to a node. Returns the round trip to a majority.
+    pub(super) fn record_round_trip(&self, node: usize, time: Duration) -> Duration {
+        self.with(node, |state| state.round_trip = time);
+        find_majority_round_trip(&lock(&self.0))
+    }
+
+    /// Records whether a request to a node has failed. Returns the round trip to a majority if that
+    /// has changed it.
+    fn record_request(&self, node: usize, has_failed: bool) -> Option<Duration> {
+        let mut states = lock(&self.0);
+        if states.get(node)?.has_just_failed == has_failed {
+            return None;
+        }
+        let before = find_majority_round_trip(&states);
+        states.get_mut(node)?.has_just_failed = has_failed;
+        Some(find_majority_round_trip(&states)).filter(|time| *time != before)
+    }
+}
+
+/// A node that fails counts like the slowest one, because a majority may need that one instead.
+fn find_majority_round_trip(states: &[NodeState]) -> Duration {
+    let longest = states.iter().map(|state| state.round_trip).max();
+    let expect = |state: &NodeState| {
+        if state.has_just_failed {
+            longest.unwrap_or_default()
+        } else {
+            state.round_trip
+        }
+    };
+    let mut times: Vec<_> = states.iter().map(expect).collect();
+    times.sort_unstable();
+    let slowest = times.get(majority(times.len()) - 1);
+    slowest.copied().unwrap_or_default()
+}
+
+impl Quorum {
+    /// Whether all nodes work and count, as far as this process knows (rule 3 of [`quorum`](super)).
+    pub(super) fn is_healthy(&self) -> bool {
+        let works = |state: &NodeState| !state.is_failing && !state.is_left_out;
+        let all_work = lock(&self.states.0).iter().all(works);
+        all_work && self.nodes.iter().all(Node::is_connected)
+    }
+
+    /// Records how a request of a [`Round`](super::round::Round) has ended on one node.
+    pub(super) fn request_ended(&self, node: usize, failure: Option<&BackendError>) {
+        self.follow_round_trip(node, failure.is_some());
+        if failure.is_some() {
+            self.set_failure(node, failure);
+        }
+    }
+
+    /// Records whether a request to this node has failed, so that the timeouts follow the nodes
+    /// that work.
+    pub(super) fn follow_round_trip(&self, node: usize, has_failed: bool) {
+        let changed = self.states.record_request(node, has_failed);
+        if let Some((round_trip, notifier)) = changed.zip(self.notifier.get()) {
+            notifier.round_trip(round_trip);
+        }
+    }
+
+    /// Records a node's reply to an acquire request.
+    pub(super) fn record_vote(&self, node: usize, reply: NodeReply) {
+        match reply {
+            NodeReply::Held => {
+                self.states.with(node, |state| state.is_left_out = false);
+                self.set_failure(node, None);
+            }
+            NodeReply::Empty { .. } => self.states.with(node, |state| state.is_left_out = true),
+            NodeReply::Old { .. } | NodeReply::Taken { .. } | NodeReply::Full { .. } => {}
+        }
+    }
+
+    /// Emits an event if the node has begun to fail, or works again.
+    fn set_failure(&self, node: usize, failure: Option<&BackendError>) {
+        let replace =
+            |state: &mut NodeState| std::mem::replace(&mut state.is_failing, failure.is_some());
+        if self.states.with(node, replace) != failure.is_some() {
+            let address = self.name_of(node);
+            telemetry::emit(&Event::Node { address, failure });
+        }
+    }
+
+    /// For how long this process has asked a node for locks, since that server's last start. The
+    /// first call of this method starts that time.
+    pub(super) fn asked_for(&self, node: usize) -> Duration {
+        let Some(run_id) = self.nodes.get(node).and_then(Node::run_id) else {
+            return Duration::ZERO;
+        };
+        let now = clock::now();
+        self.states.with(node, |state| {
+            state.first_asked.take_if(|(known, _)| *known != run_id);
+            now.since(state.first_asked.get_or_insert((run_id, now)).1)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_minority_makes_no_request_slow() {
+        let states = NodeStates::new(3);
+        let ms = Duration::from_millis;
+        assert_eq!(states.record_round_trip(0, ms(300)), Duration::ZERO);
+        assert_eq!(states.record_round_trip(1, ms(200)), ms(200));
+        assert_eq!(states.record_round_trip(2, ms(100)), ms(200));
+        assert_eq!(states.record_round_trip(1, ms(0)), ms(100));
+    }
+
+    #[test]
+    fn a_dead_node_is_not_the_fastest() {
+        let states = NodeStates::new(3);
+        let slow = Duration::from_millis(600);
+        assert_eq!(states.record_request(0, true), None);
+        assert_eq!(states.record_round_trip(1, slow), slow);
+        assert_eq!(states.record_request(0, false), Some(Duration::ZERO));
+        assert_eq!(states.record_request(1, true), None, "a minority");
+        assert_eq!(states.record_request(0, true), Some(slow));
+    }
+}
