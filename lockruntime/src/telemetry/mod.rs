@@ -30,6 +30,7 @@ mod trace {
     pub(super) fn event(_: &super::Event<'_>) {}
     pub(super) fn background(_: &str, _: &super::BackgroundEvent<'_>) {}
     pub(super) fn mistake(_: &std::panic::Location<'_>, _: &crate::error::LockError) {}
+    pub(super) fn master_fails(_: &str, _: &crate::error::BackendError) {}
     pub(super) fn possible_deadlock(_: &super::NestedWait<'_>) {}
     pub(super) fn cut_off(_: super::CutOff, _: super::Subject<'_>, _: &str) {}
     pub(crate) fn not_run(_: &crate::error::LockError) {}
@@ -72,7 +73,24 @@ pub(crate) fn observe_here(observer: Arc<Observer>) {
 /// observer on every thread.
 pub(crate) fn emit(event: &Event<'_>) {
     let observer = OBSERVER.with_borrow(Arc::clone);
+    // A manager without calls only learns of a failing master from its connection.
+    if let Event::Backend {
+        address,
+        failure: Some(error),
+        is_node: true,
+        ..
+    } = *event
+    {
+        observer.warn_of_master(address, error);
+    }
     observer.emit(event);
+}
+
+/// Logs that a master of this thread's quorum fails or doesn't count, at most once a minute.
+#[cfg(feature = "quorum")]
+pub(crate) fn warn_of_master(address: &str, error: &crate::error::BackendError) {
+    let observer = OBSERVER.with_borrow(Arc::clone);
+    observer.warn_of_master(address, error);
 }
 
 /// Says that this thread's backend is a quorum, which is reached when this many of its masters are.

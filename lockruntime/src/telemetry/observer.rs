@@ -36,6 +36,7 @@ pub(crate) struct Observer {
     /// The time of the last warning about a long queue.
     warned: Mutex<Option<Moment>>,
     deadlock_lines: LogLimit<[&'static str; 2]>,
+    master_lines: LogLimit<String>,
     deadlock_reporters: Mutex<HashMap<[&'static str; 2], OwnerToken>>,
     dropped_lines: LogLimit<&'static str>,
     /// When the last large result has arrived, in nanoseconds.
@@ -57,6 +58,7 @@ impl Observer {
             warn_queue,
             warned: Mutex::default(),
             deadlock_lines: LogLimit::default(),
+            master_lines: LogLimit::default(),
             deadlock_reporters: Mutex::default(),
             dropped_lines: LogLimit::default(),
             large_result: AtomicU64::new(0),
@@ -124,6 +126,13 @@ impl Observer {
             call_safely(|| trace::possible_deadlock(wait));
         }
         may_log
+    }
+
+    /// Logs the failure of a quorum's master, unless that master has just had its line.
+    pub(super) fn warn_of_master(&self, address: &str, error: &crate::error::BackendError) {
+        if self.master_lines.claim_line(address.to_owned()) {
+            call_safely(|| trace::master_fails(address, error));
+        }
     }
 
     /// The ticket of the call that last logged a deadlock for this pair of functions.

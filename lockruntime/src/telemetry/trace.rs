@@ -21,6 +21,11 @@ pub(super) fn mistake(at: &Location<'_>, error: &LockError) {
     log_line!(error, %at, %error, "locked call fails until this is fixed");
 }
 
+/// The level is `warn` although calls still succeed, because the next failure may stop all locks.
+pub(super) fn master_fails(address: &str, error: &crate::error::BackendError) {
+    log_line!(warn, address, %error, "quorum master is failing, continuing with the others");
+}
+
 pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {
     let held: Vec<String> = wait
         .held
@@ -307,7 +312,7 @@ pub(super) fn event(event: &Event<'_>) {
             address,
             failure: Some(error),
         } => {
-            log_line!(info, address, %error, "quorum master is failing, continuing with the others");
+            log_line!(debug, address, %error, "requests to a quorum master have started to fail");
         }
         Event::Node {
             address,

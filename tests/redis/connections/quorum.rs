@@ -5,10 +5,10 @@ use std::time::Duration;
 use lockruntime::{Finding, LockManager};
 use tests::fault::{Flow, Proxy};
 use tests::lockctl::lockctl;
-use tests::masters::Masters;
+use tests::masters::{Masters, redlock};
 use tests::server::Settings;
 use tests::wire::Verb;
-use tests::{timing, wire};
+use tests::{RedisServer, timing, wire};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_has_its_full_lease_when_the_function_starts() {
@@ -196,4 +196,50 @@ async fn a_rolling_restart_that_follows_doctor_fails_no_call() {
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     let idle = managers[1].lock("boleto:rolling").wait(timing::timeout());
     idle.run(async {}).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_is_only_fatal_without_a_working_majority() {
+    let replica = ["REPLICAOF", "127.0.0.1", "1"];
+    let no_writes = ["ACL", "SETUSER", "default", "-set"];
+    for fault in [&replica[..], &no_writes] {
+        let masters = Masters::start(3);
+        let running = masters.manager();
+        masters.connect(&running).await;
+        masters.servers[2].raw().run::<()>(fault);
+        for locks in [&running, &masters.manager()] {
+            let findings = locks.health().await.unwrap().findings;
+            let address = masters.servers[2].address();
+            assert!(
+                matches!(&findings[..], [Finding::MasterFails { reason, .. }] if reason.contains(&address)),
+                "{fault:?}: {findings:?}"
+            );
+        }
+        masters.servers[1].raw().run::<()>(fault);
+        for locks in [&running, &masters.manager()] {
+            if let Ok(health) = locks.health().await {
+                assert!(health.findings.iter().any(Finding::is_fatal), "{health:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_and_doctor_name_two_addresses_of_one_server() {
+    let masters = Masters::start(3);
+    masters.connect(&masters.manager()).await;
+    let mut hosts: Vec<_> = masters.servers.iter().map(RedisServer::address).collect();
+    hosts[2] = masters.proxies[0].address();
+    let url = redlock("", &hosts);
+    let problem = format!("{} and {} are the same server", hosts[0], hosts[2]);
+
+    let health = LockManager::from_url(&url).unwrap().health().await.unwrap();
+    let is_named = |finding: &Finding| finding.to_string().contains(&problem);
+    assert!(health.findings.iter().any(is_named), "{health:?}");
+    assert!(!health.findings.iter().any(Finding::is_fatal), "{health:?}");
+    let json = lockctl(&url, &["doctor", "--json"]).json();
+    let mut checks = json["servers"][2]["checks"].as_array().unwrap().iter();
+    let check = checks.find(|check| check["topic"] == "quorum").unwrap();
+    assert_eq!(check["state"], "warning");
+    assert!(check.to_string().contains(&problem), "{check}");
 }

@@ -10,6 +10,59 @@ use tests::server::{Raw, Settings, manager_builder};
 use tests::wire::Verb;
 use tests::{RedisServer, logs, tidy, timing, wire};
 
+fn failure_warnings(address: &str) -> Vec<String> {
+    let mut warnings = logs::warnings_about(&[&format!("address={address:?}")]);
+    warnings.retain(|line| line.contains("quorum master is failing"));
+    warnings
+}
+
+/// Whether the manager makes calls, only renews a lock, or is idle.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_fails_or_does_not_count_gets_one_warning() {
+    for (fault, usage) in [("flush", "calls"), ("hang", "holds"), ("refuse", "idle")] {
+        let masters = Masters::start(3);
+        let locks = masters.fragile_manager();
+        masters.connect(&locks).await;
+        let _guard = match usage {
+            "holds" => Some(locks.lock("boleto:warns").acquire().await.unwrap()),
+            _ => None,
+        };
+        let address = masters.proxies[2].address();
+        let before = failure_warnings(&address).len();
+        match fault {
+            "flush" => masters.servers[2].raw().run(&["FLUSHALL"]),
+            "hang" => masters.proxies[2].black_hole(),
+            _ => masters.proxies[2].refuse(),
+        }
+        if usage == "calls" {
+            for _ in 0..20 {
+                locks.lock("boleto:warns").run(async {}).await.unwrap();
+            }
+        }
+        let is_logged = || failure_warnings(&address).len() > before;
+        timing::until(fault, timing::timeout(), is_logged).await;
+        timing::pass(timing::moment()).await;
+        let warnings = failure_warnings(&address);
+        assert_eq!(warnings.len() - before, 1, "{fault}: {warnings:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_masters_of_a_new_quorum_are_not_reported_as_having_lost_their_data() {
+    let masters = Masters::start(3);
+    let list_reported = || {
+        let addresses = masters.servers.iter().map(RedisServer::address);
+        let lines = addresses.flat_map(|address| failure_warnings(&address));
+        let reported = lines.filter(|line| line.contains("without its data"));
+        reported.collect::<Vec<_>>()
+    };
+    // An earlier test may have used the same ports.
+    let before = list_reported();
+    let locks = masters.manager();
+    locks.lock("boleto:new-quorum").run(async {}).await.unwrap();
+    assert_eq!(list_reported(), before);
+}
+
 /// One of three masters fails in every possible way. Callers don't notice, and there is one warning.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_failed_master_of_three_fails_no_call() {
@@ -20,7 +73,7 @@ async fn one_failed_master_of_three_fails_no_call() {
         let locks = masters.fragile_manager();
         let key = format!("boleto:one-failed:{}", fault.replace(' ', "-"));
         masters.connect(&locks).await;
-        let before = logs::notices_about(&proxy.address()).len();
+        let before = failure_warnings(&proxy.address()).len();
         match fault {
             "refused" => proxy.refuse(),
             "black hole" => proxy.black_hole(),
@@ -41,11 +94,11 @@ async fn one_failed_master_of_three_fails_no_call() {
         guard.release().await.unwrap();
         // calls don't wait for the failed node, so the warning may come later
         timing::until("the failure is logged", timing::timeout(), || {
-            logs::notices_about(&proxy.address()).len() > before
+            failure_warnings(&proxy.address()).len() > before
         })
         .await;
-        let notices = logs::notices_about(&proxy.address());
-        assert_eq!(notices.len() - before, 1, "{fault}: {notices:?}");
+        let warnings = failure_warnings(&proxy.address());
+        assert_eq!(warnings.len() - before, 1, "{fault}: {warnings:?}");
         assert_eq!(logs::warnings_about(&[&key]), Vec::<String>::new());
         drop(locks);
         for good in &masters.servers[..2] {

@@ -20,7 +20,7 @@ impl Quorum {
     pub(super) async fn health(self: &Arc<Self>) -> Result<Health, BackendError> {
         let mut round = Round::new(self, |_, node| node.backend.health());
         let mut tally = Tally::new(self.nodes.len());
-        let mut health = Health::new();
+        let mut results = Vec::new();
         let mut working = Vec::new();
         while let Some((node, reply)) = round.rest().await {
             let failed = reply.as_ref().err().map(|error| Finding::MasterFails {
@@ -30,17 +30,29 @@ impl Quorum {
             if failed.is_none() && !found.findings.iter().any(Finding::is_fatal) {
                 working.push(node);
             }
-            for finding in &mut found.findings {
-                if let Finding::LockFails { reason } = finding {
-                    let reason = std::mem::take(reason);
-                    *finding = Finding::MasterFails { reason };
-                }
-            }
             found.findings.extend(failed);
-            health.add(found);
+            results.push((node, found));
         }
         if !tally.is_quorate() {
             return Err(self.no_quorum(&tally));
+        }
+        let has_majority = working.len() >= majority(self.nodes.len());
+        let mut health = Health::new();
+        for (node, mut found) in results {
+            for finding in &mut found.findings {
+                // The quorum's own test lock decides whether locks fail.
+                if let Finding::LockFails { reason } = finding {
+                    let reason = std::mem::take(reason);
+                    *finding = Finding::MasterFails { reason };
+                } else if has_majority && finding.is_fatal() {
+                    let reason = format!("{}: {finding}", self.name_of(node));
+                    *finding = Finding::MasterFails { reason };
+                }
+            }
+            health.add(found);
+        }
+        for (_, problem) in self.find_duplicates() {
+            health.findings.push(Finding::other(problem));
         }
         let mut named = Vec::new();
         if let Err(error) = self.try_lock().await {
@@ -89,18 +101,39 @@ impl Quorum {
         let working: Vec<_> = (servers.iter().enumerate())
             .filter_map(|(index, server)| can_lock(server).then_some(index))
             .collect();
-        for (node, error) in self.find_left_out(&working).await {
-            if let Some(server) = servers
-                .iter_mut()
-                .find(|it| it.address == self.name_of(node))
-            {
-                server.add("quorum", CheckState::Warning, error.to_string());
+        let left_out = self.find_left_out(&working).await.into_iter();
+        let left_out = left_out.map(|(node, error)| (node, error.to_string()));
+        for (node, problem) in left_out.chain(self.find_duplicates()) {
+            let address = self.name_of(node);
+            if let Some(server) = servers.iter_mut().find(|it| it.address == address) {
+                server.add("quorum", CheckState::Warning, problem);
             }
         }
         if let (Some(failure), Some(last)) = (failure, servers.last_mut()) {
             last.add("quorum", CheckState::Bad, failure);
         }
         servers
+    }
+
+    /// Finds the nodes that are another address of an earlier node's server, and describes each.
+    fn find_duplicates(&self) -> Vec<(usize, String)> {
+        let mut names = BTreeMap::new();
+        let mut duplicates = Vec::new();
+        for (index, node) in self.nodes.iter().enumerate() {
+            let Some(run_id) = node.run_id().filter(|run_id| !run_id.is_empty()) else {
+                continue;
+            };
+            let name = node.name();
+            let first = *names.entry(run_id).or_insert(name);
+            if first != name {
+                let problem = format!(
+                    "{first} and {name} are the same server, which has only one vote, so the \
+                     quorum survives fewer failures; replace one of them with another master"
+                );
+                duplicates.push((index, problem));
+            }
+        }
+        duplicates
     }
 
     /// Tries a lock on the quorum. It can fail although each node works, because nodes that lost their data don't count.
@@ -118,7 +151,8 @@ impl Quorum {
         }
         let timeout = self.min_wait().raise(SNAPSHOT);
         let checks = nodes.iter().map(async |&index| {
-            match self.nodes.get(index)?.counts_in(FORGETS, timeout).await {
+            let counts_in = self.nodes.get(index)?.counts_in(FORGETS, timeout).await;
+            match counts_in.inspect(|left| self.record_quarantine(index, *left)) {
                 Ok(left) if left.is_zero() => None,
                 Ok(left) => Some((index, not_counted(left))),
                 Err(error) => Some((index, error)),

@@ -198,7 +198,7 @@ impl Quorum {
             let sender = sender.clone();
             let quorum = Arc::clone(self);
             let report = move |request, reply: Result<T, BackendError>| {
-                quorum.follow_round_trip(index, reply.is_err());
+                quorum.record_request(index, reply.as_ref().err());
                 // fails if the caller already has its result
                 drop(sender.send((request, (index, reply))));
             };

@@ -5,8 +5,9 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use super::Quorum;
 use super::tally::majority;
+use super::votes::not_counted;
+use super::{FORGETS, Quorum};
 use crate::backend::BackendError;
 use crate::backend::redis::{Node, NodeReply};
 use crate::clock::{self, Moment};
@@ -22,6 +23,8 @@ struct NodeState {
     is_failing: bool,
     /// Whether it doesn't count, because it has lost its data.
     is_left_out: bool,
+    /// Whether it has ever counted, which tells a loss of its data from a new quorum.
+    has_counted: bool,
     round_trip: Duration,
     /// The server's `run_id`, and when this process was about to send it the first request.
     first_asked: Option<(String, Moment)>,
@@ -94,16 +97,18 @@ impl Quorum {
 
     /// Records how a request of a [`Round`](super::round::Round) has ended on one node.
     pub(super) fn request_ended(&self, node: usize, failure: Option<&BackendError>) {
-        self.follow_round_trip(node, failure.is_some());
+        self.record_request(node, failure);
         if failure.is_some() {
             self.set_failure(node, failure);
         }
     }
 
-    /// Records whether a request to this node has failed, so that the timeouts follow the nodes
-    /// that work.
-    pub(super) fn follow_round_trip(&self, node: usize, has_failed: bool) {
-        let changed = self.states.record_request(node, has_failed);
+    /// Records how any request to this node has ended. The timeouts follow the nodes that work.
+    pub(super) fn record_request(&self, node: usize, failure: Option<&BackendError>) {
+        if let Some(error) = failure {
+            telemetry::warn_of_master(self.name_of(node), error);
+        }
+        let changed = self.states.record_request(node, failure.is_some());
         if let Some((round_trip, notifier)) = changed.zip(self.notifier.get()) {
             notifier.round_trip(round_trip);
         }
@@ -113,11 +118,24 @@ impl Quorum {
     pub(super) fn record_vote(&self, node: usize, reply: NodeReply) {
         match reply {
             NodeReply::Held => {
-                self.states.with(node, |state| state.is_left_out = false);
+                self.record_quarantine(node, Duration::ZERO);
                 self.set_failure(node, None);
             }
-            NodeReply::Empty { .. } => self.states.with(node, |state| state.is_left_out = true),
+            NodeReply::Empty { left } => self.record_quarantine(node, left),
             NodeReply::Old { .. } | NodeReply::Taken { .. } | NodeReply::Full { .. } => {}
+        }
+    }
+
+    /// Records that a node doesn't count for the time `left`, or counts if that is zero.
+    pub(super) fn record_quarantine(&self, node: usize, left: Duration) {
+        let has_counted = self.states.with(node, |state| {
+            state.is_left_out = !left.is_zero();
+            state.has_counted |= left.is_zero();
+            state.has_counted
+        });
+        // The nodes of a new quorum have no data either, but are about to count.
+        if !left.is_zero() && (has_counted || left + self.young(node) <= FORGETS) {
+            telemetry::warn_of_master(self.name_of(node), &not_counted(left));
         }
     }
 
