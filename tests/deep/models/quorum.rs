@@ -23,6 +23,7 @@ const VALID: u8 = 1;
 
 const ONE_HOLDS: &str = "one ticket at a time has the lock";
 const TOKENS_GROW: &str = "each holder's token is greater than the last one's";
+const COUNTERS_GROW: &str = "only a loss of data lowers a node's last token";
 const ALL_CAN_WIN: &str = "everybody can get the lock";
 
 #[derive(Clone, Copy, Debug)]
@@ -44,9 +45,11 @@ struct Rules {
     /// The lease counts from when the request was sent.
     lease_from_send: bool,
     renewal_needs_majority: bool,
-    /// A holder takes the lock on one more node only if that has seen no greater token.
-    keep_compares_token: bool,
-    /// Nor does it take a node that lost its data.
+    /// A holder's copy leaves a greater last token as it is.
+    keep_spares_counter: bool,
+    /// A node also compares the token if the ticket has the lock there, perhaps as a copy.
+    own_vote_compares_token: bool,
+    /// A holder takes no node that lost its data.
     keep_needs_data: bool,
     /// A node that lost its data isn't counted for the longest lease.
     newborn_not_counted: bool,
@@ -62,7 +65,8 @@ const ALL: Rules = Rules {
     whole_lease_first: true,
     lease_from_send: true,
     renewal_needs_majority: true,
-    keep_compares_token: true,
+    keep_spares_counter: true,
+    own_vote_compares_token: true,
     keep_needs_data: true,
     newborn_not_counted: true,
     tokens_follow_clock: true,
@@ -141,6 +145,7 @@ struct State {
     /// The last holder's token.
     newest: u8,
     token_fell: bool,
+    counter_fell: bool,
     losses: u8,
 }
 
@@ -202,7 +207,7 @@ impl Quorum {
         let before = |other: &usize| self.tickets[*other] == self.tickets[of];
         match this.phase {
             Phase::Idle => {
-                // a ticket tries once more after it failed, with a greater token
+                // A ticket tries once more after it failed, with a greater token.
                 let before: Vec<Try> = (0..of).filter(before).map(|of| state.tries[of]).collect();
                 if before.iter().all(|of| of.phase == Phase::Failed) {
                     let least = before.iter().map(|of| of.token).max().unwrap_or(0);
@@ -231,6 +236,10 @@ impl Quorum {
             }
             Phase::Won => {
                 steps.push(Step::Return(of));
+                // A call that has given its win up, because it came too late, asks again.
+                if self.renews && self.tickets[of + 1..].contains(&self.tickets[of]) {
+                    steps.push(Step::Fail(of));
+                }
                 if self.renews && this.left < LEASE {
                     steps.extend((1..bit(NODES)).map(|nodes| Step::Renew(of, nodes)));
                 }
@@ -263,6 +272,7 @@ impl Quorum {
         this.pending &= !node_bit;
         let token = this.token;
         let left = match node.owner {
+            Some(_) if node.last >= token && rules.own_vote_compares_token => return,
             Some(owner) if owner.ticket == ticket && owner.token < token => owner.left,
             None if node.newborn > 0 && rules.newborn_not_counted => return,
             None if node.last < token || !rules.node_compares_token => 0,
@@ -394,6 +404,7 @@ impl Model for Quorum {
             floor: 0,
             newest: 0,
             token_fell: false,
+            counter_fell: false,
             losses: 0,
         }]
     }
@@ -448,10 +459,11 @@ impl Model for Quorum {
                 this.keep = this.keep.map(|nodes| nodes & !bit(node));
                 let (ticket, token) = (self.tickets[of], this.token);
                 let node = &mut state.nodes[node];
-                let is_older = node.last > token && self.rules.keep_compares_token;
                 let may_count = node.newborn == 0 || !self.rules.keep_needs_data;
-                if node.owner.is_none() && !is_older && may_count {
-                    node.last = token;
+                if node.owner.is_none() && may_count {
+                    if node.last < token || !self.rules.keep_spares_counter {
+                        node.last = token;
+                    }
                     node.owner = Some(Owner {
                         ticket,
                         token,
@@ -471,6 +483,11 @@ impl Model for Quorum {
             }
             Step::Tick => self.tick(&mut state),
         }
+        // Without this rule counters fall at once, which would hide that tokens fall too.
+        if self.rules.node_compares_token && !matches!(step, Step::LoseData(_)) {
+            let mut nodes = state.nodes.iter().zip(&last.nodes);
+            state.counter_fell |= nodes.any(|(now, before)| now.last < before.last);
+        }
         state.simplify(self.rules);
         // the nodes are alike, so they are put in order
         (state != *last).then(|| state.in_order())
@@ -483,6 +500,7 @@ impl Model for Quorum {
                 holds.count() <= 1
             }),
             Property::always(TOKENS_GROW, |_, state: &State| !state.token_fell),
+            Property::always(COUNTERS_GROW, |_, state: &State| !state.counter_fell),
             Property::sometimes(ALL_CAN_WIN, |quorum: &Self, state: &State| {
                 let mut tickets = quorum.tickets.iter();
                 tickets.all(|ticket| {
@@ -676,19 +694,36 @@ fn renewal_needs_a_majority() {
 }
 
 #[test]
+fn copy_lowers_no_counter() {
+    let quorum = without(TWO, |rules| rules.keep_spares_counter = false);
+    breaks("a copy leaves a greater token", quorum, COUNTERS_GROW);
+}
+
+/// The ticket's second token is greater than that of its copy, but less than a rival's.
+const AGAIN_AFTER_A_COPY: Quorum = Quorum {
+    tokens: &[&[1], &[2], &[3]],
+    renews: true,
+    ..AGAIN
+};
+
+#[test]
+fn vote_on_a_copy_lowers_no_counter() {
+    let quorum = without(AGAIN_AFTER_A_COPY, |rules| {
+        rules.own_vote_compares_token = false;
+    });
+    breaks("a vote on a copy compares its token", quorum, COUNTERS_GROW);
+}
+
+#[test]
 #[ignore = "takes minutes; ./tests/run --long runs it"]
-fn holder_takes_no_node_with_a_greater_token() {
+fn holder_takes_a_node_with_a_greater_token() {
     let quorum = Quorum {
         tickets: &[0, 1, 2],
         tokens: &[&[1], &[3], &[2]],
         ..TWO
     };
-    let quorum = without(quorum, |rules| rules.keep_compares_token = false);
-    breaks(
-        "a holder takes no node that has seen a greater token",
-        quorum,
-        TOKENS_GROW,
-    );
+    holds("quorum, 3 tickets, copies", quorum);
+    holds("quorum, one tries again after a copy", AGAIN_AFTER_A_COPY);
 }
 
 /// A node could count for two tickets: for one before it lost its data, and for the other one after it. That takes requests as slow as half a
