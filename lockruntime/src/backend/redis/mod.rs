@@ -52,7 +52,7 @@ use crate::health::Health;
 use crate::options::Sharing;
 use connect::{Connection, Route, Topology};
 #[cfg(feature = "quorum")]
-pub(crate) use node::{Node, NodeReply, Removal, RemoveLock, RemovePlace};
+pub(crate) use node::{CopyReply, Node, NodeReply, Removal, RemoveLock, RemovePlace};
 use recent::{Recent, RecentRelease};
 use renewal::Renewal;
 use replicas::Replicas;

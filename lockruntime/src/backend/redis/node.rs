@@ -52,6 +52,18 @@ pub(crate) enum NodeReply {
     Full { left: Duration, waiting: u64 },
 }
 
+/// One node's reply to the copy of a held lock.
+#[derive(Clone, Copy)]
+pub(crate) enum CopyReply {
+    Stored,
+    /// Another attempt has this node's vote.
+    Taken,
+    /// The node has lost its data, and counts again after `left`.
+    Empty {
+        left: Duration,
+    },
+}
+
 /// What a release removes of one ticket on a node.
 #[derive(Clone)]
 pub(crate) struct Removal {
@@ -313,14 +325,13 @@ impl Node {
         Some((supervisor.endpoint()?.awaits_credentials()?).into_error(supervisor.name()))
     }
 
-    /// Also stores the lock on this node, for a ticket that has it on a majority. Returns whether
-    /// the node has taken it.
+    /// Copies the lock to this node, for a ticket that has it on a majority.
     pub(crate) async fn keep(
         &self,
         request: &AcquireRequest,
         token: FencingToken,
         forgets: Duration,
-    ) -> Result<bool, BackendError> {
+    ) -> Result<CopyReply, BackendError> {
         let write = |_: &Connection, last: u64, command: &mut Cmd| {
             arguments::ticket(request.ticket, command);
             command.write_arg(record::digits(token).as_bytes());
@@ -331,11 +342,18 @@ impl Node {
             command.write_arg_fmt(last);
             command.write_arg_fmt(millis_up(forgets));
         };
+        let read = |word: &str, rest: &[Value]| match word {
+            "DONE" => Some(CopyReply::Stored),
+            "TAKEN" => Some(CopyReply::Taken),
+            "EMPTY" => {
+                let left = Duration::from_millis(reply::number(rest.first()?)?);
+                Some(CopyReply::Empty { left })
+            }
+            _ => None,
+        };
         let (script, record) = (&self.scripts.keep, &request.record);
-        self.timed(script, record, (request.valid, None), write, |word, _| {
-            Some(word == "DONE")
-        })
-        .await
+        self.timed(script, record, (request.valid, None), write, read)
+            .await
     }
 
     /// Removes a ticket's lock or its place in the queue. With `keep`, the lock stays for that long.
@@ -388,20 +406,22 @@ impl Node {
     }
 
     /// Counts this node from now on if it has been without data for less than `young`. Only for a new quorum: no node has any data, so
-    /// nothing was lost.
+    /// nothing was lost. Returns whether it counts.
     pub(crate) async fn establish(
         &self,
         record: &str,
         (young, forgets): (Duration, Duration),
         timeout: Duration,
-    ) -> Result<(), BackendError> {
+    ) -> Result<bool, BackendError> {
         let write = |_: &Connection, last: u64, command: &mut Cmd| {
             command.write_arg_fmt(last);
             command.write_arg_fmt(millis_up(forgets));
             command.write_arg_fmt(millis_up(young));
         };
         let script = &self.scripts.establish;
-        self.timed(script, record, (timeout, None), write, |_, _| Some(()))
-            .await
+        self.timed(script, record, (timeout, None), write, |word, _| {
+            Some(word == "DONE")
+        })
+        .await
     }
 }

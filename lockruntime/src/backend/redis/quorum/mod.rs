@@ -14,7 +14,7 @@
 //!    fails or doesn't count, and after a split, each vote matters to the other callers. Votes are
 //!    then *short*: they only last for the presence timeout, in case their caller dies or is cut off.
 //! 4. **A renewal goes to all nodes.** When it has won, the holder copies its lock to the nodes that
-//!    lack it, so that the lock survives the loss of any minority (`renew.rs`).
+//!    lack it, so that the lock survives the loss of any minority (`copies.rs`).
 //!
 //! A call returns as soon as enough nodes have replied, and `round.rs` says how long it waits for
 //! them. `acquire.rs` makes the attempts, and `node_states.rs` knows which nodes work.
@@ -34,13 +34,14 @@
 //! | S5 | A lease counts from when its request was sent, and a renewal needs a majority | `acquisition/lease.rs`, `renew.rs` |
 //! | S6 | A node that lost its data neither votes nor takes a copy until the longest lease has passed, counted from the first request that finds it so. Otherwise it could form a second majority with the nodes that never had the lock | `prelude.lua` |
 //! | S7 | Tokens follow the nodes' clocks, which stand in for a counter that is lost or has expired | `clocks.rs` |
-//! | S8 | A copy only goes to a node that has seen no greater token | `keep.lua` |
+//! | S8 | A copy only goes to a node on which the lock is free, and no request ever lowers a counter | `keep.lua`, `acquire.lua` |
 
 mod acquire;
 mod attempt;
 mod background;
 mod cleaner;
 mod clocks;
+mod copies;
 mod health;
 mod heartbeat;
 mod inspection;
@@ -76,6 +77,7 @@ use crate::health::Health;
 use crate::telemetry;
 use background::Background;
 use cleaner::{Cleaner, Leftover};
+use copies::CopyTurns;
 use late_votes::LateVotes;
 use node_states::NodeStates;
 use notifications::Notifications;
@@ -107,6 +109,7 @@ struct Quorum {
     states: Arc<NodeStates>,
     cleaners: Vec<Arc<Cleaner>>,
     late_votes: LateVotes,
+    copy_turns: CopyTurns,
     background: Background,
     notifications: Arc<Notifications>,
     /// The notifier of this backend's only manager. `run` sets it before the first request.
@@ -152,6 +155,7 @@ impl QuorumBackend {
                 cleaners: cleaners.collect(),
                 states,
                 late_votes: LateVotes::default(),
+                copy_turns: CopyTurns::new(nodes.len()),
                 notifications: Arc::new(notifications),
                 nodes,
                 background,

@@ -72,7 +72,13 @@ impl Quorum {
         let timeout = request.valid.max(JUST_STARTED);
         let mut round = Round::new(self, |index, node| {
             let (record, young) = (Arc::clone(&request.record), self.young(index));
-            async move { node.establish(&record, (young, FORGETS), timeout).await }
+            let quorum = Arc::clone(self);
+            async move {
+                if node.establish(&record, (young, FORGETS), timeout).await? {
+                    quorum.record_quarantine(index, Duration::ZERO);
+                }
+                Ok(())
+            }
         });
         let mut done = 0;
         while done < majority(self.nodes.len())

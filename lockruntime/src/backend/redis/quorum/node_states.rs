@@ -25,6 +25,8 @@ struct NodeState {
     is_left_out: bool,
     /// Whether it has ever counted, which tells a loss of its data from a new quorum.
     has_counted: bool,
+    /// When it has said that it will count again, if it has lost its data.
+    counts_from: Moment,
     round_trip: Duration,
     /// The server's `run_id`, and when this process was about to send it the first request.
     first_asked: Option<(String, Moment)>,
@@ -44,6 +46,12 @@ impl NodeStates {
     /// Whether the latest request to this node has failed.
     pub(super) fn has_just_failed(&self, node: usize) -> bool {
         self.with(node, |state| state.has_just_failed)
+    }
+
+    /// Whether this node has said that it doesn't count now. That ends by itself, because a process
+    /// that only renews its locks sends no request whose reply would end it.
+    pub(super) fn is_in_quarantine(&self, node: usize) -> bool {
+        clock::now() < self.with(node, |state| state.counts_from)
     }
 
     /// The number of nodes whose latest request has failed.
@@ -131,10 +139,14 @@ impl Quorum {
         let has_counted = self.states.with(node, |state| {
             state.is_left_out = !left.is_zero();
             state.has_counted |= left.is_zero();
+            state.counts_from = Moment::ZERO;
             state.has_counted
         });
         // The nodes of a new quorum have no data either, but are about to count.
         if !left.is_zero() && (has_counted || left + self.young(node) <= FORGETS) {
+            let counts_from = clock::now() + left;
+            self.states
+                .with(node, |state| state.counts_from = counts_from);
             telemetry::warn_of_master(self.name_of(node), &not_counted(left));
         }
     }

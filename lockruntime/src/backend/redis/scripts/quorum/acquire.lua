@@ -20,6 +20,9 @@ if record then
   if owner == ticket then
     if quarantine_ms > 0 then return { 'EMPTY', now, quarantine_ms } end
     if string.sub(record, 60, 75) >= token then return { 'OLD', now, string.sub(record, 60, 75) } end
+    -- The counter can be greater than the token of a copy, see keep.lua.
+    local last = redis.call('GET', N)
+    if last and last >= token then return { 'OLD', now, last } end
     keep_number(token)
     put(ticket, token, rest, math.max(left, lease))
     return { 'HELD', now, token }
