@@ -26,6 +26,7 @@ mod outcomes;
 mod paused;
 mod queue;
 mod quorum;
+mod quorum_clocks;
 mod quorum_copies;
 mod quorum_masters;
 mod quorum_queues;

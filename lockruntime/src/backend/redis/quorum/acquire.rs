@@ -104,6 +104,7 @@ impl Quorum {
             }
 
             let votes = &attempt.votes;
+            let last_token = votes.last;
             let has_a_vote = votes.tally.votes() > 0;
             let result = if votes.tally.is_quorate() {
                 Ok(votes.to_refusal(request.mode, arrival))
@@ -143,7 +144,7 @@ impl Quorum {
                         return Err(BackendError::new(BackendErrorKind::NotReady, message));
                     }
                 }
-                Outcome::Old if has_time => {}
+                Outcome::Old if has_time => self.lead_tokens(last_token, took),
                 Outcome::Split if has_time && retries_split => {
                     splits += 1;
                     slow_win = None;

@@ -3,7 +3,7 @@
 //! The rules are those in the header of [`quorum`](super).
 
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use super::Quorum;
 use crate::backend::AcquireRequest;
@@ -13,6 +13,13 @@ use crate::token::FencingToken;
 
 /// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them.
 const CLOCK_JUMP: u64 = 50_000;
+/// How far a token may lead the nodes' clocks. The clocks must agree that much better (rule S7).
+const LONGEST_LEAD: Duration = Duration::from_secs(1);
+/// Makes up for the rounding of the clocks' estimates to milliseconds.
+const ROUNDING: Duration = Duration::from_millis(2);
+/// The most tokens that other callers are expected to use for one key in a millisecond. It is far
+/// below the 1,000 that the clocks add in that time, so they catch up with any counter.
+const TOKENS_PER_MILLISECOND: u64 = 10;
 
 impl Quorum {
     /// A token that is greater than all that this process has used or seen (rules S1 and S7).
@@ -28,6 +35,18 @@ impl Quorum {
             .greatest
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
         FencingToken::new(least.max(before.unwrap_or_default() + 1))
+    }
+
+    /// Makes the next token great enough for when it arrives, after an attempt of one `round_trip`
+    /// was refused because a node's counter was `last`. Both that and our estimate of the clocks are
+    /// a round trip old by then, so a nearer caller would otherwise be ahead again and again.
+    pub(super) fn lead_tokens(&self, last: u64, round_trip: Duration) {
+        let lead = clock::millis_up((round_trip + ROUNDING).min(LONGEST_LEAD));
+        let by_clock = self.server_micros().0 + lead * 1_000;
+        // While a counter is ahead of the clocks, other callers add one to it for each lock.
+        let by_counter = last + lead * TOKENS_PER_MILLISECOND;
+        self.greatest
+            .fetch_max(by_clock.max(by_counter), Ordering::Relaxed);
     }
 
     /// When the call began, by the nodes' clocks. All queues are sorted by this (rule 2).
@@ -54,13 +73,22 @@ impl Quorum {
 
     /// The medians of the lower and of the upper bounds of the nodes' clocks.
     fn server_micros(&self) -> (u64, u64) {
-        let median = |mut clocks: Vec<u64>| {
-            clocks.sort_unstable();
-            let median = clocks.get(clocks.len() / 2).copied();
-            median.unwrap_or_else(clock::wall_micros)
-        };
         let (least, most) = self.nodes.iter().filter_map(Node::server_micros).unzip();
-        (median(least), median(most))
+        (find_median(least), find_median(most))
+    }
+}
+
+/// Of two middle clocks, either may be the wrong one, so our own clock chooses between them.
+fn find_median(mut clocks: Vec<u64>) -> u64 {
+    clocks.sort_unstable();
+    let lower = clocks.get(clocks.len().saturating_sub(1) / 2);
+    match lower.zip(clocks.get(clocks.len() / 2)) {
+        Some((lower, upper)) if lower == upper => *lower,
+        Some((&lower, &upper)) => {
+            let ours = clock::wall_micros();
+            std::cmp::min_by_key(lower, upper, |clock| clock.abs_diff(ours))
+        }
+        None => clock::wall_micros(),
     }
 }
 
