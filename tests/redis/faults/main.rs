@@ -30,6 +30,7 @@ mod quorum_clocks;
 mod quorum_copies;
 mod quorum_masters;
 mod quorum_queues;
+mod quorum_retries;
 mod quorum_slow;
 mod quorum_votes;
 mod record;

@@ -70,6 +70,7 @@ impl Quorum {
         // A call that doesn't queue retries splits until one such attempt is left of its timeout.
         let last_retry_of_split = started + (request.valid - shortest_attempt);
         let mut splits = 0;
+        let mut lasting_owner = None;
         // The duration of an attempt that a majority has granted too late.
         let mut slow_win: Option<Duration> = None;
         loop {
@@ -106,6 +107,11 @@ impl Quorum {
             let votes = &attempt.votes;
             let last_token = votes.last;
             let has_a_vote = votes.tally.votes() > 0;
+            // A rival in a split would have a short vote by now, so this is a holder whose other
+            // nodes fail. Each vote that we take and return would only wake another waiter.
+            let earlier_owner = lasting_owner;
+            lasting_owner = votes.find_lasting_owner(short_lease);
+            let can_win = lasting_owner.is_none() || lasting_owner != earlier_owner;
             let result = if votes.tally.is_quorate() {
                 Ok(votes.to_refusal(request.mode, arrival))
             } else {
@@ -119,7 +125,7 @@ impl Quorum {
             let has_time = clock::now() + pause + took.max(shortest_attempt) < until;
             let retries_split = match request.mode {
                 // A waiter without a vote is in all queues, so it gets a message at its turn.
-                Mode::Queue => has_a_vote && splits < MOST_SPLITS_OF_A_WAITER,
+                Mode::Queue => has_a_vote && can_win && splits < MOST_SPLITS_OF_A_WAITER,
                 // Otherwise all callers could be refused although the lock is free.
                 Mode::Reject | Mode::Skip => {
                     splits == 0 || clock::now() + pause < last_retry_of_split

@@ -24,6 +24,8 @@ pub(super) struct Votes {
     pub(super) last: u64,
     /// The owners of the lock, with the number of nodes that report each.
     owners: BTreeMap<OwnerToken, usize>,
+    /// The owner whose lock lasts longest on any node, after the rest of that lease.
+    longest: Option<(Duration, OwnerToken)>,
     /// The number of nodes on which the lock is free, but another ticket is before this one.
     queued: usize,
     ranks: Vec<u64>,
@@ -68,6 +70,7 @@ impl Votes {
             in_doubt: Vec::new(),
             last: 0,
             owners: BTreeMap::new(),
+            longest: None,
             queued: 0,
             ranks: Vec::new(),
             full: Vec::new(),
@@ -106,6 +109,7 @@ impl Votes {
             }
             Ok(NodeReply::Taken { left, owner, rank }) => {
                 self.ranks.push(rank);
+                self.longest = self.longest.max(owner.map(|owner| (left, owner)));
                 match owner {
                     Some(owner) => *self.owners.entry(owner).or_default() += 1,
                     None => self.queued += 1,
@@ -128,6 +132,12 @@ impl Votes {
     pub(super) fn full_queue(&self) -> Option<u64> {
         let longest = self.full.iter().max().copied();
         longest.filter(|_| self.with_room() < majority(self.nodes))
+    }
+
+    /// The ticket that has the lock on some node for longer than a short vote would last.
+    pub(super) fn find_lasting_owner(&self, short_lease: Duration) -> Option<OwnerToken> {
+        let (left, owner) = self.longest?;
+        (left > short_lease).then_some(owner)
     }
 
     fn with_room(&self) -> usize {
