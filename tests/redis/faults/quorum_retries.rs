@@ -1,10 +1,12 @@
 //! When a caller asks a quorum's masters again, and when it stops waiting for one.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lockruntime::{LockGuard, LockManager};
 use tests::calls::patient;
 use tests::fault::{Flow, Proxy};
@@ -143,4 +145,37 @@ async fn a_request_to_a_silent_minority_is_given_up_after_its_timeout() {
         wire::executed(&seen, Verb::Release) > 1
     };
     timing::until("the cleaner has it", timing::timeout(), is_repeated).await;
+}
+
+/// A paused master reads every request, and the client library remembers each until its reply.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_never_answers_gets_no_more_requests_until_it_does() {
+    let masters = Masters::start(3);
+    let locks = connect_waiter(&masters).await;
+    let sent = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&sent);
+    masters.proxies[2].swallow_requests(move |request| {
+        let mut arguments = request.arguments().into_iter();
+        let is_vote = Verb::of(request) == Some(Verb::Acquire)
+            && arguments.any(|argument| argument.contains("boleto:unanswered"));
+        counted.fetch_add(usize::from(is_vote), Ordering::Relaxed);
+        false
+    });
+    masters.proxies[2].flow(Flow::Pass, Flow::Hold);
+    let call = async |number: usize| {
+        let key = format!("boleto:unanswered:{number}");
+        locks.lock(&key).run(async {}).await.unwrap();
+    };
+    let call_many = || join_all((0..50).map(call));
+    timing::until_async("50 calls send it no vote", async || {
+        sent.store(0, Ordering::Relaxed);
+        call_many().await;
+        timing::pass(timing::moment()).await;
+        sent.load(Ordering::Relaxed) == 0
+    })
+    .await;
+
+    masters.proxies[2].heal();
+    masters.proxies[0].refuse();
+    call_many().await;
 }

@@ -161,6 +161,13 @@ impl Node {
         supervisor.is_some_and(|supervisor| supervisor.current().is_some())
     }
 
+    /// Whether a request would be sent now.
+    pub(crate) fn takes_requests(&self) -> bool {
+        let supervisor = self.backend.shared.topology.single();
+        let connection = supervisor.and_then(|supervisor| supervisor.current());
+        connection.is_some_and(|connection| !connection.has_backlog())
+    }
+
     /// The route of a request whose reply is late after `timeout`, but awaited until `reply_by`.
     fn route<'a>(&'a self, record: &'a str, timeout: Duration, reply_by: Moment) -> Route<'a> {
         let mut route = self.backend.shared.short_route(record, timeout);

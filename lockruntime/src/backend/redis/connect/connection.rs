@@ -155,6 +155,11 @@ impl Connection {
         BackendError::new(BackendErrorKind::Timeout, message)
     }
 
+    /// Whether so many requests have had no reply for so long that no further one may be sent.
+    pub(in crate::backend::redis) fn has_backlog(&self) -> bool {
+        self.liveness.silence.has_backlog()
+    }
+
     pub(super) fn request_check(&self) {
         self.check_requested.notify_one();
     }

@@ -15,6 +15,8 @@ pub(in crate::backend::redis) enum Failure {
     NoReply {
         tls: bool,
     },
+    /// The open connection has too many unanswered requests for another one.
+    Backlog,
     /// An error of the client library or the server.
     Redis(RedisError),
     /// The server or a proxy refused `HELLO`, or `closed` the connection at it.
@@ -56,6 +58,13 @@ impl Failure {
                     ),
                 )
             }
+            Self::Backlog => BackendError::new(
+                BackendErrorKind::Timeout,
+                format!(
+                    "Redis at {address} hasn't replied for several seconds, so no further request \
+                     is sent until it does; check whether it is paused or overloaded"
+                ),
+            ),
             Self::Redis(error) => server_error::failed(address, error),
             Self::NoHello { closed: true } => BackendError::new(
                 BackendErrorKind::Unreachable,

@@ -111,6 +111,8 @@ impl Connection {
         if silence.follows_idle_time(sent) {
             self.report_silence(sent, SHORT_SILENCE_LIMIT);
         }
+        self.report_silence(sent, wait.silence_limit);
+        silence.count_overdue();
         let mut is_late = false;
         loop {
             self.report_silence(sent, wait.silence_limit);

@@ -3,12 +3,12 @@
 //! ordinary one costs nothing but the time of its reply.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::backend::patience::{IDLE, SILENCE_LIMIT};
+use crate::backend::patience::{IDLE, REPORT_AFTER, SILENCE_LIMIT};
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 
@@ -18,6 +18,8 @@ pub(super) const READING_PAUSE: Duration = Duration::from_millis(2);
 /// A verdict on a connection takes this many such pauses. One long pause wouldn't do: on a busy
 /// thread, it can be over before the requests are even written.
 const READING_PAUSES: u32 = 10;
+/// A long silence stops further requests once this many have waited in vain.
+const MOST_OVERDUE: usize = 1_000;
 
 #[derive(Default)]
 pub(super) struct Silence {
@@ -25,6 +27,8 @@ pub(super) struct Silence {
     last_reply: AtomicU64,
     /// It is void once a later reply has arrived.
     unanswered: Mutex<Option<Unanswered>>,
+    /// How many requests have waited for a while since `unanswered` began.
+    overdue: AtomicUsize,
     /// All [`Allowance`]s. Only the longest counts, because each reply ends the silence.
     allowed: Mutex<Vec<Duration>>,
     /// Notified when the connection will be silent sooner.
@@ -82,9 +86,12 @@ impl Silence {
     /// none for `limit`.
     pub(super) fn report(&self, sent: Moment, limit: Duration) {
         let since = sent.max(self.last_reply());
-        let mut unanswered = self.unanswered().unwrap_or(Unanswered {
-            since,
-            silent_at: Moment::END,
+        let mut unanswered = self.unanswered().unwrap_or_else(|| {
+            self.overdue.store(0, Ordering::Relaxed);
+            Unanswered {
+                since,
+                silent_at: Moment::END,
+            }
         });
         unanswered.since = unanswered.since.min(since);
         if unanswered.since + limit < unanswered.silent_at {
@@ -92,6 +99,20 @@ impl Silence {
             self.hastened.notify_one();
         }
         *lock(&self.unanswered) = Some(unanswered);
+    }
+
+    /// Counts a request that has waited for a while. Call this once for each.
+    pub(super) fn count_overdue(&self) {
+        self.overdue.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Whether to send nothing more until a reply arrives. The client library remembers each
+    /// request until its reply, even if nobody waits for it, and a server under `CLIENT PAUSE`
+    /// reads any number of them.
+    pub(super) fn has_backlog(&self) -> bool {
+        let is_long = |known: Unanswered| clock::now() >= known.since + REPORT_AFTER;
+        self.overdue.load(Ordering::Relaxed) >= MOST_OVERDUE
+            && self.unanswered().is_some_and(is_long)
     }
 
     /// Reports that the request of `sent` has no reply, and returns since when none has had one.
@@ -141,6 +162,29 @@ impl Silence {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_takes_many_requests_and_a_long_silence_and_ends_with_a_reply() {
+        let silence = Silence::default();
+        let wait_in_vain = |count| {
+            for _ in 0..count {
+                silence.report(clock::now(), SILENCE_LIMIT);
+                silence.count_overdue();
+            }
+        };
+        for (requests, time, has_backlog) in [
+            (MOST_OVERDUE, REPORT_AFTER / 2, false),
+            (MOST_OVERDUE, REPORT_AFTER * 2, true),
+            (MOST_OVERDUE - 1, REPORT_AFTER * 2, false),
+        ] {
+            wait_in_vain(requests);
+            clock::sleep(time).await;
+            assert_eq!(silence.has_backlog(), has_backlog, "{requests}, {time:?}");
+            silence.end();
+            clock::sleep(REPORT_AFTER * 2).await;
+            assert!(!silence.has_backlog());
+        }
+    }
 
     #[test]
     fn only_the_longest_allowance_delays_the_verdict() {

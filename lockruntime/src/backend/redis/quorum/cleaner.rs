@@ -90,6 +90,11 @@ impl Cleaner {
         let now = clock::now();
         let mut work = lock(&self.work);
         if work.jobs.len() >= MOST {
+            // While nothing is sent to the node, new tickets leave nothing there. The older jobs
+            // are those of requests that it did get.
+            if !self.node.takes_requests() {
+                return;
+            }
             work.jobs.pop_front();
         }
         work.jobs.push_back(Job {

@@ -18,6 +18,8 @@
 //!    succeeds. The others are dropped then.
 //! 4. If connections end soon after they were opened, the pauses between them double like those between failed attempts.
 //! 5. A silent connection is only replaced by a spare that answers first: see `spare.rs`.
+//! 6. A connection with a backlog of unanswered requests gets no further one, so that a server which
+//!    never answers costs bounded memory.
 //!
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
@@ -206,9 +208,19 @@ impl Supervisor {
     ) -> Result<Arc<Connection>, Failure> {
         let before = match &*self.state.borrow() {
             // Requests would fail at once, and their calls would spin until it is replaced.
-            ConnectionState::Up(connection) if connection.is_closed() => 0,
+            ConnectionState::Up(connection) if connection.is_closed() => Some(0),
+            ConnectionState::Up(connection) if connection.has_backlog() => {
+                // Nobody awaits the other replies, so only that of a check can end the silence.
+                connection.request_check();
+                None
+            }
             ConnectionState::Up(connection) => return Ok(Arc::clone(connection)),
-            ConnectionState::Down { attempts, .. } => *attempts,
+            ConnectionState::Down { attempts, .. } => Some(*attempts),
+        };
+        let Some(before) = before else {
+            // Invariant 6. The pause keeps calls from spinning.
+            clock::sleep(FIRST_PAUSE.min(limit)).await;
+            return Err(Failure::Backlog);
         };
         // A server that is known to be down must not delay each further request for that long.
         if before == 0 {
