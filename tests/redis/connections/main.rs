@@ -17,6 +17,7 @@ mod lifetime;
 mod names;
 mod proxies;
 mod quorum;
+mod quorum_changes;
 mod replies;
 mod resources;
 mod rights;
