@@ -359,6 +359,10 @@ impl Acquisition {
         try_lock(&self.state).map_or(ExitState::HIDDEN, |state| state.exit_state())
     }
 
+    pub(crate) fn was_queued(&self) -> bool {
+        lock(&self.state).was_queued()
+    }
+
     /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.
     pub(crate) fn may_have_lock(&self) -> bool {
         lock(&self.state).may_have_lock()

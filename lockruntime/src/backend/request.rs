@@ -182,6 +182,14 @@ pub struct ReleaseRequest {
         reason = "only optional backends read it"
     )]
     pub(crate) patience: Patience,
+    /// If the ticket has waited: what names it in the queue, where a new master may still have it.
+    /// It is boxed so that the other releases stay small.
+    #[allow(
+        dead_code,
+        clippy::allow_attributes,
+        reason = "only optional backends read it"
+    )]
+    pub(crate) queued_as: Option<Box<Holder>>,
 }
 
 impl ReleaseRequest {
@@ -195,6 +203,7 @@ impl ReleaseRequest {
             keep: None,
             result: None,
             attempt: None,
+            queued_as: None,
             timeout: acquire.valid,
             patience: Patience::default(),
         }

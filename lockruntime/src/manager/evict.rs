@@ -49,6 +49,7 @@ impl LockManager {
                 keep: None,
                 result: None,
                 attempt: None,
+                queued_as: None,
                 timeout: EVICTION,
                 patience: Patience::default(),
             };

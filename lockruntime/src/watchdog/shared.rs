@@ -269,6 +269,7 @@ impl Shared {
             keep,
             result: acquisition.result_to_store(clock::now()),
             attempt: acquisition.attempt_end(),
+            queued_as: acquisition.was_queued().then(|| spec.holder.clone().into()),
             timeout: timing.request_timeout(spec.lease),
             patience: Patience::default(),
         }

@@ -18,6 +18,7 @@ mod far;
 mod forgotten;
 mod frozen;
 mod killed;
+mod lagging;
 mod load;
 mod outages;
 mod redeployed;

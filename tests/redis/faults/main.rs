@@ -22,6 +22,7 @@ mod lost_handoff;
 mod many_locks;
 mod min_hold;
 mod network;
+mod older_data;
 mod outcomes;
 mod paused;
 mod queue;

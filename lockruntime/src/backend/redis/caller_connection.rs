@@ -156,10 +156,11 @@ impl RedisCallerConnection {
         })
     }
 
-    /// Whether the watchdog still has the connection that this one was compared with. Otherwise it may use another server by now.
-    fn is_current(&self) -> bool {
+    /// The watchdog's connection, if it is still the one that this one was compared with. Otherwise
+    /// the watchdog may use another server by now.
+    fn current_main(&self) -> Option<Arc<Connection>> {
         let main = self.shared.topology.single().and_then(Supervisor::current);
-        main.is_some_and(|main| is_same(&self.main, &main))
+        main.filter(|main| is_same(&self.main, main))
     }
 }
 
@@ -180,7 +181,7 @@ impl CallerConnection for RedisCallerConnection {
                 Ok(reply) => reply,
                 Err(error) => return Ok(AcquireReply::new(Err(error), 0)),
             };
-            if !self.is_current() {
+            if self.current_main().is_none() {
                 return Err(Repeat::Answered);
             }
             let (now, acquired) = match reply {
@@ -226,10 +227,8 @@ impl CallerConnection for RedisCallerConnection {
                 }
             };
             // a server that is no longer the master can't hand the lock off
-            if !self.is_current() {
-                return Err(Repeat::Answered);
-            }
-            self.shared.recent.add(RecentRelease::Lock(request));
+            let main = self.current_main().ok_or(Repeat::Answered)?;
+            self.shared.remember(&main, RecentRelease::Lock(request));
             Ok(Ok(released))
         }))
     }

@@ -17,6 +17,7 @@ pub mod quorum;
 mod recent;
 mod record;
 mod renewal;
+mod repeating;
 mod replicas;
 mod reply;
 mod rights;
@@ -38,7 +39,7 @@ use std::time::Duration;
 
 use futures_util::future;
 use redis::{Cmd, Value};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 
 use super::patience::Patience;
 use super::{
@@ -337,7 +338,11 @@ impl RedisShared {
         }
     }
 
-    async fn release(&self, request: &ReleaseRequest) -> Result<Released, BackendError> {
+    /// Also returns the connection that has replied.
+    async fn release(
+        &self,
+        request: &ReleaseRequest,
+    ) -> Result<(Arc<Connection>, Released), BackendError> {
         let (connection, value) = if request.result.is_some() || request.attempt.is_some() {
             self.end_attempt(request).await?
         } else {
@@ -348,10 +353,14 @@ impl RedisShared {
             called.await.map_err(|no| no.error)?
         };
         let released = reply::released(&value).ok_or_else(|| connection.unreadable_reply())?;
-        Ok(self.confirmed(released))
+        Ok((connection, self.confirmed(released)))
     }
 
-    async fn withdraw(&self, request: &WithdrawRequest) -> Result<Withdrawn, BackendError> {
+    /// Also returns the connection that has replied.
+    async fn withdraw(
+        &self,
+        request: &WithdrawRequest,
+    ) -> Result<(Arc<Connection>, Withdrawn), BackendError> {
         let mut route = self.route(&request.record, request.timeout, request.patience);
         let write = |_: &Connection, command: &mut Cmd| arguments::withdraw(request, command);
         let scripts = if request.unmark {
@@ -364,7 +373,7 @@ impl RedisShared {
         let (now, released) =
             reply::withdrawn(&value).ok_or_else(|| connection.unreadable_reply())?;
         connection.clock.set(now, clock::now());
-        Ok(Withdrawn::new(self.confirmed(released), now))
+        Ok((connection, Withdrawn::new(self.confirmed(released), now)))
     }
 
     async fn snapshot(&self, record: &str) -> Result<Snapshot, BackendError> {
@@ -450,15 +459,9 @@ impl Backend for RedisBackend {
             Some(_) => replicas::without_grants(notifier),
             None => notifier,
         };
-        let again = Arc::new(Notify::new());
-        let notifier = recent::before_reconnecting(notifier, Arc::clone(&again));
+        let notifier = shared.watch_reconnections(&notifier);
         Box::pin(async move {
-            let repeating = async {
-                loop {
-                    again.notified().await;
-                    shared.repeat_recent().await;
-                }
-            };
+            let repeating = shared.repeat_recent(&notifier);
             let running = shared.topology.run(&channel, &notifier);
             future::select(pin!(running), pin!(repeating)).await;
         })
@@ -486,22 +489,18 @@ impl Backend for RedisBackend {
     fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            let released = shared.release(&request).await;
-            if released.is_ok() {
-                shared.recent.add(RecentRelease::Lock(request));
-            }
-            released
+            let (connection, released) = shared.release(&request).await?;
+            shared.remember(&connection, RecentRelease::Lock(request));
+            Ok(released)
         })
     }
 
     fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            let withdrawn = shared.withdraw(&request).await;
-            if withdrawn.is_ok() {
-                shared.recent.add(RecentRelease::Ticket(request));
-            }
-            withdrawn
+            let (connection, withdrawn) = shared.withdraw(&request).await?;
+            shared.remember(&connection, RecentRelease::Ticket(request));
+            Ok(withdrawn)
         })
     }
 

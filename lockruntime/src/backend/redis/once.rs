@@ -146,6 +146,10 @@ impl RedisShared {
 
     /// Reads what is kept of a lock's attempts, and with `forget` deletes it.
     pub(super) async fn left(&self, record: &str, forget: bool) -> Result<Left, BackendError> {
+        // First, so that no repeated release can store the result after this request.
+        if forget {
+            self.recent.forget_results(record);
+        }
         let mut route = self.query_route(record);
         let write = |_: &Connection, command: &mut Cmd| {
             keys::write_with(record, keys::ALONE, true, command);

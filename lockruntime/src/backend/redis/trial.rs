@@ -120,6 +120,7 @@ async fn hold_and_wait(
         keep: None,
         result: None,
         attempt: None,
+        queued_as: None,
         patience: Patience::default(),
         timeout: holder.valid,
     };

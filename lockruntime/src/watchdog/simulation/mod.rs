@@ -386,6 +386,7 @@ impl World {
                     keep,
                     result: acquisition.result_to_store(now),
                     attempt: acquisition.attempt_end(),
+                    queued_as: None,
                     timeout: limit,
                 };
                 let released = self.store.release(&release, now);

@@ -40,7 +40,7 @@ pub(in crate::backend::redis) struct Connection {
     /// A second connection for `WAIT`, which blocks every request behind it.
     wait_connection: Option<WaitConnection>,
     wait_silence: Silence,
-    pub(super) liveness: Arc<Liveness>,
+    pub(in crate::backend::redis) liveness: Arc<Liveness>,
     /// Notified when a request is late, so that `upkeep` checks the connection.
     check_requested: Notify,
     /// When the latest check was sent, and when one was last answered, in nanoseconds.
@@ -405,6 +405,6 @@ impl Connection {
 
     /// Whether a new connection is in use.
     pub(in crate::backend::redis) fn was_replaced(&self) -> bool {
-        self.liveness.replaced.load(Ordering::Acquire)
+        self.liveness.was_replaced()
     }
 }

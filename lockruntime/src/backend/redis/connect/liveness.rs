@@ -24,7 +24,7 @@ use super::silence::Silence;
 
 /// The state of one connection, shared with the task that replaces it.
 #[derive(Default)]
-pub(super) struct Liveness {
+pub(in crate::backend::redis) struct Liveness {
     closed: AtomicBool,
     suspect: AtomicBool,
     retired: AtomicBool,
@@ -37,7 +37,7 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    pub(super) fn close(&self) {
+    pub(in crate::backend::redis) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.broken.notify_one();
     }
@@ -56,7 +56,7 @@ impl Liveness {
         self.is_closed() || self.suspect.load(Ordering::Acquire)
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    pub(in crate::backend::redis) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }
 
@@ -67,9 +67,13 @@ impl Liveness {
     }
 
     /// A new connection is in use. If this one is silent, its calls end, and their callers repeat them.
-    pub(super) fn replaced(&self) {
+    pub(in crate::backend::redis) fn replaced(&self) {
         self.replaced.store(true, Ordering::Release);
         self.replacement.notify_waiters();
+    }
+
+    pub(in crate::backend::redis) fn was_replaced(&self) -> bool {
+        self.replaced.load(Ordering::Acquire)
     }
 
     /// Completes when there is a new connection.

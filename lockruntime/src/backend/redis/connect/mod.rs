@@ -40,6 +40,7 @@ pub(super) use endpoint::Endpoint;
 pub(super) use framing::BadReply;
 pub(super) use group::{GroupScript, Member, Outcome};
 pub(super) use late::Wait;
+pub(super) use liveness::Liveness;
 pub(super) use route::Route;
 pub(super) use runtime_connections::{RuntimeConnections, is_same};
 #[cfg(feature = "sentinel")]

@@ -66,6 +66,18 @@ impl Topology {
         }
     }
 
+    /// Whether the server at `address` isn't a master of the cluster any more.
+    pub(in crate::backend::redis) fn has_left(&self, address: &str) -> bool {
+        match self {
+            Self::Single(_) => {
+                let _ = address;
+                false
+            }
+            #[cfg(feature = "cluster")]
+            Self::Cluster(cluster) => !cluster.is_master(address),
+        }
+    }
+
     /// The supervisor, if one server has all keys.
     pub(in crate::backend::redis) fn single(&self) -> Option<&Supervisor> {
         match self {

@@ -113,6 +113,10 @@ impl Cluster {
         (usize::from(slot / 1_024) + usize::from(begins_here)).min(15)
     }
 
+    pub(super) fn is_master(&self, address: &str) -> bool {
+        self.slots.borrow().masters().contains(address)
+    }
+
     /// The connection to the master of a slot.
     pub(super) async fn connection(
         &self,
