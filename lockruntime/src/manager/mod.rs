@@ -372,7 +372,8 @@ impl LockManager {
     /// Creates a request to lock several keys, either all or none.
     ///
     /// The keys are acquired one at a time, so the call holds the earlier keys while it waits for a
-    /// later one. `wait` limits the total time.
+    /// later one. If it loses one meanwhile, it returns [`LockError::Lost`]. `wait` limits the
+    /// total time.
     ///
     /// Every process acquires keys in the same order, so two `lock_all` calls can't deadlock each
     /// other. Nested calls still can, if one function holds A and then locks B while another holds
