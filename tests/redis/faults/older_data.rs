@@ -4,7 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use lockruntime::{LockManager, LockRequest};
+use lockruntime::backend::{AcquireRequest, Notification, Notifier, ProcessId, ReleaseRequest};
+use lockruntime::{LockManager, LockRequest, OwnerToken};
 use tests::calls::{connect, patient};
 use tests::fault::{Close, Proxy};
 use tests::server::{Raw, Settings, manager_builder};
@@ -107,20 +108,35 @@ async fn a_ticket_that_was_served_does_not_get_the_lock_again() {
 async fn a_repeated_release_wakes_the_next_waiter_of_its_own_process() {
     let server = RedisServer::start();
     let raw = server.raw();
-    let proxy = Proxy::before(&server.address());
-    let locks = manager(&server, &proxy.address());
-    let held = locks.lock(KEY).acquire().await.unwrap();
-    raw.run::<()>(&["COPY", &wire::record(KEY), "replica"]);
-    held.release().await.unwrap();
-    raw.run::<()>(&["RENAME", "replica", &wire::record(KEY)]);
-    let waiter = tokio::spawn(async move { locks.lock(KEY).acquire().await.unwrap() });
-    until_queued(&raw, ID, 1);
+    // Without a manager, no heartbeat can find the handoff.
+    let backend = lockruntime::backend_from_url(&server.url()).unwrap();
+    let (handoff, mut handoffs) = tokio::sync::mpsc::unbounded_channel();
+    let notifier = Notifier::new(move |notification| {
+        if let Notification::Handoff(next) = notification {
+            handoff.send(next.ticket).unwrap();
+        }
+    });
+    tokio::spawn(backend.run("wake", notifier));
+    let record = wire::record(KEY);
+    let is_connected = async || backend.snapshot(&record).await.is_ok();
+    timing::until_async("the server replies", is_connected).await;
+    let process = ProcessId::random();
+    let [holder, waiter] = [(); 2].map(|()| {
+        let mut request = AcquireRequest::new(&record, OwnerToken::new(process), "wake");
+        request.lease = timing::long_lease();
+        request.presence_timeout = timing::long_lease();
+        request.valid = timing::timeout();
+        request
+    });
+    backend.acquire(holder.clone()).await.outcome.unwrap();
+    raw.run::<()>(&["COPY", &record, "replica"]);
+    backend.release(ReleaseRequest::of(&holder)).await.unwrap();
+    raw.run::<()>(&["RENAME", "replica", &record]);
+    backend.acquire(waiter.clone()).await.outcome.unwrap();
 
-    // A heartbeat would also show the waiter that it has the lock.
-    let _trap = proxy.refuse_requests(|request| Verb::of(request) == Some(Verb::Heartbeat));
-    proxy.cut(Close::Reset);
-    let guard = timing::soon("the waiter gets the lock", waiter).await;
-    guard.unwrap().release().await.unwrap();
+    raw.run::<u64>(&["CLIENT", "KILL", "SKIPME", "yes"]);
+    let next = timing::soon("the waiter is told", handoffs.recv()).await;
+    assert_eq!(next, Some(waiter.ticket));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
