@@ -414,7 +414,10 @@ mod tests {
         for _ in 0..MOST + 5 {
             recent.add("healthy", &healthy, release("other"));
         }
-        assert_eq!(recent.start(|name| name == "failed"), ["failed".into()]);
+        assert_eq!(
+            recent.start(|name| name == "failed"),
+            [Arc::<str>::from("failed")]
+        );
         assert_eq!(records(&recent, "failed"), ["kept"]);
         assert!(records(&recent, "healthy").is_empty());
     }
