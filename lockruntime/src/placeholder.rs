@@ -40,8 +40,8 @@ fn has_placeholder(text: &str) -> bool {
         let after = inside.trim_start_matches(is_in_name);
         let is_name = inside.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
         if open == "{" {
-            // As in `lock:{tenant}:42`, which is how keys for Redis Cluster are often spelled.
-            let is_hash_tag = after != "}";
+            // Keys for Redis Cluster are often spelled `lock:{tenant}:42` or `orders:{user42}`.
+            let is_hash_tag = after != "}" || inside.contains(|c: char| c.is_ascii_digit());
             is_name && after.starts_with('}') && !is_hash_tag
         } else {
             let word = before.rsplit(|c: char| !c.is_alphanumeric()).next();
@@ -62,6 +62,8 @@ mod tests {
             "{id}",
             "a:<req.id>:b",
             "ç{id}",
+            "v2:{id}",
+            "line:<line2>",
             "{a}:{b}",
             "v<user.id()>",
         ] {
@@ -73,6 +75,8 @@ mod tests {
             "{orders}:42",
             "lock:{acme}:42",
             "account:{7}",
+            "orders:{user42}",
+            "job:{a1b2c3}",
             "guid:{a1b2c3d4-0000}",
             "query:{\"id\":1}",
             "a<b",
