@@ -7,6 +7,7 @@
 )]
 
 mod client;
+mod clusters;
 mod credentials;
 mod deployments;
 mod forks;

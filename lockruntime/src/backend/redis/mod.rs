@@ -153,7 +153,7 @@ impl RedisShared {
                         continue;
                     }
                     return Err(NoReply {
-                        error: server_error::failed(connection.address(), error),
+                        error: route.explain(&connection, error),
                         may_have_run,
                     });
                 }
@@ -321,7 +321,7 @@ impl RedisShared {
                 }
                 Some(Err(error)) => {
                     if !route.retries_after(&connection, &error).await {
-                        return report(Err(server_error::failed(connection.address(), error)));
+                        return report(Err(route.explain(&connection, error)));
                     }
                 }
                 None => {

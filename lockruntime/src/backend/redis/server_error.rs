@@ -296,6 +296,11 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
             "Redis at {address} closed the TLS connection ({text}); check the client certificate \
              (tls_cert, tls_key)"
         ),
+        Unsupported if code("CROSSSLOT") => format!(
+            "Redis at {address} refuses keys from several slots ({text}); if it is part of a \
+             cluster, use a redis+cluster:// URL, and otherwise check that your proxy supports \
+             hash tags"
+        ),
         Unsupported if text.contains(NO_CLUSTER) => format!(
             "Redis at {address} isn't part of a cluster; remove +cluster from the URL's scheme"
         ),
@@ -312,6 +317,17 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
         },
     };
     BackendError::new(kind, message)
+}
+
+/// The error for a cluster that was still redirecting a request when its time was over.
+#[cfg(feature = "cluster")]
+pub(super) fn slot_is_moving(address: &str, error: RedisError) -> BackendError {
+    let text = message(&error).unwrap_or_default();
+    let message = format!(
+        "Redis at {address} can't serve this key while its slot is moving to another server \
+         ({text}); retry, and if this lasts, run redis-cli --cluster check"
+    );
+    BackendError::new(NotReady, message).with_source(error)
 }
 
 /// The error for a server that is a replica.

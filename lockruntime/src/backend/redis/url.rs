@@ -91,6 +91,17 @@ struct TlsParameters {
 
 const EXAMPLE: &str = "redis://user:password@host:6379/0";
 
+impl Kind {
+    fn tls_scheme(&self) -> &'static str {
+        match self {
+            Self::One => "rediss",
+            Self::Quorum => "rediss+redlock",
+            Self::Sentinels(_) => "rediss+sentinel",
+            Self::Cluster => "rediss+cluster",
+        }
+    }
+}
+
 /// Schemes for several hosts, the scheme of each single host, and how the hosts belong together.
 static OF_SEVERAL: [(&str, &str, Kind); 6] = [
     ("redlock", "redis", Kind::Quorum),
@@ -168,7 +179,8 @@ impl Location {
                 }
                 "tls_ca" | "tls_cert" | "tls_key" if url.scheme() != "rediss" => {
                     return Err(ConfigError::new(format!(
-                        "the lock URL's {name} parameter requires TLS; use rediss://"
+                        "the lock URL's {name} parameter requires TLS; use {}://",
+                        kind.tls_scheme()
                     )));
                 }
                 "sentinel_user" if of_sentinels => self.sentinel.user = Some(value),
@@ -302,9 +314,10 @@ impl Location {
     #[cfg(feature = "tls-no-provider")]
     fn backend_with(&self, tls: TlsSettings) -> Result<Arc<dyn Backend>, ConfigError> {
         if self.url.scheme() != "rediss" {
-            return Err(ConfigError::new(
-                "TLS certificates are configured, but the URL doesn't enable TLS; use rediss://",
-            ));
+            return Err(ConfigError::new(format!(
+                "TLS certificates are configured, but the URL doesn't enable TLS; use {}://",
+                self.kind.tls_scheme()
+            )));
         }
         if self.tls.any() {
             return Err(ConfigError::new(
@@ -414,10 +427,14 @@ fn split(url: &LockUrl) -> Result<(Kind, Url, Vec<Url>), ConfigError> {
     {
         Some((_, one, kind)) => (*one, kind.clone()),
         None if hosts.contains(',') => {
-            return Err(ConfigError::new(
-                "the lock URL has several hosts, so it must start with redis+cluster://, \
-                 redis+sentinel:// or redlock://",
-            ));
+            let schemes = if url.scheme == "rediss" {
+                "rediss+cluster://, rediss+sentinel:// or rediss+redlock://"
+            } else {
+                "redis+cluster://, redis+sentinel:// or redlock://"
+            };
+            return Err(ConfigError::new(format!(
+                "the lock URL has several hosts, so it must start with {schemes}"
+            )));
         }
         None => (&*url.scheme, Kind::One),
     };
@@ -506,6 +523,18 @@ mod tests {
             assert!(wrong(&format!("redis://a?counter_life={life}")).contains("10s to 1h"));
         }
         assert!(wrong("redlock://a,b,c?counter_life=60s").contains("\"counter_life\""));
+    }
+
+    #[test]
+    fn the_advice_to_use_tls_keeps_the_topology() {
+        for (url, scheme) in [
+            ("redlock://a,b,c?tls_ca=ca.pem", "rediss+redlock://"),
+            ("redis+cluster://a,b?tls_ca=ca.pem", "rediss+cluster://"),
+            ("redis+sentinel://a/m?tls_key=k.pem", "rediss+sentinel://"),
+            ("rediss://a,b,c?tls_ca=ca.pem", "rediss+redlock://"),
+        ] {
+            assert!(wrong(url).contains(scheme), "{}", wrong(url));
+        }
     }
 
     #[test]

@@ -146,6 +146,19 @@ impl<'a> Route<'a> {
         }
     }
 
+    /// Converts the error of the last attempt.
+    pub(in crate::backend::redis) fn explain(
+        &self,
+        connection: &Connection,
+        error: RedisError,
+    ) -> BackendError {
+        #[cfg(feature = "cluster")]
+        if matches!(self.topology, Topology::Cluster(_)) && server_error::is_elsewhere(&error) {
+            return server_error::slot_is_moving(connection.address(), error);
+        }
+        server_error::failed(connection.address(), error)
+    }
+
     /// Whether to retry after this error. Returns after the pause, if one is needed.
     pub(in crate::backend::redis) async fn retries_after(
         &mut self,
