@@ -4,6 +4,9 @@
 //! Logs, errors and servers quote hosts and names, so a URL with such a parameter in one of them is
 //! refused. A path may contain anything, so it is only refused if it doesn't exist. Other values,
 //! such as `options`, are never refused, and a message that quotes one is cut off.
+//!
+//! `;auth=X` and `&password:X` only look like such a parameter. A database, a user or a master may
+//! really have such a name, so those aren't refused for it, but are cut off where we show them.
 
 #![allow(dead_code, reason = "a build without backends has no paths or options")]
 
@@ -43,16 +46,46 @@ fn find_parameters(text: &str) -> Vec<Parameter> {
     found
 }
 
+/// Returns where the value of the first lookalike starts. Only a word after a separator counts,
+/// because `auth:6379` is a host, and `wrong password: …` a message.
+fn find_lookalike(text: &str) -> Option<usize> {
+    let text = text.to_ascii_lowercase();
+    let find_value = |(start, ending): (usize, &str)| {
+        let (before, rest) = text.split_at(start);
+        let rest = rest.strip_prefix(ending)?;
+        let value = (["=", ":", "%3d", "%3a"].iter()).find_map(|sign| rest.strip_prefix(sign))?;
+        let word = before.trim_end_matches(|c: char| c.is_ascii_alphabetic() || c == '_');
+        let follows = |separators: &[&str]| {
+            (separators.iter()).any(|it| before.ends_with(it) || word.ends_with(it))
+        };
+        // Lists of hosts have commas and spaces too.
+        let may_be_host =
+            rest.starts_with(':') && !value.starts_with(|c: char| c.is_ascii_alphabetic());
+        let is_slipped = follows(&["&", ";", "?", "%26", "%3b", "%3f"])
+            || follows(&[",", " ", "%20"]) && !may_be_host;
+        is_slipped.then_some(text.len() - value.len())
+    };
+    let endings = ENDINGS.into_iter().chain(["auth"]);
+    let words = endings.flat_map(|ending| text.match_indices(ending));
+    words.filter_map(find_value).min()
+}
+
+/// Returns where the first value starts that may be a password.
+fn find_secret(text: &str) -> Option<usize> {
+    let values = find_parameters(text).into_iter().map(|it| it.value);
+    values.chain(find_lookalike(text)).min()
+}
+
 /// The text may still be percent-encoded.
 pub(crate) fn contains_password(text: &str) -> bool {
     // As the name of a single parameter, it is decoded as a whole.
     let name = text.replace('&', "%26").replace('=', "%3D");
-    form_urlencoded::parse(name.as_bytes()).any(|(text, _)| !find_parameters(&text).is_empty())
+    form_urlencoded::parse(name.as_bytes()).any(|(text, _)| find_secret(&text).is_some())
 }
 
 /// Cuts a message off at its first password, because nothing shows where that ends.
 pub(crate) fn hide_password(message: &str) -> Cow<'_, str> {
-    match find_parameters(message).iter().map(|it| it.value).min() {
+    match find_secret(message) {
         Some(value) => format!("{}<password>", message.split_at(value).0).into(),
         None => message.into(),
     }
@@ -123,6 +156,39 @@ mod tests {
             "a&password_file=x",
         ] {
             assert!(refuse_password_in_name("user", name).is_ok(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_lookalike_is_hidden_but_refuses_no_name() {
+        for text in [
+            "x;auth=SECRET",
+            "x;password:SECRET",
+            "shop&PWD:SECRET",
+            "shop?redis_auth:SECRET",
+            "a%26auth%3DSECRET",
+            "a auth=SECRET",
+            "a,pass:SECRET",
+        ] {
+            assert!(contains_password(text), "{text}");
+            assert!(!hide_password(text).contains("SECRET"), "{text}");
+            assert!(refuse_password_in_name("user", text).is_ok(), "{text}");
+        }
+    }
+
+    #[test]
+    fn hosts_names_and_messages_are_no_lookalikes() {
+        for text in [
+            "auth:6379",
+            "a:1,auth:6379,pass:6379",
+            "a,redis-auth:6379",
+            "auth:prod",
+            "oauth=1",
+            "/run/auth:1/redis.sock",
+            "PostgreSQL at auth:5432: wrong password: try again",
+        ] {
+            assert!(!contains_password(text), "{text}");
+            assert_eq!(hide_password(text), text);
         }
     }
 

@@ -9,6 +9,7 @@ use super::storage::{NO_STORAGE, Opened, Storage};
 use super::variable::{set, variable};
 use crate::backend::Backend;
 use crate::error::ConfigError;
+use crate::lock_url::slipped;
 use crate::manager::{Inner, LockManager};
 use crate::options::{Defaults, LONGEST_LEASE, SHORTEST_LEASE};
 use crate::redact::Redact;
@@ -346,6 +347,7 @@ impl LockManagerBuilder {
         }
         let naming = Naming::new(app, environment)?;
         let storage = backend.name();
+        let database = database.as_deref().map(slipped::hide_password);
         telemetry::started(&storage, database.as_deref(), naming.prefix());
         let capabilities = backend.capabilities();
         let longest = capabilities.longest_lease;

@@ -34,6 +34,7 @@ use super::subscriber;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::{reply, server_error};
 use crate::clock::{self, Moment};
+use crate::lock_url::slipped::hide_password;
 use crate::mutex::lock;
 
 /// How long the rest may still take once most have replied.
@@ -184,7 +185,7 @@ impl Sentinels {
         let addresses: Vec<_> = sentinels.iter().map(|one| &*one.address).collect();
         Self {
             master: master.to_owned(),
-            name: format!("{master}@{}", addresses.join(",")),
+            name: format!("{}@{}", hide_password(master), addresses.join(",")),
             sentinels: Mutex::new(sentinels.into_iter().map(Arc::new).collect()),
             sentinel,
             found: Mutex::default(),
