@@ -14,6 +14,8 @@ pub(crate) struct ExitState {
     pub(crate) is_unanswered: bool,
     /// Whether a locked mutex hides a call, which may be in any state.
     pub(crate) is_hidden: bool,
+    /// Whether a release has found its lock gone. The manager may not have logged that yet.
+    pub(crate) has_found_loss: bool,
 }
 
 impl ExitState {
@@ -22,6 +24,7 @@ impl ExitState {
         is_pending: false,
         is_unanswered: false,
         is_hidden: false,
+        has_found_loss: false,
     };
 
     pub(crate) const ACTIVE: Self = Self {
@@ -41,6 +44,7 @@ impl ExitState {
             is_pending: self.is_pending || other.is_pending,
             is_unanswered: self.is_unanswered || other.is_unanswered,
             is_hidden: self.is_hidden || other.is_hidden,
+            has_found_loss: self.has_found_loss || other.has_found_loss,
         }
     }
 }

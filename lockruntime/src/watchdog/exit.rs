@@ -29,12 +29,15 @@
 //!    of invariant 3 apply to all of their waits together.
 //! 7. **Once it has waited, the process stays silent.** We call no callback, logger or recorder of
 //!    the user's any more. An exit that has nothing to wait for changes nothing.
+//! 8. **A loss still gets a line**, on stderr, because it is the only sign of an overlap. The hook
+//!    writes it, because a watchdog would race the end of the process.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use super::loss_line;
 use super::shared::Shared;
 use super::table::hold_back_calls;
 use crate::clock::{self, Moment};
@@ -64,8 +67,11 @@ struct Process {
     /// The managers whose threads run.
     managers: Mutex<Vec<Arc<Shared>>>,
     calls_without_lease: AtomicUsize,
-    /// Whether a manager that is gone has lost a lock (invariant 2).
+    /// Whether a manager that is gone, or that the exit has checked, has lost a lock (invariant 2).
     has_lost_a_lock: AtomicBool,
+    /// Whether the exit has seen a loss that its manager was only about to log (invariant 8).
+    has_unlogged_loss: AtomicBool,
+    has_written_loss: AtomicBool,
     background_releases: AtomicU64,
     /// Whether the hook has been called.
     is_exiting: AtomicBool,
@@ -91,6 +97,8 @@ impl Process {
             managers: Mutex::default(),
             calls_without_lease: AtomicUsize::new(0),
             has_lost_a_lock: AtomicBool::new(false),
+            has_unlogged_loss: AtomicBool::new(false),
+            has_written_loss: AtomicBool::new(false),
             background_releases: AtomicU64::new(0),
             is_exiting: AtomicBool::new(false),
             waited_since_release: AtomicU64::new(0),
@@ -127,8 +135,7 @@ impl Process {
     /// Returns until when the exit may wait, as things are now. `last_seen` is when no mutex hid a
     /// call, and is updated.
     fn find_end(&self, managers: &[Arc<Shared>], start: Moment, last_seen: &mut Moment) -> Moment {
-        let has_lost_a_lock = |manager: &Arc<Shared>| manager.has_lost_a_lock.load(Relaxed);
-        if self.must_exit() || managers.iter().any(has_lost_a_lock) {
+        if self.must_exit() {
             return Moment::ZERO;
         }
         let mut needed_until = Moment::ZERO;
@@ -136,6 +143,12 @@ impl Process {
         let mut is_blind = false;
         for manager in managers {
             let calls = manager.table.exit_state();
+            // A call only leaves the table after its manager's flag is set, so one of them shows.
+            if calls.has_found_loss || manager.has_lost_a_lock.load(Relaxed) {
+                self.has_lost_a_lock.store(true, Relaxed);
+                self.has_unlogged_loss.store(calls.has_found_loss, Relaxed);
+                return Moment::ZERO;
+            }
             if calls.is_unanswered && !manager.has_connected.load(Relaxed) {
                 return Moment::ZERO;
             }
@@ -151,6 +164,15 @@ impl Process {
             *last_seen = clock::machine_now();
         }
         needed_until.min(allowed_until)
+    }
+
+    /// Invariant 8. A loss from before the wait would have prevented it, and so the silence.
+    fn report_loss(&self) {
+        let is_unlogged = self.has_unlogged_loss.load(Relaxed)
+            || telemetry::is_silenced() && self.has_lost_a_lock.load(Relaxed);
+        if is_unlogged && !self.has_written_loss.swap(true, Relaxed) {
+            loss_line::write();
+        }
     }
 }
 
@@ -177,7 +199,7 @@ extern "C" fn await_releases() {
             .min(last_seen + LONGEST_BLIND_WAIT),
     };
     if find_end() <= called {
-        return;
+        return process.report_loss();
     }
     telemetry::silence_process();
     hold_back_calls(true);
@@ -190,6 +212,7 @@ extern "C" fn await_releases() {
             break;
         }
     }
+    process.report_loss();
     // Another exit handler can run after this one, and need a lock.
     hold_back_calls(false);
     let ended = clock::machine_now();
@@ -274,8 +297,8 @@ mod tests {
     use super::*;
     use crate::acquisition::Input;
     use crate::acquisition::tests::{held, new_call};
-    use crate::backend::AcquireReply;
     use crate::backend::none::NoStorage;
+    use crate::backend::{AcquireReply, Released};
     use crate::manager::LockManager;
     use crate::timing::Timing;
     use crate::token::ProcessId;
@@ -360,6 +383,18 @@ mod tests {
         ] {
             assert_eq!(allowed_wait(managers, MILLI), Duration::ZERO);
         }
+    }
+
+    #[test]
+    fn the_exit_sees_a_loss_before_its_manager_has_noted_it() {
+        let manager = manager(LONGEST_WAIT, true);
+        let reply = Input::ReleaseReply(Ok(Released::NotHeld));
+        drop(manager.table.all()[0].step(reply, START, &manager.settings.timing));
+        let process = Process::new();
+        let mut last_seen = START;
+        let end = process.find_end(&[manager], START, &mut last_seen);
+        assert_eq!(end, Moment::ZERO);
+        assert!(process.has_unlogged_loss.load(Relaxed));
     }
 
     #[test]

@@ -32,6 +32,7 @@ mod caller;
 mod drain;
 mod exit;
 mod key_queue;
+mod loss_line;
 mod shared;
 #[cfg(test)]
 mod simulation;

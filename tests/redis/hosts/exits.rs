@@ -328,6 +328,39 @@ fn no_callback_logger_or_recorder_is_called_once_the_wait_has_begun() {
     assert_eq!(list_late_reports("waits"), [""; 0]);
 }
 
+/// Ends a program whose three locks have vanished, and whose releases only arrive during the wait.
+fn end_after_loss(ending: &str) -> Ended {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let program = start(
+        [ending, RUNTIMES[0], "new"],
+        &server.url_at(&proxy.address()),
+        "",
+    );
+    server.raw().run::<()>(&["FLUSHALL"]);
+    end_on_slow_link(program, ending, &proxy)
+}
+
+#[test]
+fn a_loss_that_the_wait_finds_gets_one_line_on_stderr_even_if_that_is_locked() {
+    for ending in ["list", "list_with_locked_stderr"] {
+        let ended = end_after_loss(ending);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        assert_eq!(ended.stderr.lines().count(), 1, "{ended:?}");
+        assert!(
+            ended.stderr.starts_with("lockruntime: lock lost"),
+            "{ended:?}"
+        );
+    }
+}
+
+#[test]
+fn the_line_about_a_loss_does_not_wait_for_a_full_pipe() {
+    let ended = end_after_loss("list_with_full_stderr");
+    assert_eq!(ended.code, Some(0));
+    assert!(!ended.stderr.contains("lock lost"));
+}
+
 #[test]
 fn an_exit_without_a_wait_and_a_process_forked_during_one_still_report() {
     for name in ["nothing_to_wait_for", "waits_and_forks"] {

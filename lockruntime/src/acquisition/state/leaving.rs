@@ -255,8 +255,11 @@ impl Step<'_> {
             return;
         };
         // A lock can be lost between two renewals, and then only its release finds out.
-        self.effects.was_lost =
-            outcome == ReleaseOutcome::NotHeld && leaving.deadline < Moment::END;
+        if outcome == ReleaseOutcome::NotHeld && leaving.deadline < Moment::END {
+            self.effects.was_lost = true;
+            // A deadline of zero is a loss that was known before.
+            self.state.has_found_loss = leaving.deadline > Moment::ZERO;
+        }
         let outcome = *leaving.outcome.get_or_insert(outcome);
         // A release doesn't remove a ticket from the queue.
         let queued = self.state.requeued && leaving.cleanup == Cleanup::Release;

@@ -123,6 +123,8 @@ pub(super) struct State {
     /// Until when a renewal may have made the lock last. After an extension that is more than a lease away.
     renewed_until: Moment,
     release_error: Option<Box<BackendError>>,
+    /// The release has found the lock gone.
+    has_found_loss: bool,
     /// Calls for the same key wait until this one has released its lock (invariant 9).
     blocks_key: bool,
     shutting_down: bool,
@@ -156,6 +158,7 @@ impl State {
             works_since: Moment::ZERO,
             renewed_until: Moment::ZERO,
             release_error: None,
+            has_found_loss: false,
             blocks_key: false,
             shutting_down: false,
             reported_stuck: (false, false),
@@ -240,6 +243,11 @@ impl State {
                 is_pending: leaving.is_pending,
                 is_unanswered: self.acquiring.is_some(),
                 is_hidden: false,
+                has_found_loss: self.has_found_loss,
+            },
+            Phase::Done(_) => ExitState {
+                has_found_loss: self.has_found_loss,
+                ..ExitState::DONE
             },
             Phase::Done(_) => ExitState::DONE,
         }

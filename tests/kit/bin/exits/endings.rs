@@ -62,6 +62,14 @@ pub(crate) fn run(ending: &str, runtime: Runtime, is_direct: bool) -> Outcome {
     }
 }
 
+/// The next write blocks, because the test only reads the pipe after the exit.
+fn fill_stderr() -> Outcome {
+    let stderr = std::io::stderr();
+    rustix::io::ioctl_fionbio(&stderr, true)?;
+    while rustix::io::write(&stderr, b".").is_ok() {}
+    Ok(rustix::io::ioctl_fionbio(&stderr, false)?)
+}
+
 async fn run_async(ending: &str, locks: LockManager) -> Outcome {
     match ending {
         "panic" => {
@@ -75,8 +83,16 @@ async fn run_async(ending: &str, locks: LockManager) -> Outcome {
             await_test();
             return Err("the job has failed".into());
         }
-        "list" => {
+        "list" | "list_with_full_stderr" | "list_with_locked_stderr" => {
             let _guard = locks.lock_all(["job", "job:2", "job:3"]).acquire().await?;
+            match ending {
+                "list_with_full_stderr" => fill_stderr()?,
+                "list_with_locked_stderr" => {
+                    let lock_for_good = || std::mem::forget(std::io::stderr().lock());
+                    std::thread::spawn(lock_for_good).join().unwrap();
+                }
+                _ => {}
+            }
             await_test();
         }
         "background" => {
