@@ -143,6 +143,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) endless: bool,
     /// The call doesn't wait for its release.
     pub(crate) in_background: bool,
+    /// The caller logs the backend's errors itself.
+    pub(crate) has_own_log: bool,
 }
 
 impl Default for AcquireOptions {
@@ -161,6 +163,7 @@ impl Default for AcquireOptions {
             reentrant: None,
             endless: false,
             in_background: false,
+            has_own_log: false,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Collects the warnings of the lock's code, and the panics of its threads.
 
+use std::cell::RefCell;
 use std::fmt::{self, Write};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 
@@ -10,8 +11,33 @@ use tracing::{Event, Level, Metadata, Subscriber};
 static NOTICES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static OUTAGES: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static FAILURES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static MISTAKES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+thread_local! {
+    static OF_THREAD: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+/// All warnings and errors of the current thread, for lines that name neither a key nor a server.
+#[derive(Debug)]
+pub struct ThreadLog(());
+
+impl ThreadLog {
+    /// Starts with an empty log.
+    #[must_use]
+    pub fn start() -> Self {
+        listen();
+        OF_THREAD.set(Some(Vec::new()));
+        Self(())
+    }
+
+    /// The lines so far.
+    #[must_use]
+    pub fn lines(&self) -> Vec<String> {
+        OF_THREAD.with_borrow(|lines| lines.clone().unwrap_or_default())
+    }
+}
 
 /// Starts to collect, once per process. Everything that starts a lock manager for a test calls this.
 pub fn listen() {
@@ -51,6 +77,15 @@ pub fn outages_of(address: &str) -> Vec<String> {
         .filter(|line| line.contains(address))
         .cloned()
         .collect()
+}
+
+/// The warnings that calls fail because of the backend, which contain `word`. They are separate for
+/// the same reason.
+#[must_use]
+pub fn failures_about(word: &str) -> Vec<String> {
+    let mut failures = lock(&FAILURES).clone();
+    failures.retain(|line| line.contains(word));
+    failures
 }
 
 /// The lines about a wrong call that contain `word`. They are separate, because tests that share a
@@ -96,10 +131,20 @@ impl Subscriber for Listener {
         let level = event.metadata().level();
         let mut line = Line(level.to_string());
         event.record(&mut line);
+        if *level != Level::INFO {
+            // This fails while the thread is ending, and then nobody reads its log.
+            let _ended = OF_THREAD.try_with(|lines| {
+                if let Some(lines) = &mut *lines.borrow_mut() {
+                    lines.push(line.0.clone());
+                }
+            });
+        }
         let list = if *level == Level::INFO {
             &NOTICES
         } else if line.0.contains("lock storage lost") {
             &OUTAGES
+        } else if line.0.contains("locked calls are failing") {
+            &FAILURES
         } else if line.0.contains("locked call fails until") {
             &MISTAKES
         } else {

@@ -149,7 +149,12 @@ async fn use_mistyped_urls() {
         !outcomes.contains(&0),
         "refused, failed, worked: {outcomes:?}"
     );
-    let about = [logs::notices_about, logs::outages_of, logs::mistakes_about];
+    let about = [
+        logs::notices_about,
+        logs::outages_of,
+        logs::mistakes_about,
+        logs::failures_about,
+    ];
     assert_hidden("the log", &about.map(|lines| lines("").concat()).concat());
     assert_hidden("the log", &logs::warnings_about(&[""]).concat());
 }
@@ -162,6 +167,49 @@ fn no_wrong_separator_puts_a_password_into_a_log_a_reply_or_stderr() {
     let [out, stderr] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
     assert!(out.contains("1 passed"), "{out} {stderr}");
     assert_hidden("stderr", &stderr);
+}
+
+#[tokio::test]
+async fn a_lookalike_of_a_password_is_hidden_and_a_database_with_such_a_name_still_works() {
+    logs::listen();
+    let closed = Port::claim();
+    let closed = format!("127.0.0.1:{}", closed.number());
+    let postgres = format!("postgres://{ROLE}@{}", POSTGRES.address());
+    for slip in [";auth=zqx", ";password:zqx", "&password:zqx", "&AUTH:zqx"] {
+        for start in [
+            format!("redis://{closed}?app=x"),
+            format!("redis://{closed}/0"),
+            format!("redis+sentinel://{closed}/master"),
+            format!("{postgres}/shop"),
+        ] {
+            let url = format!("{start}{slip}");
+            let shown = match LockManager::from_url(&url) {
+                Err(error) => describe(&error),
+                Ok(locks) => {
+                    let error = locks.lock("lookalike").try_acquire().await.unwrap_err();
+                    format!("{locks:?} {}", describe(&error))
+                }
+            };
+            assert_hidden(&url, &shown);
+        }
+    }
+    let about = [
+        logs::notices_about,
+        logs::outages_of,
+        logs::mistakes_about,
+        logs::failures_about,
+    ];
+    assert_hidden(
+        "the log",
+        &about.map(|lines| lines(SECRET).concat()).concat(),
+    );
+    assert_hidden("the log", &logs::warnings_about(&[SECRET]).concat());
+
+    POSTGRES.create("lookalike");
+    let rename = "ALTER DATABASE lookalike RENAME TO \"shop&auth:1\"";
+    POSTGRES.sql(DATABASE).run(rename);
+    let locks = LockManager::from_url(&format!("{postgres}/shop&auth:1")).unwrap();
+    locks.lock("lookalike").run(async {}).await.unwrap();
 }
 
 #[tokio::test]

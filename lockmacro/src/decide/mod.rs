@@ -18,7 +18,7 @@ use syn::Error;
 
 use self::foreign_placeholders::Role;
 use self::key::{Key, Names, values};
-use self::kind::Kind;
+use self::kind::{Kind, Refusal};
 use self::variables::Variables;
 use crate::parse::args::Args;
 use crate::parse::signature::Function;
@@ -33,6 +33,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) keys: Vec<Key>,
     /// The argument `endless`, or else what the return type implies.
     pub(crate) endless: Option<bool>,
+    /// The return type logs each error, so the runtime needn't warn of it too.
+    pub(crate) has_own_log: bool,
     pub(crate) warnings: TokenStream,
 }
 
@@ -68,6 +70,7 @@ pub(crate) fn plan<'a>(
         args,
         keys,
         endless: args.endless.or(function.is_endless().then_some(true)),
+        has_own_log: matches!(kind.refusal, Refusal::Skipped) && function.returns_unit_or_option(),
         warnings,
     })
 }

@@ -57,6 +57,9 @@ fn set_options(plan: &Plan<'_>) -> TokenStream {
         .then(|| mixed!(__lockruntime_private::OnLost::Continue));
     let options = [
         Some(set(mixed!(Call::mode), &mode)),
+        plan.has_own_log.then(|| {
+            mixed!(let __lockruntime_call = __lockruntime_private::Call::with_own_log(__lockruntime_call);)
+        }),
         set_duration(mixed!(Call::lease), args.lease.as_ref()),
         set_duration(mixed!(Call::wait), args.wait.as_ref()),
         set_duration(mixed!(Call::max_hold), args.max_hold.as_ref()),

@@ -129,6 +129,13 @@ impl Function {
                 .any(|end| value.ends_with(end))
     }
 
+    /// Whether it returns `()` or an `Option`, as far as the type's spelling shows.
+    pub(crate) fn returns_unit_or_option(&self) -> bool {
+        let output: String = self.output().to_string().split_whitespace().collect();
+        let path = output.split('<').next().unwrap_or_default();
+        matches!(path.rsplit("::").next(), Some("()" | "Option"))
+    }
+
     /// Whether it returns `impl IntoResponse` or `impl Responder`. Errors can then only be returned by wrapping the value into a `Result`,
     /// which both web frameworks accept.
     pub(crate) fn returns_opaque_response(&self) -> bool {

@@ -8,7 +8,7 @@ use super::Acquisition;
 use crate::backend::{AcquireReply, BackendError, Handoff, Released, Renewed, Withdrawn};
 use crate::clock::Moment;
 use crate::error::LossReason;
-use crate::telemetry::Event;
+use crate::telemetry::{Event, Observer};
 use crate::token::FencingToken;
 
 /// Something that happened to an acquisition.
@@ -173,6 +173,9 @@ pub(super) enum PendingEvent {
     },
     ReleaseFailed(Box<BackendError>),
     NotOurs,
+    /// The call has stopped waiting, and its own error, if it has one, doesn't show this cause.
+    BackendFailure(BackendError),
+    ResultGivenUp,
     StuckWait(Duration),
     StuckHold(Duration),
 }
@@ -250,6 +253,10 @@ impl Effects {
             },
             PendingEvent::ReleaseFailed(ref error) => Event::ReleaseFailed { lock, error },
             PendingEvent::NotOurs => Event::NotOurs { lock },
+            PendingEvent::BackendFailure(ref error) => {
+                return acquisition.report_backend_failure(error);
+            }
+            PendingEvent::ResultGivenUp => return Observer::log_result_given_up(lock),
             PendingEvent::StuckWait(waited) => Event::StuckWait { lock, waited },
             PendingEvent::StuckHold(held) => Event::StuckHold { lock, held },
         };

@@ -437,6 +437,13 @@ impl Acquisition {
         self.observer.emit(event);
     }
 
+    /// Counts and logs that the call didn't get its lock because of this error.
+    #[cold]
+    pub(crate) fn report_backend_failure(&self, error: &BackendError) {
+        self.observer
+            .report_backend_failure(self.subject(), error, self.spec.has_own_log);
+    }
+
     /// Emits the event. With a `warning`, the log shows that instead of the event's own line.
     pub(crate) fn emit_with_warning(&self, event: &Event<'_>, warning: Option<CutOff>) {
         let Some(warning) = warning else {

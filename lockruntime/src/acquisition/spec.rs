@@ -39,6 +39,8 @@ pub(crate) struct CallSpec {
     pub(crate) once: Option<Arc<OnceCall>>,
     /// With `once`: the storage has a mark for this attempt, from its lock until its end.
     pub(crate) marks: bool,
+    /// The caller logs the backend's errors itself.
+    pub(crate) has_own_log: bool,
 }
 
 impl CallSpec {

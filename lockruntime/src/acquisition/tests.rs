@@ -33,6 +33,7 @@ pub(crate) fn spec(mode: Mode, wait: Option<u64>) -> CallSpec {
         reentrant: None,
         inner: false,
         marks: false,
+        has_own_log: false,
         on_lost: OnLost::Cancel,
         wait: wait.map(ms),
         max_waiters: None,
@@ -60,6 +61,7 @@ struct Bench {
     done: bool,
     may_stay_queued: bool,
     was_lost: bool,
+    backend_failures: usize,
     timing: Timing,
 }
 
@@ -80,6 +82,7 @@ impl Bench {
             done: false,
             may_stay_queued: false,
             was_lost: false,
+            backend_failures: 0,
             timing: Timing::default(),
         };
         let request = bench.step(input, 0);
@@ -105,6 +108,9 @@ impl Bench {
         self.done |= effects.done;
         self.may_stay_queued |= effects.may_stay_queued;
         self.was_lost |= effects.was_lost;
+        if let Some(effects::PendingEvent::BackendFailure(_)) = effects.event {
+            self.backend_failures += 1;
+        }
         if let Some(waker) = effects.wake {
             waker.wake();
         }
@@ -1541,4 +1547,53 @@ fn a_first_reply_may_take_longer_while_large_results_arrive() {
             "{bytes} bytes until {every_until}"
         );
     }
+}
+
+/// A call with a `wait` of 10 s, which is told at `turn` that it may have the lock, and asks.
+fn waiter_that_asks_at(turn: u64) -> Bench {
+    let mut bench = Bench::new(spec(Mode::Queue, Some(10_000)));
+    let queued = Acquired::Queued {
+        number: 5,
+        rank: 0,
+        left: ms(30_000),
+    };
+    assert_eq!(bench.reply(queued, 0, 1), None);
+    assert_eq!(bench.message(5, 9, turn), Some(Request::Acquire));
+    bench
+}
+
+#[test]
+fn an_expired_wait_is_reported_once_if_its_request_has_failed_before_or_after_its_end() {
+    for (turn, reply) in [(100, 200), (9_900, 9_950), (9_900, 10_100)] {
+        let mut bench = waiter_that_asks_at(turn);
+        bench.tick(reply.min(10_000));
+        bench.no_reply(BackendErrorKind::NotReplicated, 0, turn, reply);
+        bench.tick(10_200);
+        let error = bench.refusal(10_200);
+        assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error}");
+        assert_eq!(bench.backend_failures, 1, "{turn}, {reply}");
+    }
+}
+
+#[test]
+fn a_request_that_only_expires_with_its_call_is_not_reported() {
+    for kind in [BackendErrorKind::Timeout, BackendErrorKind::NoQuorum] {
+        for reply in [9_995, 10_100] {
+            let mut bench = waiter_that_asks_at(9_990);
+            bench.tick(reply.min(10_000));
+            bench.no_reply(kind, 0, 9_990, reply);
+            bench.tick(10_200);
+            assert!(bench.refusal(10_200).is_busy());
+            assert_eq!(bench.backend_failures, 0, "{kind:?}, {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_call_that_a_shutdown_refuses_is_not_reported() {
+    let mut bench = waiter_that_asks_at(100);
+    bench.step(Input::ShuttingDown, 150);
+    bench.no_reply(BackendErrorKind::Unreachable, 0, 100, 200);
+    assert!(matches!(bench.refusal(200), LockError::ShuttingDown { .. }));
+    assert_eq!(bench.backend_failures, 0);
 }

@@ -234,6 +234,13 @@ impl Call {
         self
     }
 
+    /// For a function in skip mode whose return type logs its errors, because it can't hold them.
+    #[must_use]
+    pub fn with_own_log(mut self) -> Self {
+        self.0.options.has_own_log = true;
+        self
+    }
+
     /// The `lease` argument.
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {

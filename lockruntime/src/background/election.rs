@@ -35,11 +35,7 @@ pub(super) struct Election {
 
 impl Election {
     pub(super) fn request(&self) -> LockRequest<'_> {
-        let request = self
-            .locks
-            .lock(self.key)
-            .template(self.key)
-            .without_mistake_log();
+        let request = self.locks.lock(self.key).template(self.key).with_own_log();
         request.lease(self.lease).endless().without_queue_limits()
     }
 

@@ -268,7 +268,7 @@ impl JobRequest {
             let request = self.locks.lock(self.key).template(self.key).lease(lease);
             // Waiting for this release could outlast the period's lease, and lose a finished run.
             let request = request.release_in_background();
-            let request = request.without_mistake_log();
+            let request = request.with_own_log();
             match request.endless().max_hold(max_hold).run_or_skip(work).await {
                 Ok(result) => result.unwrap_or(Err(Outcome::Skipped)),
                 Err(error) => Err(Outcome::NotLocked(error)),
@@ -276,7 +276,7 @@ impl JobRequest {
         };
         let key = format!("{}:{period}", self.key);
         let request = self.locks.lock(&key).template(intern_template(self.key));
-        let request = request.without_mistake_log();
+        let request = request.with_own_log();
         let once = request.endless().lease(lease).once(self.period * 2);
         match once.for_period().try_run(exclusive).await {
             // The attribute may have stored another value than `()` for this period.

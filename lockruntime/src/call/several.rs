@@ -265,7 +265,10 @@ async fn confirm_old_leases(
         Either::Right(_) => {
             let message = "timed out waiting for the backend to renew one of the call's keys";
             let error = BackendError::new(BackendErrorKind::Timeout, message);
-            Err(guard.held_lock().first().acquisition.spec.failed(error))
+            let lock = guard.held_lock();
+            let acquisition = &lock.first().acquisition;
+            acquisition.report_backend_failure(&error);
+            Err(acquisition.spec.failed(error))
         }
     }
 }

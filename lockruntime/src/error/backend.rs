@@ -74,6 +74,8 @@ struct BackendErrorInner {
     rolled_back: bool,
     /// The request was to end a hold or an attempt, so the work under the lock has run.
     after_work: bool,
+    /// A healthy database has refused a transaction, because of its caller or a competing one.
+    is_callers_fault: bool,
     unreached: Option<Unreached>,
     /// The nodes of a quorum whose failures the message describes.
     #[cfg(feature = "quorum")]
@@ -109,6 +111,7 @@ impl BackendError {
             unsent: false,
             rolled_back: false,
             after_work: false,
+            is_callers_fault: false,
             unreached: None,
             #[cfg(feature = "quorum")]
             failed_nodes: Vec::new(),
@@ -149,6 +152,15 @@ impl BackendError {
 
     pub(crate) fn is_after_work(&self) -> bool {
         self.0.after_work
+    }
+
+    #[cfg(feature = "transaction")]
+    pub(crate) fn blame_caller(&mut self) {
+        self.0.is_callers_fault = true;
+    }
+
+    pub(super) fn is_callers_fault(&self) -> bool {
+        self.0.is_callers_fault
     }
 
     pub(crate) fn mark_unreached(&mut self, location: Option<&'static Location<'static>>) {

@@ -588,6 +588,21 @@ impl LockError {
         }
     }
 
+    /// The backend's error, if the call has failed because of the backend.
+    pub(crate) fn backend_failure(&self) -> Option<&BackendError> {
+        let (Self::Backend { source, .. }
+        | Self::CommitUnknown { source, .. }
+        | Self::NoQuorum { source, .. }
+        | Self::NotReplicated { source, .. }
+        | Self::Permission { source, .. }) = self
+        else {
+            return None;
+        };
+        // The function has broken its own transaction, for example with a deferred constraint.
+        let is_of_function = source.kind() == BackendErrorKind::Protocol && !self.is_mistake();
+        (!is_of_function && !source.is_callers_fault()).then_some(source)
+    }
+
     pub(crate) fn invalid_key(
         template: impl Into<String>,
         mode: Mode,

@@ -489,8 +489,9 @@ impl<'a> LockRequest<'a> {
     }
 
     /// For a job or a leader, which logs the errors of its calls itself.
-    pub(crate) fn without_mistake_log(mut self) -> Self {
+    pub(crate) fn with_own_log(mut self) -> Self {
         self.site = CallSite::SILENT;
+        self.options.has_own_log = true;
         self
     }
 

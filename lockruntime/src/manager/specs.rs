@@ -120,6 +120,7 @@ impl LockManager {
             min_hold,
             once: None,
             marks: false,
+            has_own_log: options.has_own_log,
         })
     }
 

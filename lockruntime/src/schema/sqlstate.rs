@@ -55,6 +55,13 @@ impl ServerError<'_> {
         self.class() == "28" || self.code == "08P01" && of_pooler.iter().any(says)
     }
 
+    /// Whether the transaction was already aborted, or has lost against another one, which includes
+    /// a `lock_timeout`. A healthy database sends these too.
+    #[cfg(feature = "transaction")]
+    pub(crate) fn is_callers_fault(&self) -> bool {
+        self.is_conflict() || matches!(self.code, ABORTED | "55P03")
+    }
+
     /// Whether the schema, a table or a function doesn't exist.
     pub(crate) fn lacks_schema(&self) -> bool {
         matches!(self.code, "3F000" | "42P01" | "42883")

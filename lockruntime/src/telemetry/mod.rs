@@ -10,6 +10,7 @@ mod metrics;
 mod metrics {
     //! Does nothing, for builds without this feature.
     pub(super) fn event(_: &super::Event<'_>) {}
+    pub(super) fn backend_failure(_: super::Subject<'_>, _: crate::error::BackendErrorKind) {}
     pub(super) fn background(_: &'static str, _: &super::BackgroundEvent<'_>) {}
 }
 mod mistakes;
@@ -31,6 +32,8 @@ mod trace {
     pub(super) fn background(_: &str, _: &super::BackgroundEvent<'_>) {}
     pub(super) fn mistake(_: &std::panic::Location<'_>, _: &crate::error::LockError) {}
     pub(super) fn master_fails(_: &str, _: &crate::error::BackendError) {}
+    pub(super) fn backend_failure(_: &crate::error::BackendError) {}
+    pub(super) fn result_given_up(_: super::Subject<'_>) {}
     pub(super) fn possible_deadlock(_: &super::NestedWait<'_>) {}
     pub(super) fn cut_off(_: super::CutOff, _: super::Subject<'_>, _: &str) {}
     pub(crate) fn not_run(_: &crate::error::LockError) {}

@@ -11,6 +11,7 @@ use super::log_limit::LogLimit;
 use super::reach::Reach;
 use super::{CutOff, Event, NestedWait, Subject, is_silenced, metrics, trace};
 use crate::clock::{self, Moment};
+use crate::error::{BackendError, BackendErrorKind};
 use crate::mutex::lock;
 use crate::token::OwnerToken;
 
@@ -39,6 +40,7 @@ pub(crate) struct Observer {
     master_lines: LogLimit<String>,
     deadlock_reporters: Mutex<HashMap<[&'static str; 2], OwnerToken>>,
     dropped_lines: LogLimit<&'static str>,
+    failure_lines: LogLimit<BackendErrorKind>,
     /// When the last large result has arrived, in nanoseconds.
     large_result: AtomicU64,
     reach: Reach,
@@ -61,6 +63,7 @@ impl Observer {
             master_lines: LogLimit::default(),
             deadlock_reporters: Mutex::default(),
             dropped_lines: LogLimit::default(),
+            failure_lines: LogLimit::default(),
             large_result: AtomicU64::new(0),
             reach: Reach::default(),
         }
@@ -116,6 +119,26 @@ impl Observer {
         if what != CutOff::Dropped || self.dropped_lines.claim_line(code) {
             call_safely(|| trace::cut_off(what, lock, function));
         }
+    }
+
+    /// Counts a call that didn't get its lock because of the backend. Every call fails in an
+    /// outage, so each kind of error is logged once a minute.
+    pub(crate) fn report_backend_failure(
+        &self,
+        lock: Subject<'_>,
+        error: &BackendError,
+        has_own_log: bool,
+    ) {
+        let kind = error.kind();
+        call_safely(|| metrics::backend_failure(lock, kind));
+        // Any other error is a mistake, which `CallSite` logs.
+        if kind.is_transient() && !has_own_log && self.failure_lines.claim_line(kind) {
+            call_safely(|| trace::backend_failure(error));
+        }
+    }
+
+    pub(crate) fn log_result_given_up(lock: Subject<'_>) {
+        call_safely(|| trace::result_given_up(lock));
     }
 
     /// Logs the wait unless the same code has just done so. Returns whether it has logged.

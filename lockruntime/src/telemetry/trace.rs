@@ -1,10 +1,10 @@
-//! Passes events on to the `tracing` crate. Lost and stuck locks are warnings. Busy locks, and errors that pass by themselves, are logged
-//! at `debug`.
+//! Passes events on to the `tracing` crate. Lost and stuck locks are warnings, and so are calls
+//! that the backend fails. Busy locks, and errors that a call outlasts, are logged at `debug`.
 
 use std::panic::Location;
 
 use super::{BackgroundEvent, CutOff, Event, NestedWait, Subject, log_line};
-use crate::error::{BackendErrorKind, LockError};
+use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::key::LockKey;
 use crate::token::FencingToken;
 
@@ -24,6 +24,20 @@ pub(super) fn mistake(at: &Location<'_>, error: &LockError) {
 /// The level is `warn` although calls still succeed, because the next failure may stop all locks.
 pub(super) fn master_fails(address: &str, error: &crate::error::BackendError) {
     log_line!(warn, address, %error, "quorum master is failing, continuing with the others");
+}
+
+/// The line stands for all calls of a minute, so it has neither the key nor the span of one.
+pub(super) fn backend_failure(error: &BackendError) {
+    log_line!(warn, parent: None, %error, "locked calls are failing because of the backend");
+}
+
+pub(super) fn result_given_up(lock: Subject<'_>) {
+    log!(
+        warn,
+        lock,
+        "gave up storing a result of `once`, because the backend never confirmed it, so a retry \
+         may run the function again"
+    );
 }
 
 pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {

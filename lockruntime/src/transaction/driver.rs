@@ -214,7 +214,10 @@ impl DriverError {
             Cause::Server(code) => judge(&ServerError { code, message }),
         };
         let separator = if advice.is_empty() { "" } else { "; " };
-        let error = BackendError::new(kind, format!("{context}: {message}{separator}{advice}"));
+        let mut error = BackendError::new(kind, format!("{context}: {message}{separator}{advice}"));
+        if (self.of_the_server()).is_some_and(|error| error.is_callers_fault()) {
+            error.blame_caller();
+        }
         match self.source {
             Some(source) => error.with_source(source),
             None => error,

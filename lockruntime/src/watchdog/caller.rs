@@ -219,6 +219,9 @@ impl Watchdog {
 /// Emits the event for a call that doesn't get its lock.
 fn refused(acquisition: &Acquisition, error: LockError) -> LockError {
     acquisition.emit(&Event::refused(acquisition.subject(), &error));
+    if let Some(cause) = error.backend_failure() {
+        acquisition.report_backend_failure(cause);
+    }
     error
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use tests::RedisServer;
+use tests::masters::Masters;
 use tests::server::{ClientCertificate, Settings};
 
 use super::instance::Instance;
@@ -82,4 +83,19 @@ async fn neither_an_outage_nor_the_data_of_a_key_goes_to_stderr() {
     assert_eq!(fail_100_requests(&server.url()).await, [""; 0]);
     server.kill();
     assert_eq!(fail_100_requests(&server.url()).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn with_a_subscriber_a_warning_names_both_dead_masters_of_a_quorum() {
+    let mut masters = Masters::start(3);
+    let url = masters.url();
+    let dead = &mut masters.servers[..2];
+    dead.iter_mut().for_each(RedisServer::kill);
+    let instance = Instance::start("readme_with_log", "", Some(&url)).await;
+    let (status, body) = instance.post("/boletos/1/pay", &[], "").await;
+    assert_eq!(status, 503, "{body}");
+    let log = instance.log();
+    let is_warning = |line: &&str| line.contains("WARN") && line.contains("calls are failing");
+    let line = log.lines().find(is_warning).expect(&log);
+    assert!(dead.iter().all(|it| line.contains(&it.address())), "{line}");
 }

@@ -10,6 +10,7 @@ mod deadlocks;
 mod events;
 mod metrics;
 mod mistakes;
+mod outages;
 mod redaction;
 mod silent_mistakes;
 mod spans;

@@ -71,6 +71,7 @@ async fn everything() {
     let guard = locks.lock("counted").acquire().await.unwrap();
     server.kill();
     drop(guard);
+    locks.lock("unserved").try_acquire().await.unwrap_err();
     let failed = || meters::value("lockruntime_release_failures_total", &[]) > 0.0;
     timing::until("a release fails", timing::timeout(), failed).await;
 }
@@ -139,6 +140,21 @@ fn the_files_load() {
             "{rule}"
         );
     }
+}
+
+#[test]
+fn the_manuals_table_lists_every_alert() {
+    let names = ALERTS
+        .lines()
+        .filter_map(|line| line.split_once("- alert: "));
+    let alerts: BTreeSet<_> = names.map(|(_, name)| name).collect();
+    let (_, section) = DOCS.split_once("\n## Alerts\n").unwrap();
+    let (section, _) = section.split_once("\n## ").unwrap();
+    let rows = section
+        .lines()
+        .filter(|row| row.starts_with("| `") && row.contains("](#"));
+    let listed: BTreeSet<_> = rows.filter_map(|row| row.split('`').nth(1)).collect();
+    assert_eq!(listed, alerts);
 }
 
 /// Brackets open and close in order.

@@ -17,6 +17,11 @@ use crate::options::Mode;
 /// The shortest pause between two requests of one ticket.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
 
+/// Whether a request to a healthy backend can fail like this, because it expires with its call.
+fn may_come_from_expiry(kind: BackendErrorKind) -> bool {
+    matches!(kind, BackendErrorKind::Timeout | BackendErrorKind::NoQuorum)
+}
+
 impl Step<'_> {
     pub(super) fn start(&mut self, last: Option<u64>) {
         // a shutdown may have ended the call already
@@ -111,7 +116,7 @@ impl Step<'_> {
                 self.queued(number, rank, left, sent)
             }
             Ok(Acquired::Queued { number, .. }) => self.queued_again(number),
-            Err(_) => {}
+            Err(error) => self.failed_late(&error),
             Ok(Acquired::Busy { left, waiting }) => {
                 self.not_stored();
                 if waits {
@@ -220,6 +225,9 @@ impl Step<'_> {
         let kind = error.kind();
         // A request expires with its call, so the last one's timeout mustn't hide the real cause.
         let was_cut_short = self.wait_ends() < sent + self.timing.request_timeout(spec.lease);
+        if !was_cut_short || !may_come_from_expiry(kind) {
+            self.state.acquire_error = Some(error.again());
+        }
         let error = match before {
             Some(before) if kind == BackendErrorKind::Timeout && was_cut_short => before.error,
             _ => error,
@@ -252,6 +260,28 @@ impl Step<'_> {
             error,
             tries: tries.saturating_add(1),
         }));
+    }
+
+    /// For a call that stops waiting without an error of the backend. If one of its requests has
+    /// failed, the backend is to blame all the same.
+    #[cold]
+    pub(super) fn report_acquire_error(&mut self) {
+        let Some(error) = self.state.acquire_error.take() else {
+            self.state.reports_late_failure = true;
+            return;
+        };
+        let error = error.about(&self.acquisition.spec.key);
+        (self.effects.event).get_or_insert(PendingEvent::BackendFailure(error));
+    }
+
+    /// In a steady queue, each call gets its turn just before its `wait` expires, so the failure of
+    /// its request only arrives afterwards.
+    #[cold]
+    fn failed_late(&mut self, error: &BackendError) {
+        if self.state.reports_late_failure && !may_come_from_expiry(error.kind()) {
+            self.state.acquire_error = Some(error.again());
+            self.report_acquire_error();
+        }
     }
 
     /// How long the call waits; `None` means without a limit.

@@ -23,7 +23,11 @@ impl Step<'_> {
         self.state.caller = None;
         let deadline = self.lease_deadline();
         let (cleanup, may_keep) = match &mut self.state.phase {
-            Phase::Acquiring { .. } | Phase::Queued { .. } => (Cleanup::Withdraw, false),
+            Phase::Acquiring { .. } | Phase::Queued { .. } => {
+                // A caller with its own timeout may never see one of our errors.
+                self.report_acquire_error();
+                (Cleanup::Withdraw, false)
+            }
             Phase::Granted { .. } => (Cleanup::Release, false),
             Phase::Held { stop, .. } => {
                 let stop = *stop;
@@ -157,6 +161,18 @@ impl Step<'_> {
         self.effects.done = true;
         self.effects.changed = true;
         self.block_key(false);
+    }
+
+    /// Stops repeating a release or withdrawal that the backend hasn't confirmed.
+    #[cold]
+    pub(super) fn give_up_leaving(&mut self) {
+        let Phase::Leaving(leaving) = &self.state.phase else {
+            return;
+        };
+        if leaving.delivery.is_some() {
+            self.effects.event = Some(PendingEvent::ResultGivenUp);
+        }
+        self.finish(leaving.outcome.unwrap_or(ReleaseOutcome::Unconfirmed));
     }
 
     pub(super) fn release_reply(&mut self, reply: Result<Released, BackendError>) {

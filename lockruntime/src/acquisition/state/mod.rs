@@ -100,6 +100,10 @@ pub(super) struct State {
     /// The storage has replied to this call.
     replied: bool,
     failures: Option<Box<Failures>>,
+    /// The last failure of an acquire request. Unlike `failures`, it outlasts a place in the queue.
+    acquire_error: Option<BackendError>,
+    /// The call has stopped waiting, and is reported if its last request turns out to have failed.
+    reports_late_failure: bool,
     /// How often the lock came with too little of its lease left.
     late_grants: u8,
     /// How often enough was left, but the confirmation was old.
@@ -145,6 +149,8 @@ impl State {
             acquire_again: false,
             replied: false,
             failures: None,
+            acquire_error: None,
+            reports_late_failure: false,
             late_grants: 0,
             old_confirmations: 0,
             rank: None,
@@ -249,7 +255,6 @@ impl State {
                 has_found_loss: self.has_found_loss,
                 ..ExitState::DONE
             },
-            Phase::Done(_) => ExitState::DONE,
         }
     }
 
@@ -521,10 +526,7 @@ impl<'a> Step<'a> {
                 self.finish(ReleaseOutcome::Unconfirmed);
             }
             Phase::Held { .. } => self.lose(LossReason::WatchdogEnded),
-            Phase::Leaving(leaving) => {
-                let outcome = leaving.outcome.unwrap_or(ReleaseOutcome::Unconfirmed);
-                self.finish(outcome);
-            }
+            Phase::Leaving(_) => self.give_up_leaving(),
             Phase::Lost { .. } | Phase::Done(_) => {}
         }
     }
@@ -553,6 +555,9 @@ impl<'a> Step<'a> {
         match &mut self.state.phase {
             Phase::Acquiring { .. } | Phase::Queued { .. } if waited => {
                 let error = self.timed_out();
+                if error.is_busy() {
+                    self.report_acquire_error();
+                }
                 self.refuse(error);
                 self.advance(false);
             }
@@ -613,8 +618,7 @@ impl<'a> Step<'a> {
                     return self.finish(outcome);
                 }
                 if leaving.has_expired(now) {
-                    let outcome = leaving.outcome.unwrap_or(ReleaseOutcome::Unconfirmed);
-                    return self.finish(outcome);
+                    return self.give_up_leaving();
                 }
                 let until = if direct {
                     now + self.timing.request_timeout(spec.lease)

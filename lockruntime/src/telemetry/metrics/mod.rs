@@ -27,6 +27,13 @@ pub(super) fn event(event: &super::Event<'_>) {
     v0_25::record::event(event);
 }
 
+pub(super) fn backend_failure(lock: super::Subject<'_>, kind: crate::error::BackendErrorKind) {
+    #[cfg(feature = "metrics")]
+    v0_24::record::backend_failure(lock, kind);
+    #[cfg(feature = "metrics-0_25")]
+    v0_25::record::backend_failure(lock, kind);
+}
+
 pub(super) fn background(key: &'static str, event: &super::BackgroundEvent<'_>) {
     #[cfg(feature = "metrics")]
     v0_24::record::background(key, event);

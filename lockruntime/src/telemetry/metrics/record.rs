@@ -5,7 +5,7 @@ use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use super::facade::{Key, Label, Level, Metadata, counter, gauge, histogram, with_recorder};
-use crate::error::LossReason;
+use crate::error::{BackendErrorKind, LossReason};
 use crate::options::Mode;
 use crate::telemetry::{BackgroundEvent, Event, Subject};
 
@@ -101,8 +101,11 @@ pub(crate) fn event(event: &Event<'_>) {
         Event::TransactionEvicted { lock, .. } => {
             count!("lockruntime_transactions_evicted_total", lock);
         }
-        Event::TransactionFailed { lock, .. } => {
+        Event::TransactionFailed { lock, error } => {
             count!("lockruntime_transactions_failed_total", lock);
+            if let Some(error) = error.backend_failure() {
+                backend_failure(lock, error.kind());
+            }
         }
         Event::Found { .. } => {}
         Event::Interrupted {
@@ -124,6 +127,24 @@ pub(crate) fn event(event: &Event<'_>) {
             count!("lockruntime_marks_found_total", lock, "action" => action);
         }
     }
+}
+
+pub(crate) fn backend_failure(lock: Subject<'_>, kind: BackendErrorKind) {
+    let kind = match kind {
+        BackendErrorKind::Foreign => "foreign",
+        BackendErrorKind::NoQuorum => "no_quorum",
+        BackendErrorKind::NotReady => "not_ready",
+        BackendErrorKind::NotReplicated => "not_replicated",
+        BackendErrorKind::OutOfMemory => "out_of_memory",
+        BackendErrorKind::Permission => "permission",
+        BackendErrorKind::Protocol => "protocol",
+        BackendErrorKind::ReadOnly => "read_only",
+        BackendErrorKind::Timeout => "timeout",
+        BackendErrorKind::Tls => "tls",
+        BackendErrorKind::Unreachable => "unreachable",
+        BackendErrorKind::Unsupported => "unsupported",
+    };
+    count!("lockruntime_backend_failures_total", lock, "kind" => kind);
 }
 
 pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {

@@ -663,6 +663,7 @@ impl World {
             reentrant: None,
             inner: self.rng.random_range(0..3) == 0,
             marks: once,
+            has_own_log: false,
             on_lost: OnLost::Cancel,
             wait,
             max_waiters: (self.rng.random_range(0..5) == 0).then_some(2),

@@ -31,6 +31,10 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 fn main() -> Outcome {
     match std::env::args().nth(1).as_deref() {
         Some("readme_first") => readme::main(),
+        Some("readme_with_log") => {
+            tracing_subscriber::fmt::init();
+            readme::main()
+        }
         Some("readme_once") => on_axum::run(|_| axum::Router::new(), readme::once::pay),
         Some("axum") => on_axum::run(routes::for_axum, on_axum::pay),
         Some("actix") => on_actix::run(routes::for_actix),
