@@ -502,3 +502,83 @@ tests:
       - expr: count by (namespace, job) (ALERTS{alertname="MarksAreLeft", alertstate="firing"})
         eval_time: 5m
         exp_samples: [{labels: '{namespace="prod", job="api"}', value: 1}]
+  - name: calls fail from minute 20 to 40, however few they are, and through restarts
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_backend_failures_total{job="busy", instance="a", template="boleto:<id>", kind="no_quorum"}'
+        values: '_x20 240+240x20 5040x20'
+      - series: 'lockruntime_backend_failures_total{job="rare", instance="a", template="boleto:<id>", kind="no_quorum"}'
+        values: '_x20 1+1x20 21x20'
+      - series: 'lockruntime_backend_failures_total{job="uneven", instance="a", template="boleto:<id>", kind="no_quorum"}'
+        values: '7x19 8 8 10 10 12 12 14 14 16 16 18 18 20 20 22 22 24 24 26 26 28x20'
+      # Each call is the first failure of another series.
+      - series: 'lockruntime_backend_failures_total{job="spread", instance="a", template="boleto:<id>", kind="no_quorum"}'
+        values: '_x20 1x7 2x7 3x20'
+      - series: 'lockruntime_backend_failures_total{job="spread", instance="b", template="boleto:<id>", kind="no_quorum"}'
+        values: '_x22 1x7 2x7 3x20'
+      - series: 'lockruntime_backend_failures_total{job="spread", instance="c", template="boleto:<id>", kind="no_quorum"}'
+        values: '_x24 1x7 2x7 3x20'
+      - series: 'lockruntime_backend_failures_total{job="spread", instance="d", template="boleto:<id>", kind="no_quorum"}'
+        values: '_x26 1x7 2x7 3x20'
+      # A restart during the outage, and one after which a process counts to its old value again.
+      - series: 'lockruntime_backend_failures_total{job="restarted", instance="a", template="boleto:<id>", kind="no_quorum"}'
+        values: '_x20 1 2 3 stale _ 1+1x15 16x20'
+      - series: 'lockruntime_backend_failures_total{job="again", instance="a", template="boleto:<id>", kind="no_quorum"}'
+        values: '1x9 stale _x9 1 1 2+1x18 20x20'
+      - series: 'up{job="again", instance="a"}'
+        values: '1x9 0 1x50'
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="LockCallsFail", alertstate="firing"})
+        eval_time: 25m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="LockCallsFail", alertstate="firing"})
+        eval_time: 26m
+        exp_samples:
+          - {labels: '{job="busy"}', value: 1}
+          - {labels: '{job="rare"}', value: 1}
+          - {labels: '{job="uneven"}', value: 1}
+          - {labels: '{job="spread"}', value: 1}
+          - {labels: '{job="restarted"}', value: 1}
+          - {labels: '{job="again"}', value: 1}
+      - expr: count by (job) (ALERTS{alertname="LockCallsFail", alertstate="firing"})
+        eval_time: 38m
+        exp_samples:
+          - {labels: '{job="busy"}', value: 1}
+          - {labels: '{job="rare"}', value: 1}
+          - {labels: '{job="uneven"}', value: 1}
+          - {labels: '{job="spread"}', value: 1}
+          - {labels: '{job="restarted"}', value: 1}
+          - {labels: '{job="again"}', value: 1}
+      - expr: count by (job) (ALERTS{alertname="LockCallsFail", alertstate="firing"})
+        eval_time: 46m
+        exp_samples: []
+  - name: a deploy, contention, bad keys and a failover of 30 s fail no calls for long
+    interval: 30s
+    input_series:
+      # Calls without a `wait` fail up to a lease after the failover.
+      - series: 'lockruntime_backend_failures_total{job="failover", instance="a", template="boleto:<id>", kind="unreachable"}'
+        values: '_x40 50 90 95x78'
+      - series: 'lockruntime_backend_failures_total{job="failover", instance="b", template="boleto:<id>", kind="read_only"}'
+        values: '3x40 4 60 61x77'
+      - series: 'up{job="failover", instance="a"}'
+        values: '1x120'
+      - series: 'up{job="failover", instance="b"}'
+        values: '1x120'
+      # The old process has counted an earlier failover.
+      - series: 'lockruntime_backend_failures_total{job="deploy", instance="a", template="boleto:<id>", kind="no_quorum"}'
+        values: '12x60 stale'
+      - series: 'up{job="deploy", instance="a"}'
+        values: '1x60 stale'
+      - series: 'up{job="deploy", instance="b"}'
+        values: '_x58 1x62'
+      - series: 'lockruntime_refused_total{job="deploy", instance="b", template="boleto:<id>", mode="reject", reason="busy"}'
+        values: '_x58 20+20x62'
+      - series: 'lockruntime_refused_total{job="deploy", instance="b", template="boleto:<id>", mode="reject", reason="failed"}'
+        values: '_x58 20+20x62'
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertstate="firing"}[1h])) or vector(0)
+        eval_time: 60m
+        exp_samples: [{value: 0}]
+      - expr: count by (job) (ALERTS{alertname="LockCallsFail", alertstate="pending"})
+        eval_time: 22m
+        exp_samples: [{labels: '{job="failover"}', value: 1}]

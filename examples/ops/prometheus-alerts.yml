@@ -28,6 +28,21 @@ groups:
         annotations:
           summary: The lock backend at {{ $labels.address }} is unreachable or refuses writes
           description: "Locks that need this server can't be acquired or renewed. On a quorum, locks still work while a majority of the masters is up. Run lockctl doctor."
+      # It fires after 6 minutes of failures that are at most 3 minutes apart, so one call a minute is enough, and one short failover isn't.
+      # The first line also remembers the failures of a process that has just ended.
+      - alert: LockCallsFail
+        expr: |
+          sum by (namespace, job) (
+            (last_over_time(lockruntime_backend_failures_total[3m]) unless last_over_time(lockruntime_backend_failures_total[3m]) == last_over_time(lockruntime_backend_failures_total[1h] offset 3m))
+            or (lockruntime_backend_failures_total unless lockruntime_backend_failures_total offset 3m) and on (job, instance) up offset 3m == 1
+            or increase(lockruntime_backend_failures_total[3m])
+          ) > 0
+        for: 6m
+        labels:
+          severity: critical
+        annotations:
+          summary: Locked calls of {{ $labels.job }} keep failing because of their backend
+          description: "The service's warnings and errors name the cause. Run lockctl doctor. See operating.md#calls-fail-for-all-keys."
       - alert: LockRenewalsFail
         expr: sum by (template) (rate(lockruntime_renewals_total{result="failed"}[5m])) > 0
         for: 5m
