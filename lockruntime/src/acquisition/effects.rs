@@ -176,6 +176,8 @@ pub(super) enum PendingEvent {
     /// The call has stopped waiting, and its own error, if it has one, doesn't show this cause.
     BackendFailure(BackendError),
     ResultGivenUp,
+    /// A release has failed, and is repeated without the value of its result.
+    ValueGivenUp(BackendError),
     StuckWait(Duration),
     StuckHold(Duration),
 }
@@ -257,6 +259,10 @@ impl Effects {
                 return acquisition.report_backend_failure(error);
             }
             PendingEvent::ResultGivenUp => return Observer::log_result_given_up(lock),
+            PendingEvent::ValueGivenUp(ref error) => {
+                Observer::log_value_given_up(lock, error);
+                return (acquisition.observer).emit_unlogged(&Event::ReleaseFailed { lock, error });
+            }
             PendingEvent::StuckWait(waited) => Event::StuckWait { lock, waited },
             PendingEvent::StuckHold(held) => Event::StuckHold { lock, held },
         };

@@ -34,6 +34,7 @@ mod trace {
     pub(super) fn master_fails(_: &str, _: &crate::error::BackendError) {}
     pub(super) fn backend_failure(_: &crate::error::BackendError) {}
     pub(super) fn result_given_up(_: super::Subject<'_>) {}
+    pub(super) fn value_given_up(_: super::Subject<'_>, _: &crate::error::BackendError) {}
     pub(super) fn possible_deadlock(_: &super::NestedWait<'_>) {}
     pub(super) fn cut_off(_: super::CutOff, _: super::Subject<'_>, _: &str) {}
     pub(crate) fn not_run(_: &crate::error::LockError) {}

@@ -141,6 +141,10 @@ impl Observer {
         call_safely(|| trace::result_given_up(lock));
     }
 
+    pub(crate) fn log_value_given_up(lock: Subject<'_>, error: &BackendError) {
+        call_safely(|| trace::value_given_up(lock, error));
+    }
+
     /// Logs the wait unless the same code has just done so. Returns whether it has logged.
     pub(crate) fn warn_of_deadlock(&self, wait: &NestedWait<'_>) -> bool {
         let may_log = self.deadlock_lines.claim_line(wait.place);

@@ -40,6 +40,10 @@ pub(super) fn result_given_up(lock: Subject<'_>) {
     );
 }
 
+pub(super) fn value_given_up(lock: Subject<'_>, error: &BackendError) {
+    log!(warn, lock, %error, "gave up storing the value of a result, so a retry gets `NoResult`");
+}
+
 pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {
     let held: Vec<String> = wait
         .held

@@ -6,11 +6,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lockruntime::testing::TestLocks;
 use lockruntime::{BackendErrorKind as Kind, LockError, LockManager, distributed_lock};
+use tests::fault::Proxy;
 use tests::logs::ThreadLog;
 use tests::masters::Masters;
 use tests::postgres::{self, DATABASE, PostgresServer};
 use tests::server::{ClientCertificate, Settings, manager_builder};
-use tests::{RedisServer, calls, meters, timing, wire};
+use tests::{RedisServer, calls, logs, meters, timing, wire};
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -372,4 +373,22 @@ async fn only_a_release_with_a_result_warns_when_it_is_given_up() {
         sleep(HOUR).await;
         assert_eq!(count_lines(&log, "gave up storing a result"), warnings);
     }
+}
+
+#[tokio::test]
+async fn a_value_that_the_backend_keeps_refusing_is_given_up_with_a_warning() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let locks = server.manager_at(&proxy.address());
+    let _limit = proxy.hang_up_at(|request| request.arguments().iter().any(|it| it.len() > 50_000));
+    let once = locks.lock("refused-value").once(HOUR);
+    let large = async { Ok::<_, ()>("x".repeat(100_000)) };
+    once.run(large).await.unwrap().unwrap();
+    timing::soon("the release is confirmed", locks.shutdown(HOUR)).await;
+    let lines = logs::warnings_about(&["refused-value"]).concat();
+    assert_eq!(
+        lines.matches("gave up storing the value").count(),
+        1,
+        "{lines}"
+    );
 }

@@ -229,8 +229,8 @@ impl Step<'_> {
                         "the backend rejected a result of {size} bytes, so the call is recorded \
                          as successful without its value: {error}"
                     );
-                    let error = Box::new(BackendError::new(error.kind(), message));
-                    self.effects.event = Some(PendingEvent::ReleaseFailed(error));
+                    let error = BackendError::new(error.kind(), message);
+                    self.effects.event = Some(PendingEvent::ValueGivenUp(error));
                 } else if !std::mem::replace(&mut leaving.reported, true) {
                     self.effects.event = Some(PendingEvent::ReleaseFailed(Box::new(error)));
                 }
