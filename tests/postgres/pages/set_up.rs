@@ -3,10 +3,12 @@
 use std::io::Read;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
-use tests::RedisServer;
+use examples::Call;
 use tests::masters::Masters;
 use tests::server::{ClientCertificate, Settings};
+use tests::{RedisServer, timing};
 
 use super::instance::Instance;
 use crate::bank::SERVERS;
@@ -92,8 +94,11 @@ async fn with_a_subscriber_a_warning_names_both_dead_masters_of_a_quorum() {
     let dead = &mut masters.servers[..2];
     dead.iter_mut().for_each(RedisServer::kill);
     let instance = Instance::start("readme_with_log", "", Some(&url)).await;
-    let (status, body) = instance.post("/boletos/1/pay", &[], "").await;
-    assert_eq!(status, 503, "{body}");
+    let call = Call::post_with(instance.address, "/boletos/1/pay", &[], "").await;
+    // The README's function has no `wait`, so it retries for its whole lease.
+    let limit = Duration::from_secs(30) + timing::timeout();
+    let response = tokio::time::timeout(limit, call.unwrap().response()).await;
+    assert_eq!(response.unwrap().unwrap().status, 503);
     let log = instance.log();
     let is_warning = |line: &&str| line.contains("WARN") && line.contains("calls are failing");
     let line = log.lines().find(is_warning).expect(&log);
