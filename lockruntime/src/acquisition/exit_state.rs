@@ -14,7 +14,7 @@ pub(crate) struct ExitState {
     pub(crate) is_unanswered: bool,
     /// Whether a locked mutex hides a call, which may be in any state.
     pub(crate) is_hidden: bool,
-    /// Whether a release has found its lock gone. The manager may not have logged that yet.
+    /// Whether a release in the background has found its lock gone, which may not be logged yet.
     pub(crate) has_found_loss: bool,
 }
 

@@ -274,7 +274,7 @@ impl Step<'_> {
         if outcome == ReleaseOutcome::NotHeld && leaving.deadline < Moment::END {
             self.effects.was_lost = true;
             // A deadline of zero is a loss that was known before.
-            self.state.has_found_loss = leaving.deadline > Moment::ZERO;
+            self.state.has_found_loss = leaving.dropped && leaving.deadline > Moment::ZERO;
         }
         let outcome = *leaving.outcome.get_or_insert(outcome);
         // A release doesn't remove a ticket from the queue.

@@ -127,7 +127,7 @@ pub(super) struct State {
     /// Until when a renewal may have made the lock last. After an extension that is more than a lease away.
     renewed_until: Moment,
     release_error: Option<Box<BackendError>>,
-    /// The release has found the lock gone.
+    /// A release that no caller awaits has found the lock gone.
     has_found_loss: bool,
     /// Calls for the same key wait until this one has released its lock (invariant 9).
     blocks_key: bool,
