@@ -1,4 +1,4 @@
-//! Both kinds of transaction log a wrong call, as `tests/redis/telemetry/mistakes.rs` shows for
+//! Both kinds of transaction log a wrong call, as `tests/telemetry/mistakes.rs` shows for
 //! plain locks.
 
 use lockruntime::{LockError, distributed_lock};

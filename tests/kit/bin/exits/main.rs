@@ -1,4 +1,4 @@
-//! A short program that ends in the way that its arguments name; see `redis/hosts/exits.rs`.
+//! A short program that ends in the way that its arguments name; see `hosts/exits.rs`.
 //!
 //! The arguments are the ending, the runtime, and `new` or `direct` for the connection. The locks
 //! are at `LOCK_URL`, and those of a second manager at `OTHER_URL`. The program prints `ready` when

@@ -11,9 +11,9 @@ use tests::calls::variant;
 use tests::{RedisServer, meters, tidy, timing, wire};
 use tokio::time::sleep;
 
-const DOCS: &str = include_str!("../../../lockruntime/src/docs/operating.md");
-const DASHBOARD: &str = include_str!("../../../examples/ops/grafana-dashboard.json");
-const ALERTS: &str = include_str!("../../../examples/ops/prometheus-alerts.yml");
+const DOCS: &str = include_str!("../../lockruntime/src/docs/operating.md");
+const DASHBOARD: &str = include_str!("../../examples/ops/grafana-dashboard.json");
+const ALERTS: &str = include_str!("../../examples/ops/prometheus-alerts.yml");
 const FINISHED: &str = "lockruntime_job_finished_timestamp_seconds";
 const FAILURES: &str = "lockruntime_background_failures_total";
 const SECOND: Duration = Duration::from_secs(1);

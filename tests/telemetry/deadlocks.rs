@@ -302,7 +302,7 @@ async fn two_deadlocked_processes_name_both_keys_and_a_restart_frees_them() {
             "{line}"
         );
     }
-    assert!(include_str!("../../../lockruntime/src/docs/operating.md").contains(PHRASE));
+    assert!(include_str!("../../lockruntime/src/docs/operating.md").contains(PHRASE));
 
     processes[0].terminate();
     assert_eq!(count_failures(&server, processes), [10, 0]);

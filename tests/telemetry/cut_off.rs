@@ -278,7 +278,7 @@ async fn a_healthy_service_with_a_job_a_leader_and_a_deploy_logs_none_of_these()
 
 #[test]
 fn the_runbook_quotes_these_lines() {
-    let runbook = include_str!("../../../lockruntime/src/docs/operating.md");
+    let runbook = include_str!("../../lockruntime/src/docs/operating.md");
     for phrase in [AT_LIMIT, DROPPED, MARKED, RERUN] {
         assert!(runbook.contains(phrase), "{phrase}");
     }
