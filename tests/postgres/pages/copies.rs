@@ -83,12 +83,12 @@ fn the_code_of_jobs_is_tested() {
 #[test]
 fn the_code_of_key_changes_is_tested() {
     Page::read("lockruntime/src/docs/guide/key_changes.md")
-        .file("tests/postgres/deploys/changes/plain.rs")
-        .file("tests/postgres/deploys/changes/once/refuse.rs")
-        .file("tests/postgres/deploys/changes/once/lookup.rs")
-        .file("tests/postgres/deploys/changes/rows.rs")
-        .file("tests/postgres/deploys/changes/startup.rs")
-        .file("tests/postgres/deploys/changes/background.rs")
+        .file("tests/deploys/changes/plain.rs")
+        .file("tests/deploys/changes/once/refuse.rs")
+        .file("tests/deploys/changes/once/lookup.rs")
+        .file("tests/deploys/changes/rows.rs")
+        .file("tests/deploys/changes/startup.rs")
+        .file("tests/deploys/changes/background.rs")
         .file("tests/postgres/pages/boletos/moving/mod.rs")
         .file("tests/postgres/pages/boletos/moving/refuse.rs")
         .file("tests/postgres/pages/boletos/moving/lookup.rs")
@@ -99,8 +99,8 @@ fn the_code_of_key_changes_is_tested() {
 fn the_code_of_leaders_is_tested() {
     Page::read("lockruntime/src/docs/guide/leaders.md")
         .file("tests/postgres/pages/services/worker.rs")
-        .file("tests/postgres/deploys/flags.rs")
-        .file("tests/postgres/deploys/term_tasks.rs")
+        .file("tests/deploys/flags.rs")
+        .file("tests/deploys/term_tasks.rs")
         .assert_same();
 }
 
@@ -126,15 +126,15 @@ fn the_code_of_payments_is_tested() {
         .file_without("examples/boletos/actix_main.rs", &additions)
         .file("tests/postgres/pages/boletos/on_axum.rs")
         .file("tests/postgres/pages/boletos/on_actix.rs")
-        .file("tests/postgres/deploys/banks/with_key.rs")
-        .file("tests/postgres/deploys/banks/with_lookup.rs")
+        .file("tests/deploys/banks/with_key.rs")
+        .file("tests/deploys/banks/with_lookup.rs")
         .assert_same();
 }
 
 #[test]
 fn the_code_of_shutdown_is_tested() {
     Page::read("lockruntime/src/docs/guide/shutdown.md")
-        .file("tests/postgres/deploys/serve.rs")
+        .file("tests/deploys/serve.rs")
         .assert_same();
 }
 

@@ -5,10 +5,10 @@
 
 // The example's files expect each other at the crate's root.
 #[expect(unreachable_pub, reason = "the file is that of the guide")]
-#[path = "../../../examples/boletos/bank.rs"]
+#[path = "../../examples/boletos/bank.rs"]
 mod bank;
 #[expect(unreachable_pub, reason = "the file is that of the guide")]
-#[path = "../../../examples/boletos/payments.rs"]
+#[path = "../../examples/boletos/payments.rs"]
 mod payments;
 
 mod banks;

@@ -2,15 +2,15 @@
 
 #![expect(unreachable_pub, reason = "the files are those of the guide")]
 
-#[path = "../../../../examples/pending/bank.rs"]
+#[path = "../../../examples/pending/bank.rs"]
 mod bank;
 #[expect(dead_code, reason = "the tests don't wait for the schedule")]
-#[path = "../../../../examples/pending/job.rs"]
+#[path = "../../../examples/pending/job.rs"]
 mod job;
 mod outages;
-#[path = "../../../../examples/pending/payments.rs"]
+#[path = "../../../examples/pending/payments.rs"]
 mod payments;
-#[path = "../../../../examples/pending/routes.rs"]
+#[path = "../../../examples/pending/routes.rs"]
 mod routes;
 mod site;
 
@@ -28,7 +28,7 @@ use payments::State::{Failed, New, Paid, Returned, Sent};
 use payments::{PayError, advance, create, decide};
 use site::Site;
 
-const SCHEMA: &str = include_str!("../../../../examples/pending/schema.sql");
+const SCHEMA: &str = include_str!("../../../examples/pending/schema.sql");
 const BOLETO: &str = r#"{"barcode": "00193373700000001000500940144816060680935031", "cents": 100}"#;
 const WITHDRAWAL: &str = r#"{"cents": 100}"#;
 const LOCK_ROWS: &str = "SELECT FROM payments FOR UPDATE";
@@ -41,8 +41,8 @@ async fn create_unsent(site: &Site, key: &str) -> String {
 
 #[test]
 fn the_page_shows_the_code_of_the_example() {
-    let page = include_str!("../../../../lockruntime/src/docs/guide/pending.md");
-    let code = include_str!("../../../../examples/pending/payments.rs");
+    let page = include_str!("../../../lockruntime/src/docs/guide/pending.md");
+    let code = include_str!("../../../examples/pending/payments.rs");
     for (fence, file) in [("```sql", SCHEMA), ("```rust,ignore", code)] {
         let (_, rest) = page.split_once(fence).unwrap();
         let (block, _) = rest.split_once("```").unwrap();

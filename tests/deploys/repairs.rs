@@ -10,7 +10,7 @@ use tests::{RedisServer, timing};
 use crate::bank::Bank;
 use crate::payments::{PayError, pay};
 
-const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/payments.md");
+const PAGE: &str = include_str!("../../lockruntime/src/docs/guide/payments.md");
 
 /// Runs the page's command that has this flag, with each `(old, new)` text replaced.
 pub(super) async fn run_page_command(url: &str, flag: &str, edits: &[(&str, &str)]) -> Output {

@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 use tests::server::Port;
 use tests::{Child, RedisServer, timing};
 
-const README: &str = include_str!("../../../README.md");
-const GUIDE: &str = include_str!("../../../lockruntime/src/docs/guide/payments.md");
+const README: &str = include_str!("../../README.md");
+const GUIDE: &str = include_str!("../../lockruntime/src/docs/guide/payments.md");
 
 struct Machine {
     redis: RedisServer,

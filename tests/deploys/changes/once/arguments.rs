@@ -213,10 +213,10 @@ async fn an_outer_handler_stores_an_inner_422_but_no_503() {
 
 #[test]
 fn the_page_places_every_argument_of_the_attribute() {
-    let page = include_str!("../../../../../lockruntime/src/docs/guide/key_changes.md");
+    let page = include_str!("../../../../lockruntime/src/docs/guide/key_changes.md");
     let (_, section) = page.split_once("### Where each argument goes").unwrap();
     let (section, _) = section.split_once("\n## ").unwrap();
-    let source = include_str!("../../../../../lockmacro/src/parse/argument.rs");
+    let source = include_str!("../../../../lockmacro/src/parse/argument.rs");
     let (_, list) = source.split_once("\narguments! {\n").unwrap();
     for line in list.lines().take_while(|line| *line != "}") {
         let name = line.split('"').nth(1).unwrap();

@@ -2,7 +2,7 @@
 
 #![expect(unreachable_pub, reason = "the files are those of the guide")]
 
-#[path = "../pages/code/reconcile.rs"]
+#[path = "../postgres/pages/code/reconcile.rs"]
 mod job;
 
 use std::cell::Cell;
