@@ -1,6 +1,6 @@
 //! The payments guide's service as two processes, one in each framework, with the reconciling job.
 //! Its bank doesn't deduplicate, its clients are impatient, and its processes are killed and
-//! deployed. An operator frees the marks that the job leaves. The program is `pages/boletos`.
+//! deployed. An operator frees the marks that the job leaves. The program is `pages/guide/boletos`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
 //! `run_term` and `campaign` as three processes, on Redis and on PostgreSQL. Their program is
-//! `pages/services/elections.rs`, and their lease is ten of its seconds.
+//! `pages/guide/services/elections.rs`, and their lease is ten of its seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

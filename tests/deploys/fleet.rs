@@ -1,5 +1,5 @@
 //! Instances of one service on one backend. They share a folder, in which the test sets flags and
-//! reads their journal; see `pages/services/steps.rs`.
+//! reads their journal; see `pages/guide/services/steps.rs`.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;

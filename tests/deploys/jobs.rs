@@ -125,7 +125,7 @@ async fn a_run_that_outlasts_its_period_does_not_overlap_the_next() {
     assert!(tokens.lock().unwrap().is_sorted_by(|one, next| one < next));
 }
 
-#[path = "../postgres/pages/code/batch.rs"]
+#[path = "../pages/guide/code/batch.rs"]
 mod batch;
 
 mod bank {

@@ -1,5 +1,5 @@
 //! `LockManager::serve`, and jobs, consumers and leaders. Most tests run the pages' code as
-//! processes with scaled durations; `pages/services` has that program.
+//! processes with scaled durations; `pages/guide/services` has that program.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 

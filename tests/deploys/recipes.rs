@@ -7,7 +7,7 @@ use tests::timing;
 
 use crate::fleet::{Fleet, Instance, wait_until};
 
-/// The job's period in a page's seconds, as in `pages/services/background.rs`.
+/// The job's period in a page's seconds, as in `pages/guide/services/background.rs`.
 const PERIOD: u32 = 50;
 
 fn fleet(recipe: &'static str, host: &'static str) -> Fleet {

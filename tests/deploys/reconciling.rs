@@ -2,7 +2,7 @@
 
 #![expect(unreachable_pub, reason = "the files are those of the guide")]
 
-#[path = "../postgres/pages/code/reconcile.rs"]
+#[path = "../pages/guide/code/reconcile.rs"]
 mod job;
 
 use std::cell::Cell;

@@ -154,16 +154,16 @@ async fn the_spellings_that_name_no_driver_mean_sqlx_0_9() {
     assert_eq!(bank.receipts().await.len(), 7);
 }
 
-#[path = "pages/code/with_deadpool.rs"]
+#[path = "../pages/guide/code/with_deadpool.rs"]
 mod with_deadpool;
-#[path = "pages/code/with_diesel.rs"]
+#[path = "../pages/guide/code/with_diesel.rs"]
 mod with_diesel;
-#[path = "pages/code/with_sqlx.rs"]
+#[path = "../pages/guide/code/with_sqlx.rs"]
 pub(crate) mod with_sqlx;
 mod with_sqlx_0_8 {
     use sqlx_0_8 as sqlx;
 
-    include!("pages/code/with_sqlx.rs");
+    include!("../pages/guide/code/with_sqlx.rs");
 }
 
 /// The guide's example for a driver pays once.

@@ -24,6 +24,7 @@ mod mistyped_urls;
 mod names;
 mod once;
 mod outcomes;
+#[path = "../pages/guide/mod.rs"]
 mod pages;
 mod pauses;
 mod pool;

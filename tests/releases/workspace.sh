@@ -90,6 +90,11 @@ END
   cp -Rp "$old/tests/$kit" "$workspace/released/tests/src"
   cp -Rp "$old/tests/$forms" "$workspace/released/tests/macro_pass"
   cp -Rp "$old/tests/postgres" "$workspace/released/tests"
+  # The tests of the drivers include blocks of the guide, which releases up to 433f4e38 keep in tests/postgres.
+  if [ -d "$old/tests/pages/guide" ]; then
+    mkdir "$workspace/released/tests/pages"
+    cp -Rp "$old/tests/pages/guide" "$workspace/released/tests/pages"
+  fi
   cat > "$workspace/released/tests/Cargo.toml" << END
 package = { name = "old_tests", edition = "2024", autobins = false }
 lib = { name = "tests" }
@@ -97,7 +102,9 @@ test = [{ name = "old_macro_pass", path = "macro_pass/main.rs" }]
 $(dependencies "$old/tests")
 async-trait = "0.1"
 END
-  sed -E '/^mod (backend|chaos|current_schema|guide|lockctl|pages|service);/d' "$old/tests/postgres/main.rs" > "$workspace/released/tests/postgres/main.rs"
+  # A module's `path` goes with it, or it would apply to the next module.
+  sed -E -e '/^mod (backend|chaos|current_schema|guide|lockctl|pages|service);/d' -e '/^#\[path = "\.\.\/pages\//d' \
+    "$old/tests/postgres/main.rs" > "$workspace/released/tests/postgres/main.rs"
   local own_client=
   [ ! -f "$old/tests/postgres/own_client.rs" ] || own_client=', { name = "old_own_client", path = "own_client.rs" }'
   cat > "$workspace/released/tests/postgres/Cargo.toml" << END

@@ -45,6 +45,7 @@ mod opaque_errors;
 mod paid_once;
 mod real_keys;
 mod responded;
+#[path = "../pages/service_page/mod.rs"]
 mod service_page;
 mod shutdown;
 mod site;

@@ -1,5 +1,5 @@
 //! The payment moves to another backend or `app`, as processes. The program is
-//! `pages/boletos/moving`.
+//! `pages/guide/boletos/moving`.
 
 use std::net::TcpStream;
 use std::process::Command;

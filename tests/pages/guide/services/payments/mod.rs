@@ -2,7 +2,7 @@
 
 #![expect(
     dead_code,
-    reason = "`pages/within_service.rs` runs the example's test"
+    reason = "`pages/guide/within_service.rs` runs the example's test"
 )]
 
 pub(crate) mod layer;

@@ -112,8 +112,8 @@ mod readme {
     fn its_code_is_tested() {
         tests::page::Page::read("README.md")
             .skip_block("/* … */")
-            .file("tests/postgres/pages/services/readme.rs")
-            .file("tests/postgres/pages/services/on_axum.rs")
+            .file("tests/pages/guide/services/readme.rs")
+            .file("tests/pages/guide/services/on_axum.rs")
             .assert_same();
     }
 }

@@ -133,7 +133,7 @@ async fn the_two_examples_take_turns() {
 #[test]
 fn all_code_of_the_page_is_tested() {
     let axum = "examples/axum_service.rs";
-    let axum_recipes = "tests/web/service_page/on_axum.rs";
+    let axum_recipes = "tests/pages/service_page/on_axum.rs";
     Page::read("lockruntime/src/docs/guide/service.md")
         .skip_block("fn install_test_locks") // `tests/pages` runs it.
         .excerpt(axum, "use std::time", 1)
@@ -145,7 +145,7 @@ fn all_code_of_the_page_is_tested() {
         .excerpt(axum_recipes, "impl From<LockError>", 6)
         .excerpt(axum_recipes, "let error", 4)
         .excerpt(
-            "tests/web/service_page/on_actix.rs",
+            "tests/pages/service_page/on_actix.rs",
             "if let Some(error)",
             3,
         )

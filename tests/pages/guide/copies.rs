@@ -5,7 +5,7 @@ use tests::page::Page;
 #[test]
 fn the_code_of_background_is_tested() {
     Page::read("lockruntime/src/docs/guide/background.md")
-        .file("tests/postgres/pages/services/worker.rs")
+        .file("tests/pages/guide/services/worker.rs")
         .assert_same();
 }
 
@@ -13,9 +13,9 @@ fn the_code_of_background_is_tested() {
 fn the_code_of_consumers_is_tested() {
     let imports = ["use std::time", "use lockruntime", "use tokio", "use crate"];
     Page::read("lockruntime/src/docs/guide/consumers.md")
-        .file("tests/postgres/pages/services/worker.rs")
-        .file("tests/postgres/pages/code/is_outage.rs")
-        .file("tests/postgres/pages/snippets.rs")
+        .file("tests/pages/guide/services/worker.rs")
+        .file("tests/pages/guide/code/is_outage.rs")
+        .file("tests/pages/guide/snippets.rs")
         .file_without("examples/consumer/recipe.rs", &imports)
         .assert_same();
 }
@@ -67,7 +67,7 @@ fn the_code_of_guards_is_tested() {
 #[test]
 fn the_code_of_idempotency_is_tested() {
     Page::read("lockruntime/src/docs/guide/idempotency.md")
-        .file("tests/postgres/pages/services/payments/layer.rs")
+        .file("tests/pages/guide/services/payments/layer.rs")
         .assert_same();
 }
 
@@ -75,8 +75,8 @@ fn the_code_of_idempotency_is_tested() {
 fn the_code_of_jobs_is_tested() {
     Page::read("lockruntime/src/docs/guide/jobs.md")
         .skip_block("job:report:<day>")
-        .file("tests/postgres/pages/services/worker.rs")
-        .file("tests/postgres/pages/code/batch.rs")
+        .file("tests/pages/guide/services/worker.rs")
+        .file("tests/pages/guide/code/batch.rs")
         .assert_same();
 }
 
@@ -89,16 +89,16 @@ fn the_code_of_key_changes_is_tested() {
         .file("tests/deploys/changes/rows.rs")
         .file("tests/deploys/changes/startup.rs")
         .file("tests/deploys/changes/background.rs")
-        .file("tests/postgres/pages/boletos/moving/mod.rs")
-        .file("tests/postgres/pages/boletos/moving/refuse.rs")
-        .file("tests/postgres/pages/boletos/moving/lookup.rs")
+        .file("tests/pages/guide/boletos/moving/mod.rs")
+        .file("tests/pages/guide/boletos/moving/refuse.rs")
+        .file("tests/pages/guide/boletos/moving/lookup.rs")
         .assert_same();
 }
 
 #[test]
 fn the_code_of_leaders_is_tested() {
     Page::read("lockruntime/src/docs/guide/leaders.md")
-        .file("tests/postgres/pages/services/worker.rs")
+        .file("tests/pages/guide/services/worker.rs")
         .file("tests/deploys/flags.rs")
         .file("tests/deploys/term_tasks.rs")
         .assert_same();
@@ -110,7 +110,7 @@ fn the_code_of_outcomes_is_tested() {
         .file("examples/boletos/reconcile.rs")
         .excerpt("examples/boletos/axum_main.rs", "tokio::spawn(", 1)
         .excerpt("examples/boletos/actix_main.rs", "tokio::spawn(", 1)
-        .file("tests/postgres/pages/code/reconcile.rs")
+        .file("tests/pages/guide/code/reconcile.rs")
         .assert_same();
 }
 
@@ -124,8 +124,8 @@ fn the_code_of_payments_is_tested() {
         .file("examples/boletos/actix_routes.rs")
         .file_without("examples/boletos/axum_main.rs", &additions)
         .file_without("examples/boletos/actix_main.rs", &additions)
-        .file("tests/postgres/pages/boletos/on_axum.rs")
-        .file("tests/postgres/pages/boletos/on_actix.rs")
+        .file("tests/pages/guide/boletos/on_axum.rs")
+        .file("tests/pages/guide/boletos/on_actix.rs")
         .file("tests/deploys/banks/with_key.rs")
         .file("tests/deploys/banks/with_lookup.rs")
         .assert_same();
@@ -141,25 +141,25 @@ fn the_code_of_shutdown_is_tested() {
 #[test]
 fn the_code_of_testing_is_tested() {
     Page::read("lockruntime/src/docs/testing.md")
-        .file("tests/postgres/pages/snippets.rs")
+        .file("tests/pages/guide/snippets.rs")
         .assert_same();
 }
 
 #[test]
 fn the_code_of_transaction_is_tested() {
     Page::read("lockruntime/src/docs/guide/transaction.md")
-        .file("tests/postgres/pages/code/with_sqlx.rs")
-        .file("tests/postgres/pages/code/with_deadpool.rs")
-        .file("tests/postgres/pages/code/with_diesel.rs")
+        .file("tests/pages/guide/code/with_sqlx.rs")
+        .file("tests/pages/guide/code/with_deadpool.rs")
+        .file("tests/pages/guide/code/with_diesel.rs")
         .assert_same();
 }
 
 #[test]
 fn the_code_of_transfers_is_tested() {
     Page::read("lockruntime/src/docs/guide/transfers.md")
-        .file("tests/postgres/pages/code/transfer.rs")
-        .file("tests/postgres/pages/services/payments/mod.rs")
-        .file("tests/postgres/pages/snippets.rs")
+        .file("tests/pages/guide/code/transfer.rs")
+        .file("tests/pages/guide/services/payments/mod.rs")
+        .file("tests/pages/guide/snippets.rs")
         .assert_same();
 }
 
@@ -168,9 +168,9 @@ fn the_code_of_within_is_tested() {
     Page::read("lockruntime/src/docs/guide/within.md")
         .file("examples/within/src/main.rs")
         .file("examples/within/src/payments.rs")
-        .file("tests/postgres/pages/services/within.rs")
-        .file("tests/postgres/pages/services/within_after_readme.rs")
-        .file("tests/postgres/pages/services/payments/mod.rs")
+        .file("tests/pages/guide/services/within.rs")
+        .file("tests/pages/guide/services/within_after_readme.rs")
+        .file("tests/pages/guide/services/payments/mod.rs")
         .assert_same();
 }
 
