@@ -1,6 +1,8 @@
 //! Puts what a release has stored into a server. The script `record` has made the files in `stored/`.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
 
 use lockruntime::schema::{MIGRATIONS, WITHIN};
 use serde::Deserialize;
@@ -8,6 +10,8 @@ use serde_json::Value;
 use tests::{RedisServer, wire};
 
 use crate::storage::{Database, Storage};
+
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/stored");
 
 /// The data of a release.
 pub(crate) struct Recording {
@@ -40,15 +44,9 @@ struct Row {
 }
 
 impl Recording {
-    /// All releases, in all their storages.
+    /// All recordings: those of Redis, and then those of PostgreSQL.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        let in_redis = [
-            "50c7129", "cfaa66f", "5d0f2e8", "e00d9c2", "5b06ac1", "9be78c1", "c880005", "ea02b87",
-            "ad2c55f", "ee30de5", "831bb05", "005ba48", "aeecda4b", "0b496ba0", "0dafe169",
-            "6e518007", "f7789746",
-        ]
-        .into_iter()
-        .map(Self::in_redis);
+        let in_redis = find_folders("").map(|release| Self::in_redis(&release));
         in_redis.chain(Self::in_postgres())
     }
 
@@ -60,54 +58,22 @@ impl Recording {
 
     /// Each release on its own schema, and with today's migrations on top of its rows.
     pub(crate) fn in_postgres() -> impl Iterator<Item = Self> {
-        let folders = [
-            "5d0f2e8/postgres",
-            "e00d9c2/postgres",
-            "5b06ac1/postgres",
-            "9be78c1/postgres",
-            "c880005/postgres",
-            "ea02b87/postgres",
-            "ad2c55f/postgres",
-            "ee30de5/postgres",
-            "831bb05/postgres",
-            "005ba48/postgres",
-            "aeecda4b/postgres",
-            "0b496ba0/postgres",
-            "0dafe169/postgres",
-            "6e518007/postgres",
-            "f7789746/postgres",
-        ]
-        .into_iter();
-        let cases = folders.flat_map(|folder| [(folder, false), (folder, true)]);
+        let cases =
+            find_folders("/postgres").flat_map(|folder| [(folder.clone(), false), (folder, true)]);
         cases.map(|(folder, upgrades)| {
-            let database = restore_rows(&read(folder, "rows.jsonl"));
+            let database = restore_rows(&read(&folder, "rows.jsonl"));
             if upgrades {
                 database.upgrade();
             }
             let state = if upgrades { ", upgraded" } else { "" };
-            Self::new(folder, state, Storage::new(None, Some(database)))
+            Self::new(&folder, state, Storage::new(None, Some(database)))
         })
     }
 
     /// A database that only has a released `within.sql`: as it is, after today's file, and
     /// after today's migrations.
     pub(crate) fn with_only_within_sql() -> impl Iterator<Item = Self> {
-        [
-            "9be78c1/within",
-            "c880005/within",
-            "ea02b87/within",
-            "ad2c55f/within",
-            "ee30de5/within",
-            "831bb05/within",
-            "005ba48/within",
-            "aeecda4b/within",
-            "0b496ba0/within",
-            "0dafe169/within",
-            "6e518007/within",
-            "f7789746/within",
-        ]
-        .into_iter()
-        .flat_map(Self::with_each_upgrade)
+        find_folders("/within").flat_map(|folder| Self::with_each_upgrade(&folder))
     }
 
     fn with_each_upgrade(folder: &str) -> [Self; 3] {
@@ -152,9 +118,21 @@ impl Recording {
     }
 }
 
+/// Returns `COMMIT` and this suffix for each recording that has such a folder, sorted by name.
+fn find_folders(suffix: &str) -> impl Iterator<Item = String> {
+    let mut folders: Vec<String> = fs::read_dir(STORED)
+        .expect("the folder of the recordings")
+        .map(|entry| entry.expect("a recording").file_name())
+        .map(|release| format!("{}{suffix}", release.display()))
+        .filter(|folder| Path::new(STORED).join(folder).is_dir())
+        .collect();
+    assert!(!folders.is_empty(), "there is no stored/COMMIT{suffix}");
+    folders.sort();
+    folders.into_iter()
+}
+
 fn read(folder: &str, name: &str) -> String {
-    let path = format!("{}/stored/{folder}/{name}", env!("CARGO_MANIFEST_DIR"));
-    std::fs::read_to_string(path).expect("a recorded release")
+    fs::read_to_string(format!("{STORED}/{folder}/{name}")).expect("a recorded release")
 }
 
 fn restore_keys(server: &RedisServer, keys: &str) {
