@@ -5,8 +5,7 @@ use crate::service::Variant;
 
 pub(crate) struct Row {
     pub(crate) variant: Variant,
-    rates: Vec<f64>,
-    times: Vec<f64>,
+    windows: Vec<Window>,
     lost_updates: i64,
 }
 
@@ -14,16 +13,21 @@ impl Row {
     pub(crate) fn new(variant: Variant) -> Self {
         Self {
             variant,
-            rates: Vec::new(),
-            times: Vec::new(),
+            windows: Vec::new(),
             lost_updates: 0,
         }
     }
 
     pub(crate) fn add(&mut self, window: Window, lost_updates: i64) {
-        self.rates.push(window.per_second);
-        self.times.extend(window.times);
+        self.windows.push(window);
         self.lost_updates += lost_updates;
+    }
+
+    /// Formats a figure's median over the rounds, and its range, which shows the noise.
+    fn summarize(&self, decimals: usize, figure: impl Fn(&Window) -> f64) -> String {
+        let rounds: Vec<f64> = self.windows.iter().map(figure).collect();
+        let [least, median, most] = [0, 50, 100].map(|percent| find_percentile(&rounds, percent));
+        format!("{median:.decimals$} ({least:.decimals$} to {most:.decimals$})")
     }
 }
 
@@ -44,12 +48,15 @@ pub(crate) fn print_rows(load: Load, rows: &[Row]) {
             Variant::OnceByHand => "`once` by hand",
             Variant::Once => "`once`",
         };
-        let rate = find_percentile(&row.rates, 50);
-        let [p50, p99, slowest] = [50, 99, 100].map(|percent| find_percentile(&row.times, percent));
+        let rate = row.summarize(0, |window| window.per_second);
+        let p50 = row.summarize(2, |window| find_percentile(&window.times, 50));
+        let p99 = row.summarize(2, |window| find_percentile(&window.times, 99));
+        let times = || row.windows.iter().flat_map(|window| &window.times);
+        let slowest = times().copied().fold(0.0, f64::max);
         println!(
-            "| {load} | {name} | {rate:.0} | {p50:.2} | {p99:.2} | {slowest:.0} | {} of {} |",
+            "| {load} | {name} | {rate} | {p50} | {p99} | {slowest:.0} | {} of {} |",
             row.lost_updates,
-            row.times.len()
+            times().count()
         );
     }
 }
