@@ -51,11 +51,11 @@
 //!
 //! # Operations
 //!
-//! - [In production](self::operating): runbook, `lockctl`, dashboard and metrics
+//! - [In production](self::operating): runbook, alerts, `lockctl`, dashboard and metrics
 //! - [Shutting down](self::shutdown): SIGTERM and deploys
 //! - [Changing a running service](self::key_changes): new keys or backends
 //! - [Failures](self::failures): what each backend survives
-//! - [Where it runs](self::hosts): Lambda, snapshots and Windows
+//! - [Where it runs](self::hosts): Lambda, snapshots, plugins and Windows
 //! - [SQL schema](self::database): migrations and permissions
 //!
 //! # Internals

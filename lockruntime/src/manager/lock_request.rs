@@ -128,7 +128,7 @@ impl<'a> LockRequest<'a> {
     /// `try_…` and `…_or_skip` methods never wait.
     ///
     /// Even without a timeout, a call doesn't wait forever for an unreachable backend. It retries
-    /// for the length of its lease, and then returns [`LockError::Backend`]. If this process has
+    /// for the length of its lease, and then returns [`LockError::Backend`]. If this manager has
     /// never reached the backend, it returns that error immediately.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.options.wait = Some(wait);
