@@ -223,6 +223,7 @@ impl RedisShared {
         for _ in 0..=CORRECTIONS {
             let mut called = {
                 let mut route = self.route(&request.record, request.valid, request.patience);
+                route.is_acquire = true;
                 self.call_either(&mut route, scripts, request.sharing, &arguments)
                     .await
             };

@@ -61,8 +61,8 @@ impl Failure {
             Self::Backlog => BackendError::new(
                 BackendErrorKind::Timeout,
                 format!(
-                    "Redis at {address} hasn't replied for several seconds, so no further request \
-                     is sent until it does; check whether it is paused or overloaded"
+                    "Redis at {address} hasn't replied for several seconds, so this request isn't \
+                     sent until it does; check whether it is paused or overloaded"
                 ),
             ),
             Self::Redis(error) => server_error::failed(address, error),

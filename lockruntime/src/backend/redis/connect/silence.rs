@@ -106,7 +106,7 @@ impl Silence {
         self.overdue.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether to send nothing more until a reply arrives. The client library remembers each
+    /// Whether to hold requests back until a reply arrives. The client library remembers each
     /// request until its reply, even if nobody waits for it, and a server under `CLIENT PAUSE`
     /// reads any number of them.
     pub(super) fn has_backlog(&self) -> bool {

@@ -18,8 +18,8 @@
 //!    succeeds. The others are dropped then.
 //! 4. If connections end soon after they were opened, the pauses between them double like those between failed attempts.
 //! 5. A silent connection is only replaced by a spare that answers first: see `spare.rs`.
-//! 6. A connection with a backlog of unanswered requests gets no further one, so that a server which
-//!    never answers costs bounded memory.
+//! 6. A quorum's node with a backlog of unanswered requests gets no further one, so that a server
+//!    which never answers costs bounded memory. Other servers only get no new calls: see `route.rs`.
 //!
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
@@ -209,7 +209,7 @@ impl Supervisor {
         let before = match &*self.state.borrow() {
             // Requests would fail at once, and their calls would spin until it is replaced.
             ConnectionState::Up(connection) if connection.is_closed() => Some(0),
-            ConnectionState::Up(connection) if connection.has_backlog() => {
+            ConnectionState::Up(connection) if self.is_node && connection.has_backlog() => {
                 // Nobody awaits the other replies, so only that of a check can end the silence.
                 connection.request_check();
                 None
