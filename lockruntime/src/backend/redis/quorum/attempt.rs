@@ -91,6 +91,7 @@ impl Ballot {
 pub(super) struct Attempt {
     quorum: Arc<Quorum>,
     pub(super) ballot: Arc<Ballot>,
+    started: Moment,
     round: Round<NodeReply>,
     pub(super) votes: Votes,
     /// Set when the votes are returned. It gets the nodes that have deleted theirs.
@@ -104,6 +105,7 @@ impl Attempt {
         let ballot = Arc::new(ballot);
         let mut attempt = Self {
             quorum: Arc::clone(quorum),
+            started: clock::now(),
             round: Round::new(quorum, |_, node| ballot.send(node)),
             votes: Votes::new(quorum.nodes.len(), ballot.token),
             ballot,
@@ -165,7 +167,7 @@ impl Attempt {
 
     fn count(&mut self, node: usize, reply: Result<NodeReply, BackendError>) {
         if let Ok(reply) = reply {
-            self.quorum.record_vote(node, reply);
+            self.quorum.record_vote(node, reply, self.started);
         }
         self.votes.tally.forget_failure(node);
         self.votes.count(node, reply, clock::now());

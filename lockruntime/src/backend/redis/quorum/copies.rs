@@ -72,7 +72,9 @@ impl Quorum {
             // This future is boxed because it is large, and most copies are still waiting.
             match Box::pin(self.copy_once(renew, node, win.witness)).await {
                 Some(CopyReply::Taken) => drop(turn),
-                Some(CopyReply::Empty { left }) => return self.record_quarantine(node, left),
+                Some(CopyReply::Empty { left }) => {
+                    return self.record_quarantine(node, left, win.at);
+                }
                 Some(CopyReply::Stored) | None => return,
             }
             clock::sleep(pauses.advance()).await;

@@ -151,10 +151,16 @@ impl Quorum {
         }
         let timeout = self.min_wait().raise(SNAPSHOT);
         let checks = nodes.iter().map(async |&index| {
-            let counts_in = self.nodes.get(index)?.counts_in(FORGETS, timeout).await;
-            match counts_in.inspect(|left| self.record_quarantine(index, *left)) {
-                Ok(left) if left.is_zero() => None,
-                Ok(left) => Some((index, not_counted(left))),
+            let asked = clock::now();
+            match self.nodes.get(index)?.counts_in(FORGETS, timeout).await {
+                Ok(left) if left.is_zero() => {
+                    self.record_counting(index);
+                    None
+                }
+                Ok(left) => {
+                    self.record_quarantine(index, left, asked);
+                    Some((index, not_counted(left)))
+                }
                 Err(error) => Some((index, error)),
             }
         });

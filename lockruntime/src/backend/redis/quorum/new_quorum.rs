@@ -75,7 +75,7 @@ impl Quorum {
             let quorum = Arc::clone(self);
             async move {
                 if node.establish(&record, (young, FORGETS), timeout).await? {
-                    quorum.record_quarantine(index, Duration::ZERO);
+                    quorum.record_counting(index);
                 }
                 Ok(())
             }

@@ -23,8 +23,9 @@ struct NodeState {
     is_failing: bool,
     /// Whether it doesn't count, because it has lost its data.
     is_left_out: bool,
-    /// Whether it has ever counted, which tells a loss of its data from a new quorum.
-    has_counted: bool,
+    /// When it was last found to count again, or for the first time. That tells a loss of its data
+    /// from a new quorum.
+    counted_since: Option<Moment>,
     /// When it has said that it will count again, if it has lost its data.
     counts_from: Moment,
     round_trip: Duration,
@@ -122,28 +123,39 @@ impl Quorum {
         }
     }
 
-    /// Records a node's reply to an acquire request.
-    pub(super) fn record_vote(&self, node: usize, reply: NodeReply) {
+    /// Records a node's reply to an acquire request, which was sent after `asked`.
+    pub(super) fn record_vote(&self, node: usize, reply: NodeReply, asked: Moment) {
         match reply {
             NodeReply::Held => {
-                self.record_quarantine(node, Duration::ZERO);
+                self.record_counting(node);
                 self.set_failure(node, None);
             }
-            NodeReply::Empty { left } => self.record_quarantine(node, left),
+            NodeReply::Empty { left } => self.record_quarantine(node, left, asked),
             NodeReply::Old { .. } | NodeReply::Taken { .. } | NodeReply::Full { .. } => {}
         }
     }
 
-    /// Records that a node doesn't count for the time `left`, or counts if that is zero.
-    pub(super) fn record_quarantine(&self, node: usize, left: Duration) {
-        let has_counted = self.states.with(node, |state| {
-            state.is_left_out = !left.is_zero();
-            state.has_counted |= left.is_zero();
+    /// Records that a node counts.
+    pub(super) fn record_counting(&self, node: usize) {
+        self.states.with(node, |state| {
+            if state.is_left_out || state.counted_since.is_none() {
+                state.counted_since = Some(clock::now());
+            }
+            state.is_left_out = false;
             state.counts_from = Moment::ZERO;
-            state.has_counted
         });
+    }
+
+    /// Records that a node doesn't count for the time `left`, by a request sent after `asked`.
+    pub(super) fn record_quarantine(&self, node: usize, left: Duration, asked: Moment) {
+        let counted_since = self.states.with(node, |state| state.counted_since);
+        // On a new quorum, one call can read such a reply after another has made the node count.
+        if counted_since.is_some_and(|since| since > asked) {
+            return;
+        }
+        self.states.with(node, |state| state.is_left_out = true);
         // The nodes of a new quorum have no data either, but are about to count.
-        if !left.is_zero() && (has_counted || left + self.young(node) <= FORGETS) {
+        if counted_since.is_some() || left + self.young(node) <= FORGETS {
             let counts_from = clock::now() + left;
             self.states
                 .with(node, |state| state.counts_from = counts_from);
