@@ -223,7 +223,6 @@ impl RedisShared {
         for _ in 0..=CORRECTIONS {
             let mut called = {
                 let mut route = self.route(&request.record, request.valid, request.patience);
-                route.is_acquire = true;
                 self.call_either(&mut route, scripts, request.sharing, &arguments)
                     .await
             };

@@ -25,7 +25,6 @@ use redis::RedisError;
 #[cfg(feature = "cluster")]
 use super::cluster::{Cluster, slot_of};
 use super::connection::Connection;
-use super::failure::Failure;
 use super::late::Wait;
 use super::topology::Topology;
 use crate::backend::BackendError;
@@ -50,9 +49,6 @@ pub(in crate::backend::redis) struct Route<'a> {
     pub(in crate::backend::redis) reply_by: Moment,
     /// The size of a large result in the request or its reply.
     pub(in crate::backend::redis) large_result: u64,
-    /// Whether this is an acquire request, which isn't added to a backlog. Renewals and releases
-    /// are, because they must reach a server that resumes before another process's retry does.
-    pub(in crate::backend::redis) is_acquire: bool,
     until: Option<Moment>,
     retries: u32,
     /// The server that an `ASK` named.
@@ -75,7 +71,6 @@ impl<'a> Route<'a> {
             limit,
             reply_by: Moment::ZERO,
             large_result: 0,
-            is_acquire: false,
             until: None,
             retries: 0,
             #[cfg(feature = "cluster")]
@@ -99,11 +94,6 @@ impl<'a> Route<'a> {
                 None => cluster.connection(slot_of(self.record), connect).await,
             },
         }?;
-        if self.is_acquire && connection.has_backlog() {
-            // Nobody awaits the other replies, so only that of a check can end the silence.
-            connection.request_check();
-            return Err(Failure::Backlog.into_error(connection.address()));
-        }
         self.until.get_or_insert_with(|| clock::now() + self.limit);
         Ok(connection)
     }

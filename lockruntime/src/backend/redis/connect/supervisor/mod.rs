@@ -19,7 +19,8 @@
 //! 4. If connections end soon after they were opened, the pauses between them double like those between failed attempts.
 //! 5. A silent connection is only replaced by a spare that answers first: see `spare.rs`.
 //! 6. A quorum's node with a backlog of unanswered requests gets no further one, so that a server
-//!    which never answers costs bounded memory. Other servers only get no new calls: see `route.rs`.
+//!    which never answers costs bounded memory. On any other server, calls wait for their replies,
+//!    so the watchdog's window limits their requests.
 //!
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
