@@ -163,27 +163,27 @@ impl Silence {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_backlog_takes_many_requests_and_a_long_silence_and_ends_with_a_reply() {
+    #[test]
+    fn a_backlog_takes_many_requests_and_a_long_silence_and_ends_with_a_reply() {
         let silence = Silence::default();
-        let wait_in_vain = |count| {
+        let wait_in_vain = |sent, count| {
             for _ in 0..count {
-                silence.report(clock::now(), SILENCE_LIMIT);
+                silence.report(sent, SILENCE_LIMIT);
                 silence.count_overdue();
             }
+            silence.has_backlog()
         };
-        for (requests, time, has_backlog) in [
-            (MOST_OVERDUE, REPORT_AFTER / 2, false),
-            (MOST_OVERDUE, REPORT_AFTER * 2, true),
-            (MOST_OVERDUE - 1, REPORT_AFTER * 2, false),
-        ] {
-            wait_in_vain(requests);
-            clock::sleep(time).await;
-            assert_eq!(silence.has_backlog(), has_backlog, "{requests}, {time:?}");
-            silence.end();
-            clock::sleep(REPORT_AFTER * 2).await;
-            assert!(!silence.has_backlog());
-        }
+        let start = clock::now() - REPORT_AFTER * 3;
+        assert!(wait_in_vain(start, MOST_OVERDUE));
+        let reply = start + SILENCE_LIMIT;
+        silence
+            .last_reply
+            .store(reply.as_nanos(), Ordering::Relaxed);
+        assert!(!silence.has_backlog());
+        assert!(!wait_in_vain(start + REPORT_AFTER, MOST_OVERDUE - 1));
+        assert!(wait_in_vain(start + REPORT_AFTER, 1));
+        silence.end();
+        assert!(!wait_in_vain(clock::now() + REPORT_AFTER, MOST_OVERDUE));
     }
 
     #[test]
