@@ -1,7 +1,7 @@
 //! Renewals copy a held lock to the masters that lack it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -10,6 +10,7 @@ use tests::calls::patient;
 use tests::fault::{Flow, Request};
 use tests::masters::Masters;
 use tests::server::{Raw, manager_builder};
+use tests::wire::Verb;
 use tests::{tidy, timing, wire};
 
 /// Unlike a vote, a copy has its token before the rest of its record.
@@ -81,6 +82,37 @@ async fn a_lock_is_copied_over_a_returned_vote_without_lowering_the_counter() {
     guard.release().await.unwrap();
     let next = rival.lock(KEY).acquire().await.unwrap();
     assert!(next.fencing_token().get() > counter);
+}
+
+/// The test stores the copy and the rival's counter by hand, just before the vote arrives.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_vote_that_finds_a_copy_of_its_own_ticket_does_not_lower_the_counter() {
+    const KEY: &str = "boleto:vote-after-copy";
+    let mut masters = Masters::start(3);
+    let locks = patient_manager(&masters).await;
+    let raw = masters.servers[2].raw();
+    let rivals_token = Arc::new(OnceLock::new());
+    let stored = Arc::clone(&rivals_token);
+    masters.proxies[2].swallow_requests(move |request: &Request| {
+        let arguments = request.arguments();
+        if Verb::of(request) == Some(Verb::Acquire) && arguments[2] == wire::record(KEY) {
+            let (keys, values) = arguments[2..].split_at(6);
+            let (ticket, rest) = (&values[0], &values[1]);
+            let token: u64 = values[4].parse().unwrap();
+            let counter = keys.iter().find(|key| key.ends_with(":n")).unwrap();
+            let copy = format!(r#"{{"owner":"{ticket}","fencingToken":{}{rest}"#, token - 1);
+            stored.get_or_init(|| {
+                raw.run::<()>(&["SET", &keys[0], &copy, "EX", "60"]);
+                raw.run::<()>(&["SET", counter, &(token + 1).to_string(), "EX", "60"]);
+                token + 1
+            });
+        }
+        false
+    });
+    // Now the call needs that master's vote.
+    masters.servers[0].kill();
+    let guard = locks.lock(KEY).acquire().await.unwrap();
+    assert!(guard.fencing_token().get() > *rivals_token.get().unwrap());
 }
 
 /// On a busy key, a vote could be in the way at each renewal.

@@ -185,3 +185,38 @@ impl Cleaner {
         Ok(Some(job))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::redis::{RedisBackend, RemovePlace};
+    use crate::token::{OwnerToken, ProcessId};
+
+    #[tokio::test]
+    async fn a_full_cleaner_keeps_its_older_jobs_while_its_node_gets_no_requests() {
+        // Nothing runs this backend, so it never connects.
+        let client = redis::Client::open("redis://127.0.0.1:1").unwrap();
+        let backend = RedisBackend::from_client(&client, None).unwrap();
+        let cleaner = Arc::new(Cleaner::new(backend.into_node()));
+        let background = Background::default();
+        let process = ProcessId::random();
+        let tickets: Vec<_> = (0..=MOST).map(|_| OwnerToken::new(process)).collect();
+        for &ticket in &tickets {
+            let leftover = Leftover {
+                removal: Removal {
+                    record: "record".into(),
+                    ticket,
+                    lock: RemoveLock::Always,
+                    place: RemovePlace::No,
+                },
+                valid_until: Moment::ZERO,
+                timeout: TIMEOUT,
+                lease: TIMEOUT,
+            };
+            cleaner.add(leftover, &background);
+        }
+        let work = lock(&cleaner.work);
+        let kept = work.jobs.iter().map(|job| &job.leftover.removal.ticket);
+        assert!(kept.eq(&tickets[..MOST]));
+    }
+}
