@@ -146,7 +146,7 @@ impl RedisShared {
 
     /// Reads what is kept of a lock's attempts, and with `forget` deletes it.
     pub(super) async fn left(&self, record: &str, forget: bool) -> Result<Left, BackendError> {
-        // First, so that no repeated release can store the result after this request.
+        // First, so that only a repetition that is already under way can store the result again.
         if forget {
             self.recent.forget_results(record);
         }

@@ -20,7 +20,7 @@
 //! 5. A silent connection is only replaced by a spare that answers first: see `spare.rs`.
 //! 6. A quorum's node with a backlog of unanswered requests gets no further one, so that a server
 //!    which never answers costs bounded memory. On any other server, calls wait for their replies,
-//!    so the watchdog's window limits their requests.
+//!    so the watchdog's window limits the rate of their requests.
 //!
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
