@@ -1,13 +1,14 @@
 //! Renewals copy a held lock to the masters that lack it.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lockruntime::{LockGuard, LockManager};
 use tests::calls::patient;
-use tests::fault::{Flow, Request};
+use tests::fault::{Flow, Proxy, Request};
 use tests::masters::Masters;
 use tests::server::{Raw, manager_builder};
 use tests::wire::Verb;
@@ -210,7 +211,7 @@ async fn many_locks_are_copied_a_few_at_a_time_until_all_are_back() {
         let key = format!("session:copied:{number}");
         locks.lock(&key).acquire().await.unwrap()
     };
-    let guards = join_all((0..160).map(acquire)).await;
+    let guards = join_all((0..600).map(acquire)).await;
     let raw = masters.servers[2].raw();
     let list_locks = || raw.keys(&wire::record("session:copied:*"));
     let has_all = || list_locks().len() == guards.len();
@@ -227,19 +228,32 @@ async fn many_locks_are_copied_a_few_at_a_time_until_all_are_back() {
     delete.extend(records.iter().map(String::as_str));
     raw.run::<()>(&delete);
 
-    // A copy keeps its turn for a second while its reply is held.
-    let proxies = Arc::clone(&masters.proxies);
-    masters.proxies[2].swallow_requests(move |request: &Request| {
-        if is_copy(&request.arguments()) {
-            proxies[2].flow(Flow::Pass, Flow::Hold);
-        }
-        false
-    });
+    // The renewals win before the last master says that it lacks their locks. Each copy then asks
+    // another master whether its lock is still held, and keeps its turn while that reply is held.
+    masters.proxies[2].flow(Flow::Pass, Flow::Hold);
     renew_all().await;
-    timing::pass(timing::moment()).await;
-    assert!(list_locks().len() <= 2 * 64, "{}", list_locks().len());
-
+    let asked = Arc::new(Mutex::new(HashSet::new()));
+    for witness in &masters.proxies[..2] {
+        let (asked, records) = (Arc::clone(&asked), records.clone());
+        witness.flow(Flow::Pass, Flow::Hold);
+        witness.swallow_requests(move |request: &Request| {
+            let arguments = request.arguments().into_iter();
+            let named = arguments.filter(|argument| records.contains(argument));
+            asked.lock().unwrap().extend(named);
+            false
+        });
+    }
     masters.proxies[2].heal();
+    let count = || asked.lock().unwrap().len();
+    timing::until_async("no further copy starts", async || {
+        let before = count();
+        timing::pass(timing::moment()).await;
+        count() == before
+    })
+    .await;
+    assert!(count() <= 512, "{}", count());
+
+    masters.proxies.iter().for_each(Proxy::heal);
     timing::until_async("all are back", async || {
         renew_all().await;
         timing::pass(timing::moment()).await;

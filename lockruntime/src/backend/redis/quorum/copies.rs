@@ -24,8 +24,9 @@ use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::options::{Mode, Sharing};
 
-/// The largest number of concurrent copies to one node.
-const AT_ONCE: usize = 64;
+/// The largest number of concurrent copies to one node. Each takes four round trips, so this also
+/// limits how many locks return to a distant node in one renewal.
+const AT_ONCE: usize = 512;
 /// Pauses for a rival to return its vote.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 /// A copy's first lease, in timeouts. It outlasts its own reply and two more requests.
