@@ -14,6 +14,10 @@ const STDERR: libc::c_int = 2;
 const LINE: &str = "lockruntime: lock lost: a release during the exit found its lock gone, so \
     another holder may have run at the same time\n";
 
+#[cfg_attr(
+    all(windows, target_pointer_width = "64"),
+    expect(clippy::cast_possible_truncation, reason = "the line is short")
+)]
 pub(super) fn write() {
     if has_room() {
         // SAFETY: The pointer and the length are those of a constant.
