@@ -203,35 +203,26 @@ async fn a_leader_returns_to_a_master_once_that_counts() {
     assert!(raw.time() >= counts_at);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn many_locks_are_copied_a_few_at_a_time_until_all_are_back() {
-    let masters = Masters::start(3);
-    let locks = patient_manager(&masters).await;
-    let acquire = async |number: usize| {
-        let key = format!("session:copied:{number}");
-        locks.lock(&key).acquire().await.unwrap()
-    };
-    let guards = join_all((0..600).map(acquire)).await;
-    let raw = masters.servers[2].raw();
-    let list_locks = || raw.keys(&wire::record("session:copied:*"));
-    let has_all = || list_locks().len() == guards.len();
-    timing::until("it has all", timing::timeout(), has_all).await;
-    let renew_all = async || {
-        let renewals = guards.iter().map(|it| it.extend(timing::long_lease()));
-        join_all(renewals)
-            .await
-            .into_iter()
-            .for_each(Result::unwrap);
-    };
-    let records = list_locks();
+async fn renew_all(guards: &[LockGuard]) {
+    let renewals = guards.iter().map(|it| it.extend(timing::long_lease()));
+    join_all(renewals)
+        .await
+        .into_iter()
+        .for_each(Result::unwrap);
+}
+
+/// Deletes these locks on the last master, and returns how many copies start together.
+///
+/// The renewals win before that master says that it lacks their locks. Each copy then asks another
+/// master whether its lock is still held, and keeps its turn while that reply is held.
+async fn count_concurrent_copies(masters: &Masters, guards: &[LockGuard]) -> usize {
+    let record = |guard: &LockGuard| wire::record(guard.key().as_str());
+    let records: Vec<_> = guards.iter().map(record).collect();
     let mut delete = vec!["DEL"];
     delete.extend(records.iter().map(String::as_str));
-    raw.run::<()>(&delete);
-
-    // The renewals win before the last master says that it lacks their locks. Each copy then asks
-    // another master whether its lock is still held, and keeps its turn while that reply is held.
+    masters.servers[2].raw().run::<()>(&delete);
     masters.proxies[2].flow(Flow::Pass, Flow::Hold);
-    renew_all().await;
+    renew_all(guards).await;
     let asked = Arc::new(Mutex::new(HashSet::new()));
     for witness in &masters.proxies[..2] {
         let (asked, records) = (Arc::clone(&asked), records.clone());
@@ -251,13 +242,36 @@ async fn many_locks_are_copied_a_few_at_a_time_until_all_are_back() {
         count() == before
     })
     .await;
-    assert!(count() <= 512, "{}", count());
-
+    let started = count();
     masters.proxies.iter().for_each(Proxy::heal);
-    timing::until_async("all are back", async || {
-        renew_all().await;
+    started
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_locks_are_copied_a_few_at_a_time_until_all_are_back() {
+    let masters = Masters::start(3);
+    let locks = patient_manager(&masters).await;
+    let acquire = async |number: usize| {
+        let key = format!("session:copied:{number}");
+        locks.lock(&key).acquire().await.unwrap()
+    };
+    let guards = join_all((0..600).map(acquire)).await;
+    let raws: Vec<_> = masters.servers.iter().map(|server| server.raw()).collect();
+    let has_all = |raw: &Raw| raw.keys(&wire::record("session:copied:*")).len() == guards.len();
+    let restore = async || {
+        renew_all(&guards).await;
         timing::pass(timing::moment()).await;
-        has_all()
+        raws.iter().all(has_all)
+    };
+    timing::until_async("all masters have all locks", &restore).await;
+
+    // With fewer, a distant master would get too few locks back. A pause of the machine can use up
+    // the second in which copies may start.
+    timing::until_async("hundreds of copies start together", async || {
+        let started = count_concurrent_copies(&masters, &guards).await;
+        assert!(started <= 512, "{started}");
+        started >= 200
     })
     .await;
+    timing::until_async("all are back", &restore).await;
 }

@@ -5,7 +5,7 @@
 //! 1. **A copy only follows a renewal that has just won.** It starts within that renewal's timeout,
 //!    or is left to the next renewal.
 //! 2. **Copies take turns**, [`AT_ONCE`] for each node and in the order of their renewals, so that
-//!    thousands of them delay no call. One that meets a rival's vote goes to the back.
+//!    thousands of them only delay a call briefly. One that meets a rival's vote goes to the back.
 //! 3. **A copy starts with a short lease**, because the lock's release may have overtaken it. It
 //!    only gets the whole lease if a *witness*, a node that has renewed the lock, still has it.
 //! 4. **A node that doesn't count gets no copies** until the time that it has reported.
