@@ -33,7 +33,8 @@ make_workspace() {
   unpack "$1"
   local old=$folder/$1 name more=
   workspace=$folder/workspace-$1
-  rm -rf "$workspace"
+  # Cargo can't tell the packages of two releases apart. It only builds them again if the files that it read last are gone.
+  rm -rf "$workspace" "$folder"/workspace-*/released
   mkdir -p "$workspace/released/peer" "$workspace-crates"
   for name in lockmacro lockruntime examples tests README.md; do ln -s "$root/$name" "$workspace/$name"; done
   cp Cargo.lock "$workspace"
@@ -74,27 +75,26 @@ tokio.workspace = true
 tokio-postgres.workspace = true
 END
 
-  # The sources stay as they are. Only the names of packages and targets get a prefix. The copies get new times, because cargo would
-  # otherwise take them for those of the release that it checked last.
-  cp -R "$old/examples" "$workspace/released"
+  # The sources stay as they are. Only the names of packages and targets get a prefix.
+  cp -Rp "$old/examples" "$workspace/released"
   sed -e 's/^name = "/&old_/' -e 's/^path = "web\/lib.rs"/name = "examples"\n&/' "$old/examples/Cargo.toml" > "$workspace/released/examples/Cargo.toml"
   mkdir -p "$workspace"/released/{tests,lockruntime/src}
   # the release's tests include code from its pages
   ln -s "$old/lockruntime/src/docs" "$workspace/released/lockruntime/src"
   ln -s "$old/README.md" "$workspace/released"
   # This driver is a crate of its own, so it uses `Driver`, `Connection` and `TransactionClient` as anybody's driver does.
-  cp -R "$old/lockruntime/diesel-async" "$workspace/released/driver"
+  cp -Rp "$old/lockruntime/diesel-async" "$workspace/released/driver"
   sed -e 's/^name = "/&old_/' -e 's|path = "\.\."|path = "../../lockruntime"|' "$old/lockruntime/diesel-async/Cargo.toml" > "$workspace/released/driver/Cargo.toml"
   # Releases up to ea02b87 have these two folders under other names.
   local kit=kit forms=macro/pass
   [ -d "$old/tests/kit" ] || kit=src forms=macro_pass
-  cp -R "$old/tests/$kit" "$workspace/released/tests/src"
-  cp -R "$old/tests/$forms" "$workspace/released/tests/macro_pass"
-  cp -R "$old/tests/postgres" "$workspace/released/tests"
+  cp -Rp "$old/tests/$kit" "$workspace/released/tests/src"
+  cp -Rp "$old/tests/$forms" "$workspace/released/tests/macro_pass"
+  cp -Rp "$old/tests/postgres" "$workspace/released/tests"
   # The tests of the drivers include blocks of the guide, which releases up to 433f4e38 keep in tests/postgres.
   if [ -d "$old/tests/pages/guide" ]; then
     mkdir "$workspace/released/tests/pages"
-    cp -R "$old/tests/pages/guide" "$workspace/released/tests/pages"
+    cp -Rp "$old/tests/pages/guide" "$workspace/released/tests/pages"
   fi
   cat > "$workspace/released/tests/Cargo.toml" << END
 package = { name = "old_tests", edition = "2024", autobins = false }
