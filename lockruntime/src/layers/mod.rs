@@ -8,7 +8,7 @@ use source::Source;
 
 /// The top-level modules. Each imports only from the lines above its own, and from those to its left.
 const ROOMS: &str = "
-    clock identity mutex backoff blocking io_thread signal
+    clock identity mutex backoff blocking io_thread resolver signal
     redact placeholder key token timing options stored error health fingerprint schema
     telemetry
     lock_url credentials tls

@@ -27,6 +27,10 @@ const GREETING: &str = "
 /// advisory locks and `ctid`.
 const LOOKALIKES: [(&str, &str); 2] = [("-YB-", "YugabyteDB"), ("CockroachDB", "CockroachDB")];
 const READ_COMMITTED: &str = r"-c default_transaction_isolation=read\ committed";
+/// A late answer to a lookup must outlast the pause between attempts, which is up to 5 s for the
+/// listener, and the attempts at the URL's other hosts.
+const LATE_ANSWER_LIFE: Duration = Duration::from_secs(6);
+const LONGEST_ANSWER_LIFE: Duration = Duration::from_secs(60);
 
 /// What a connection is for.
 #[derive(Clone, Copy)]
@@ -68,7 +72,9 @@ impl Connector {
         let source = CredentialsSource::only(is_fixed, file, function)?;
         let (mode, trust) = tls::trust(&location.tls, certificates)?;
         let hosts = location.hosts.iter().cloned();
-        let servers = hosts.map(|host| Server::new(host, mode, trust.as_ref()));
+        let other_hosts = hosts.clone().skip(1).map(|_| location.connect_timeout);
+        let answer_life = LONGEST_ANSWER_LIFE.min(LATE_ANSWER_LIFE + other_hosts.sum::<Duration>());
+        let servers = hosts.map(|host| Server::new(host, mode, trust.as_ref(), answer_life));
         let servers: Vec<_> = servers.collect::<Result<_, _>>()?;
         Ok(Self {
             name: Vec::from_iter(servers.iter().map(Server::address)).join(","),
@@ -90,6 +96,14 @@ impl Connector {
     /// user may be a mistyped password.
     pub(super) fn database(&self) -> Option<&str> {
         self.login.get_dbname()
+    }
+
+    /// The error that the lookup of a host's name is keeping the manager from connecting.
+    pub(super) fn find_slow_lookup(&self) -> Option<BackendError> {
+        self.servers.iter().find_map(|server| {
+            let lookup = server.find_slow_lookup()?;
+            Some(server.error(Kind::Unreachable, &lookup.to_string()))
+        })
     }
 
     pub(super) fn has_one_host(&self) -> bool {
@@ -213,9 +227,11 @@ impl Connector {
         }
         let opened = clock::within(self.timeout, self.open(server, &login, purpose)).await;
         opened.unwrap_or_else(|| {
+            let lookup = server.find_slow_lookup();
             let message = format!(
-                "timed out after {:?} while connecting (connect_timeout)",
-                self.timeout
+                "timed out after {:?} while connecting (connect_timeout){}",
+                self.timeout,
+                lookup.map_or_else(String::new, |lookup| format!(": {lookup}"))
             );
             Err(server.error(Kind::Unreachable, &message).into())
         })

@@ -3,6 +3,7 @@
 use std::error::Error as _;
 use std::io;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -19,9 +20,9 @@ use crate::clock::{self, Moment};
 use crate::credentials::{PERCENT, without_secret};
 use crate::error::{BackendError, BackendErrorKind as Kind, ConfigError};
 use crate::health::Finding;
-use crate::io_thread::lookup_host;
 use crate::lock_url::slipped;
 use crate::mutex::lock;
+use crate::resolver::{Resolver, SlowLookup};
 use crate::telemetry::{self, Event};
 use crate::tls::{Scrutiny, Tls, Trust, refusal};
 
@@ -33,6 +34,7 @@ pub(super) struct Server {
     tls: Option<Tls>,
     /// Of the latest connection.
     protection: Mutex<Option<(Moment, Protection)>>,
+    resolver: Resolver,
 }
 
 /// How a connection is protected, and the finding if that is less than its URL asks for.
@@ -66,10 +68,12 @@ impl From<BackendError> for Refusal {
 }
 
 impl Server {
+    /// A late answer to a lookup of the host is used for `answer_life`.
     pub(super) fn new(
         host: Host,
         wishes: Wishes,
         trust: Option<&Trust>,
+        answer_life: Duration,
     ) -> Result<Self, ConfigError> {
         let trust = trust.filter(|_| !host.is_socket());
         let tls = trust.map(|trust| trust.server(&host.name)).transpose()?;
@@ -78,6 +82,7 @@ impl Server {
             wishes,
             tls,
             protection: Mutex::default(),
+            resolver: Resolver::new(answer_life),
         })
     }
 
@@ -87,6 +92,10 @@ impl Server {
 
     pub(super) fn error(&self, kind: Kind, message: &str) -> BackendError {
         failure::at(&self.address(), kind, message)
+    }
+
+    pub(super) fn find_slow_lookup(&self) -> Option<SlowLookup> {
+        self.resolver.find_slow_lookup(None)
     }
 
     pub(super) async fn log_in(&self, login: &Config) -> Result<Connection, Refusal> {
@@ -177,7 +186,7 @@ impl Server {
         let Host { name, port, ip } = &self.host;
         let dialed = match ip {
             Some(ip) => attempt((*ip, *port).into()).await,
-            None => match lookup_host(name, *port).await {
+            None => match self.resolver.look_up(name, *port).await {
                 Ok(addresses) => first_of(addresses, attempt).await,
                 Err(error) => Err(error),
             },

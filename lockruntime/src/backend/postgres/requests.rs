@@ -17,7 +17,8 @@ use crate::options::Mode;
 use crate::token::FencingToken;
 
 pub(super) async fn acquire(pool: &Pool, request: &AcquireRequest) -> AcquireReply {
-    if let Err(error) = pool.ready().await {
+    let validity = request.patience.validity(request.valid);
+    if let Err(error) = pool.ready_within(validity).await {
         return AcquireReply::new(Err(error), 0);
     }
     let id = id(&request.record);

@@ -119,6 +119,18 @@ impl Pool {
         (state.outage.as_ref()).map_or(Ok(()), |(error, _)| Err(error.again()))
     }
 
+    /// Like [`ready`](Self::ready), but blames a slow lookup just before `limit` ends. The call would
+    /// otherwise give up before the first attempt to connect does, and never learn the cause.
+    pub(super) async fn ready_within(&self, limit: Duration) -> Result<(), BackendError> {
+        if self.state.borrow().open == 0
+            && clock::within(limit * 9 / 10, self.ready()).await.is_none()
+            && let Some(error) = self.connector.find_slow_lookup()
+        {
+            return Err(error);
+        }
+        self.ready().await
+    }
+
     /// What the server's clock shows at least after this time, in microseconds. Known once the pool was [`ready`](Self::ready).
     pub(super) fn server_time_after(&self, time: Duration) -> u64 {
         lock(&self.clock).at(clock::now() + time)

@@ -1,16 +1,17 @@
 //! A server's address, and the user and settings to connect with.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt, future};
+use futures_util::{FutureExt, TryFutureExt, future};
 use redis::aio::{MultiplexedConnection, PubSub};
+use redis::io::AsyncDNSResolver;
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ErrorKind, ProtocolVersion,
-    RedisConnectionInfo, RedisError,
+    RedisConnectionInfo, RedisError, RedisFuture,
 };
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -28,6 +29,7 @@ use crate::backend::redis::server_error;
 use crate::credentials::Supplier;
 use crate::health::Finding;
 use crate::io_thread::lookup_host;
+use crate::resolver::Resolver;
 #[cfg(feature = "tls-no-provider")]
 use crate::tls::{self, Tls, Trust};
 
@@ -35,6 +37,9 @@ use crate::tls::{self, Tls, Trust};
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long one attempt may take. Over a slow network, connecting takes several round trips.
 pub(super) const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
+/// How long a late answer to a lookup is used. Sentinels have the longest pause between attempts,
+/// which is 2 s.
+const LATE_ANSWER_LIFE: Duration = Duration::from_secs(3);
 
 /// The TCP keep-alive of every connection. It finds a dead connection before a call needs it, and stops NAT gateways and load
 /// balancers from dropping an idle one, which they do after a minute or more.
@@ -66,7 +71,29 @@ pub(in crate::backend::redis) struct Endpoint {
     pub(in crate::backend::redis) min_wait: MinWait,
     #[cfg(feature = "tls-no-provider")]
     tls: Option<Tls>,
+    /// Shared with the servers that this one announces.
+    pub(super) resolver: Arc<Resolver>,
+    /// If there are any, these addresses are used instead of a lookup.
+    pinned: Vec<SocketAddr>,
 }
+
+/// Gives the client library addresses that are known already.
+struct KnownAddresses(Vec<SocketAddr>);
+
+impl AsyncDNSResolver for KnownAddresses {
+    fn resolve<'a, 'b: 'a>(
+        &'a self,
+        _host: &'b str,
+        _port: u16,
+    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
+        let addresses: Box<dyn Iterator<Item = _> + Send> = Box::new(self.0.iter().copied());
+        Box::pin(future::ready(Ok(addresses)))
+    }
+}
+
+/// A new connection, and the address that it has reached. A Unix socket has none. If the client
+/// library has chosen among several, these are all of them.
+pub(super) type Reached<T> = (T, Vec<SocketAddr>);
 
 impl Endpoint {
     /// With `supplier`, the password of `server` isn't used.
@@ -90,6 +117,8 @@ impl Endpoint {
             min_wait: MinWait::default(),
             #[cfg(feature = "tls-no-provider")]
             tls: None,
+            resolver: Arc::new(Resolver::new(LATE_ANSWER_LIFE)),
+            pinned: Vec::new(),
         }
     }
 
@@ -119,11 +148,44 @@ impl Endpoint {
         })
     }
 
+    /// The same server at these addresses, wherever its name leads. TLS still verifies the name.
+    pub(super) fn pinned_to(&self, addresses: &[SocketAddr]) -> Self {
+        Self {
+            pinned: addresses.to_vec(),
+            ..self.clone()
+        }
+    }
+
+    /// The host and the port, unless the host is an IP address or a Unix socket.
+    pub(super) fn host_name(&self) -> Option<(&str, u16)> {
+        let (ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. }) =
+            self.server.addr()
+        else {
+            return None;
+        };
+        host.parse::<IpAddr>().is_err().then_some((host, *port))
+    }
+
     /// The failure that a connection isn't open in time.
     pub(super) fn no_reply(&self) -> Failure {
         let tls = self.has_tls();
         self.awaits_credentials()
+            .or_else(|| self.awaits_lookup())
             .unwrap_or(Failure::NoReply { tls })
+    }
+
+    /// The failure of connections that wait for the lookup of this server's name, if any do.
+    pub(super) fn awaits_lookup(&self) -> Option<Failure> {
+        let (host, _) = self.host_name()?;
+        let lookup = self.resolver.find_slow_lookup(Some(host));
+        lookup.map(Failure::SlowLookup)
+    }
+
+    /// The same for this server and all that it has announced.
+    #[cfg(any(feature = "cluster", feature = "sentinel"))]
+    pub(super) fn awaits_any_lookup(&self) -> Option<Failure> {
+        let lookup = self.resolver.find_slow_lookup(None);
+        lookup.map(Failure::SlowLookup)
     }
 
     fn has_tls(&self) -> bool {
@@ -164,14 +226,28 @@ impl Endpoint {
         self.login.supplier.as_ref()?.finding()
     }
 
+    /// Connects and logs in.
+    pub(super) async fn connect(&self) -> Result<(MultiplexedConnection, Session), Failure> {
+        let ((connection, _), session) = self.connect_with(without_timeouts(), None).await?;
+        Ok((connection, session))
+    }
+
     /// Connects and logs in. Each reply on the socket ends the silence of `liveness`.
-    pub(super) async fn connect(
+    pub(super) async fn connect_with(
         &self,
         config: AsyncConnectionConfig,
         liveness: Option<&Arc<Liveness>>,
-    ) -> Result<(MultiplexedConnection, Session), Failure> {
+    ) -> Result<(Reached<MultiplexedConnection>, Session), Failure> {
         let open = |settings| self.multiplexed(settings, config.clone(), liveness);
         self.login.open(open).await
+    }
+
+    /// Connects to a server that may be a stranger, so a refused login says nothing about the
+    /// credentials.
+    pub(super) async fn connect_quietly(&self) -> Result<MultiplexedConnection, Failure> {
+        let open = |settings| self.open(settings, without_timeouts(), None);
+        let ((connection, _), _) = self.login.open_now(open).await?;
+        Ok(connection)
     }
 
     /// Connects and logs in on a runtime of the application, which may have no timer. Without the client library, if possible.
@@ -179,12 +255,20 @@ impl Endpoint {
         &self,
         config: AsyncConnectionConfig,
     ) -> Result<(Transport, Session), Failure> {
+        // The resolver needs a timer.
+        let addresses = match self.host_name() {
+            Some((host, port)) => lookup_host(host, port).await?.collect(),
+            None => Vec::new(),
+        };
+        let server = &self.pinned_to(&addresses);
         let config = &config;
         let open = |settings| async move {
-            Ok(match catch_panic(self.socket()).await? {
-                Some(socket) => Transport::Plain(plain(socket, &settings).await?),
+            Ok(match catch_panic(server.socket()).await? {
+                Some((socket, _)) => Transport::Plain(plain(socket, &settings).await?),
                 None => {
-                    Transport::Multiplexed(self.multiplexed(settings, config.clone(), None).await?)
+                    let (connection, _) =
+                        server.multiplexed(settings, config.clone(), None).await?;
+                    Transport::Multiplexed(connection)
                 }
             })
         };
@@ -196,7 +280,7 @@ impl Endpoint {
         let open = |settings: RedisConnectionInfo| async move {
             let opens = catch_panic(async {
                 Ok(match self.socket().await? {
-                    Some(socket) => PubSub::new(&settings, Limited::new(socket)).await?,
+                    Some((socket, _)) => PubSub::new(&settings, Limited::new(socket)).await?,
                     None => self.client(settings.clone())?.get_async_pubsub().await?,
                 })
             });
@@ -210,7 +294,7 @@ impl Endpoint {
         settings: RedisConnectionInfo,
         config: AsyncConnectionConfig,
         liveness: Option<&Arc<Liveness>>,
-    ) -> Result<MultiplexedConnection, Failure> {
+    ) -> Result<Reached<MultiplexedConnection>, Failure> {
         let opened = self.open(settings.clone(), config, liveness).await;
         self.explained(&settings, opened).await
     }
@@ -233,7 +317,7 @@ impl Endpoint {
     async fn login_failure(&self, settings: &RedisConnectionInfo) -> Option<Failure> {
         let auth = login::auth(settings)?.get_packed_command();
         let mut socket = match self.socket().await {
-            Ok(socket) => BufReader::new(Limited::new(socket?)),
+            Ok(socket) => BufReader::new(Limited::new(socket?.0)),
             Err(failure) => return Some(failure),
         };
         // a server without room writes its error and closes, so the write may fail
@@ -253,12 +337,14 @@ impl Endpoint {
         settings: RedisConnectionInfo,
         config: AsyncConnectionConfig,
         liveness: Option<&Arc<Liveness>>,
-    ) -> Result<MultiplexedConnection, Failure> {
+    ) -> Result<Reached<MultiplexedConnection>, Failure> {
         catch_panic(async {
-            let Some(socket) = self.socket().await? else {
+            let Some((socket, peer)) = self.socket().await? else {
                 let client = self.client(settings)?;
+                let addresses = self.find_addresses().await?;
+                let config = config.set_dns_resolver(KnownAddresses(addresses.clone()));
                 let connecting = client.get_multiplexed_async_connection_with_config(&config);
-                return Ok(connecting.await?);
+                return Ok((connecting.await?, addresses));
             };
             let socket = Limited::reporting_to(socket, liveness.cloned());
             let opened = MultiplexedConnection::new_with_config(&settings, socket, config).await;
@@ -268,7 +354,7 @@ impl Endpoint {
                 reason = "the client library leaves this connection's driver to us; it ends with its connection"
             )]
             drop(tokio::spawn(driver));
-            Ok(connection)
+            Ok((connection, peer))
         })
         .await
     }
@@ -286,24 +372,41 @@ impl Endpoint {
     }
 
     /// `None` if only the client library can connect: an application's own client has TLS.
-    async fn socket(&self) -> Result<Option<Box<dyn Socket>>, Failure> {
-        let socket: Box<dyn Socket> = match self.server.addr() {
-            ConnectionAddr::Tcp(host, port) => {
-                let stream = tcp(lookup_host(host, *port).await?).await?;
+    async fn socket(&self) -> Result<Option<Reached<Box<dyn Socket>>>, Failure> {
+        let socket: Reached<Box<dyn Socket>> = match self.server.addr() {
+            ConnectionAddr::Tcp(..) => {
+                let (stream, peer) = tcp(self.find_addresses().await?).await?;
                 #[cfg(feature = "tls-no-provider")]
                 if let Some(tls) = &self.tls {
                     let failure =
                         |error| tls::refusal(&error).map_or_else(|| error.into(), Failure::Tls);
                     let stream = tls.secure(stream).await.map_err(failure)?;
-                    return Ok(Some(Box::new(stream)));
+                    return Ok(Some((Box::new(stream), peer)));
                 }
-                Box::new(stream)
+                (Box::new(stream), peer)
             }
             #[cfg(unix)]
-            ConnectionAddr::Unix(path) => Box::new(tokio::net::UnixStream::connect(path).await?),
+            ConnectionAddr::Unix(path) => {
+                let stream = tokio::net::UnixStream::connect(path).await?;
+                (Box::new(stream), Vec::new())
+            }
             ConnectionAddr::TcpTls { .. } | _ => return Ok(None),
         };
         Ok(Some(socket))
+    }
+
+    async fn find_addresses(&self) -> io::Result<Vec<SocketAddr>> {
+        match self.server.addr() {
+            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. }
+                if self.pinned.is_empty() =>
+            {
+                self.resolver.look_up(host, *port).await
+            }
+            ConnectionAddr::Tcp(..)
+            | ConnectionAddr::TcpTls { .. }
+            | ConnectionAddr::Unix(_)
+            | _ => Ok(self.pinned.clone()),
+        }
     }
 
     fn client(&self, settings: RedisConnectionInfo) -> Result<Client, RedisError> {
@@ -311,18 +414,17 @@ impl Endpoint {
     }
 }
 
-async fn tcp(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
-    let attempts: Vec<_> = addresses
-        .map(|address| Box::pin(TcpStream::connect(address)))
-        .collect();
+async fn tcp(addresses: Vec<SocketAddr>) -> io::Result<Reached<TcpStream>> {
+    let attempt = |address| TcpStream::connect(address).map_ok(move |stream| (stream, address));
+    let attempts: Vec<_> = addresses.into_iter().map(attempt).map(Box::pin).collect();
     if attempts.is_empty() {
         return Err(io::ErrorKind::AddrNotAvailable.into());
     }
     // all at once, because an address without a route takes minutes to fail
-    let (stream, _) = future::select_ok(attempts).await?;
+    let ((stream, address), _) = future::select_ok(attempts).await?;
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_keepalive(&keep_alive())?;
-    Ok(stream)
+    Ok((stream, vec![address]))
 }
 
 async fn plain(
@@ -377,7 +479,9 @@ mod tests {
         let _fills_its_backlog = TcpStream::connect(dropping).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let good = listener.local_addr().unwrap();
-        let connected = crate::clock::within(LONGEST_ATTEMPT, tcp([dropping, good].into_iter()));
-        assert_eq!(connected.await.unwrap().unwrap().peer_addr().unwrap(), good);
+        let connected = crate::clock::within(LONGEST_ATTEMPT, tcp(vec![dropping, good]));
+        let (stream, peer) = connected.await.unwrap().unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), good);
+        assert_eq!(peer, [good]);
     }
 }

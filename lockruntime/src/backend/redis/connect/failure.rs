@@ -7,6 +7,7 @@ use crate::backend::redis::server_error;
 use crate::backend::{BackendError, BackendErrorKind};
 use crate::credentials::NoCredentials;
 use crate::health::Health;
+use crate::resolver::SlowLookup;
 
 /// Why an attempt to connect failed.
 #[derive(Clone)]
@@ -15,6 +16,7 @@ pub(in crate::backend::redis) enum Failure {
     NoReply {
         tls: bool,
     },
+    SlowLookup(SlowLookup),
     /// The open connection has too many unanswered requests for another one.
     Backlog,
     /// An error of the client library or the server.
@@ -33,6 +35,9 @@ pub(in crate::backend::redis) enum Failure {
     Replica(Box<Health>),
     /// None of the possible masters is one. A failover may still be running.
     NoMaster,
+    /// The address of a cluster's node has gone to another cluster.
+    #[cfg(feature = "cluster")]
+    OtherCluster,
     /// No sentinel replied. The last one's error, if there was one.
     #[cfg(feature = "sentinel")]
     NoSentinel(Option<RedisError>),
@@ -58,6 +63,18 @@ impl Failure {
                     ),
                 )
             }
+            Self::SlowLookup(lookup) => BackendError::new(
+                BackendErrorKind::Unreachable,
+                format!("Redis at {address} can't be reached: {lookup}"),
+            ),
+            #[cfg(feature = "cluster")]
+            Self::OtherCluster => BackendError::new(
+                BackendErrorKind::Unreachable,
+                format!(
+                    "Redis at {address} can't be reached: a node's address belongs to another \
+                     cluster now; check that the addresses in the URL lead to running nodes"
+                ),
+            ),
             Self::Backlog => BackendError::new(
                 BackendErrorKind::Timeout,
                 format!(

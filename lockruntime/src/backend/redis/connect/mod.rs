@@ -10,6 +10,8 @@ mod endpoint;
 mod failure;
 mod framing;
 mod group;
+#[cfg(any(feature = "cluster", feature = "sentinel"))]
+mod group_ids;
 pub(super) mod health_check;
 mod late;
 mod liveness;

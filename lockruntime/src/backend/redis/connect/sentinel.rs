@@ -15,6 +15,8 @@
 //! 2. Only if most sentinels agree on a lower epoch in [`AGREED`] checks in a row, they were redeployed and count from 0. "Most" refers
 //!    to the group that the replying sentinels know, so those of earlier deployments don't count.
 //! 3. A sentinel that was found is forgotten when it doesn't reply and no other one names it any more.
+//! 4. Its address may go to another installation. So it only counts if the others have named its id,
+//!    or if it names the known master, as one does that has just restarted with a new id.
 
 use std::collections::HashSet;
 use std::pin::pin;
@@ -27,8 +29,9 @@ use redis::{Msg, Pipeline, RedisError, Value};
 use tokio::sync::{Notify, watch};
 
 use super::endpoint::CONNECT_TIMEOUT;
-use super::endpoint::{self, Endpoint};
+use super::endpoint::Endpoint;
 use super::failure::Failure;
+use super::group_ids::GroupIds;
 use super::queries::Queries;
 use super::subscriber;
 use crate::backend::BackendErrorKind;
@@ -57,8 +60,12 @@ pub(in crate::backend::redis) struct Sentinels {
     sentinels: Mutex<Vec<Arc<Endpoint>>>,
     /// An endpoint with the user and settings of the sentinels.
     sentinel: Endpoint,
+    /// The addresses in the URL.
+    in_url: Vec<Arc<str>>,
     /// Sentinels that others name.
     found: Mutex<HashSet<Address>>,
+    /// Invariant 4.
+    ids: GroupIds,
     /// Another sentinel was found.
     more: Notify,
     /// An endpoint with the user and settings of the servers.
@@ -161,6 +168,8 @@ struct Reply {
     /// The same for all addresses of this sentinel.
     id: String,
     others: Vec<Address>,
+    /// The ids that it has shown: its own, and those of the others.
+    ids: Vec<String>,
     /// How many sentinels its group has, at least.
     group: usize,
 }
@@ -186,9 +195,11 @@ impl Sentinels {
         Self {
             master: master.to_owned(),
             name: format!("{}@{}", hide_password(master), addresses.join(",")),
+            in_url: addresses.iter().map(|&address| address.into()).collect(),
             sentinels: Mutex::new(sentinels.into_iter().map(Arc::new).collect()),
             sentinel,
             found: Mutex::default(),
+            ids: GroupIds::new("a sentinel of another installation"),
             more: Notify::new(),
             server,
             known: watch::Sender::default(),
@@ -208,6 +219,14 @@ impl Sentinels {
 
     fn sentinels(&self) -> Vec<Arc<Endpoint>> {
         lock(&self.sentinels).clone()
+    }
+
+    /// The failure that the master's name, or that of every sentinel, is still being looked up.
+    pub(super) fn awaits_lookup(&self) -> Option<Failure> {
+        let sentinels = self.sentinels();
+        let lookups: Option<Vec<_>> = sentinels.iter().map(|one| one.awaits_lookup()).collect();
+        let of_sentinels = lookups.and_then(|mut lookups| lookups.pop());
+        of_sentinels.or_else(|| self.server.awaits_any_lookup())
     }
 
     /// Connects to the master. Starts again if another one is announced meanwhile.
@@ -304,12 +323,19 @@ impl Sentinels {
         let (replies, failure) = self.queries.run(queries, STRAGGLERS, min_wait).await;
         let replied = replies.len();
         let masters: Vec<_> = replies.into_iter().flatten().collect();
+        let ids = masters.iter().flat_map(|reply| &reply.ids);
+        self.ids.learn(ids.cloned());
+        self.ids.report_strangers(&self.name);
         if masters.is_empty() {
             return Err(match failure {
                 _ if replied > 0 => Failure::UnknownMaster,
                 Some(Failure::Redis(error)) => Failure::NoSentinel(Some(error)),
                 Some(failure) => failure,
-                None => (self.sentinel.awaits_credentials()).unwrap_or(Failure::NoSentinel(None)),
+                None => self
+                    .sentinel
+                    .awaits_credentials()
+                    .or_else(|| sentinels.iter().find_map(|one| one.awaits_lookup()))
+                    .unwrap_or(Failure::NoSentinel(None)),
             });
         }
         self.find(&masters);
@@ -317,7 +343,7 @@ impl Sentinels {
     }
 
     async fn query(&self, sentinel: &Endpoint) -> Result<Option<Reply>, Failure> {
-        let (mut connection, _) = sentinel.connect(endpoint::without_timeouts(), None).await?;
+        let (mut connection, _) = sentinel.connect().await?;
         let mut all = Pipeline::new();
         // during a failover, the leading sentinel already names the new master
         all.cmd("SENTINEL")
@@ -339,6 +365,19 @@ impl Sentinels {
             _ => None,
         });
         let number = |name| field(fields, name).and_then(reply::number).unwrap_or(0);
+        let own_id = reply::text(id).map(str::to_owned);
+        let other_ids = reply::sequence(others).unwrap_or_default().iter();
+        let mut ids: Vec<_> = other_ids
+            .filter_map(|other| Some(reply::text(field(other, "runid")?)?.to_owned()))
+            .collect();
+        // A user who may not ask for a sentinel's id can still recognize it by its peers.
+        let evidence = own_id.as_ref().map_or(&*ids, std::slice::from_ref);
+        if let Some(master) = &master
+            && !self.admits(sentinel, master, evidence)
+        {
+            return Err(Failure::NoSentinel(None));
+        }
+        ids.extend(own_id);
         let others = reply::sequence(others).map(|others| {
             let addresses = others.iter().filter_map(|other| {
                 let text = |name| field(other, name).and_then(reply::text);
@@ -356,8 +395,22 @@ impl Sentinels {
             },
             id: reply::text(id).unwrap_or(&sentinel.address).to_owned(),
             others: others.unwrap_or_default(),
+            ids,
             group,
         }))
+    }
+
+    /// Whether a sentinel that names `master` and shows these ids counts (invariant 4).
+    fn admits(&self, sentinel: &Endpoint, master: &Address, ids: &[String]) -> bool {
+        if self.in_url.contains(&sentinel.address) || self.is_master(master) {
+            self.ids.admit(&sentinel.address);
+            return true;
+        }
+        self.ids.admits(&sentinel.address, ids)
+    }
+
+    fn is_master(&self, address: &Address) -> bool {
+        self.known.borrow().master.as_ref() == Some(address)
     }
 
     /// Takes the sentinels that others name now.
@@ -417,7 +470,17 @@ impl Sentinels {
 
     /// Listens to a sentinel of the URL forever, and to one that was `found` until it is forgotten. Returns its address.
     async fn listen(&self, sentinel: Arc<Endpoint>, found: Option<Address>) -> Arc<str> {
-        while (found.as_ref()).is_none_or(|found| lock(&self.found).contains(found)) {
+        let is_named = || {
+            let found = found.as_ref();
+            found.is_none_or(|found| lock(&self.found).contains(found))
+        };
+        // A stranger keeps replying, so invariant 3 alone would never forget it.
+        let until_forgotten = async || {
+            while is_named() || !self.ids.is_stranger(&sentinel.address) {
+                clock::sleep(CHECK).await;
+            }
+        };
+        while is_named() {
             let connecting = async {
                 let (mut connection, session) = sentinel.listen().await?;
                 connection
@@ -428,15 +491,17 @@ impl Sentinels {
             let limit = CONNECT_TIMEOUT.max(self.queries.timeout());
             if let Some(Ok((connection, session))) = clock::within(limit, connecting).await {
                 self.add(&sentinel);
-                let each = |message: &Msg| self.receive(message);
+                let each = |message: &Msg| self.receive(message, found.is_none());
                 let listening = pin!(subscriber::listen(
                     connection,
                     Some((CHECK, subscriber::SILENCE)),
                     each
                 ));
                 // RESP2 allows no AUTH after SUBSCRIBE, so other credentials need a new connection
-                if let Either::Right(_) = future::select(listening, pin!(session.outdated())).await
-                {
+                let outdated = pin!(session.outdated());
+                let forgotten = pin!(until_forgotten());
+                let is_over = future::select(outdated, forgotten);
+                if let Either::Right(_) = future::select(listening, is_over).await {
                     continue;
                 }
             }
@@ -447,7 +512,7 @@ impl Sentinels {
         Arc::clone(&sentinel.address)
     }
 
-    fn receive(&self, message: &Msg) {
+    fn receive(&self, message: &Msg, is_in_url: bool) {
         let text = String::from_utf8_lossy(message.get_payload_bytes()).into_owned();
         let words: Vec<_> = text.split(' ').collect();
         match (message.get_channel_name(), words.as_slice()) {
@@ -466,9 +531,14 @@ impl Sentinels {
                 });
                 self.check.notify_one();
             }
-            ("+selected-slave", ["slave", _, host, port, "@", name, ..])
+            ("+selected-slave", ["slave", _, host, port, "@", name, old_host, old_port, ..])
                 if *name == self.master =>
             {
+                // Invariant 4: a stranger announces the failovers of its own master.
+                let is_ours = address(old_host, old_port).is_some_and(|old| self.is_master(&old));
+                if !is_in_url && !is_ours {
+                    return;
+                }
                 self.known.send_modify(|known| {
                     known.chosen = address(host, port).zip(Some(clock::now()))
                 });
@@ -550,6 +620,7 @@ mod tests {
             master: master("new", 0),
             id: id.to_owned(),
             others: Vec::new(),
+            ids: Vec::new(),
             group: 3,
         };
         let count = |replies: &[Reply], addresses| {

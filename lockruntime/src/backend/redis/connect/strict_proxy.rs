@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 
-use super::endpoint::{Endpoint, without_timeouts};
+use super::endpoint::Endpoint;
 use crate::clock;
 
 /// How long the trial may take, with the time to connect.
@@ -38,10 +38,7 @@ impl StrictProxy {
             return Some(false);
         };
         let trial = || async {
-            let (mut connection, _) = endpoint
-                .connect(without_timeouts(), None)
-                .await
-                .map_err(drop)?;
+            let (mut connection, _) = endpoint.connect().await.map_err(drop)?;
             let mut info = redis::cmd("INFO");
             // an error of the server is a reply too
             let reply = connection.send_packed_command(info.arg("server")).await;

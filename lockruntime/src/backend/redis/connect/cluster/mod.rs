@@ -40,6 +40,7 @@ use crate::clock;
 use crate::health::{Finding, Health};
 use crate::mutex::lock;
 use slots::Slots;
+pub(super) use slots::node_ids;
 pub(in crate::backend::redis) use slots::slot_of;
 use topology_probe::TopologyProbe;
 
@@ -182,9 +183,11 @@ impl Cluster {
         let endpoint = endpoint_at(address, &self.server)?;
         let own = Arc::clone(&endpoint.address);
         let slots = Arc::clone(&self.slots);
+        let ids = (!self.probe.is_seed(address)).then(|| Arc::clone(&self.probe.ids));
         let supervisor = Supervisor::new(Source::Server(Box::new(endpoint))).of_cluster(
             Box::new(move |prefix| probe(&slots.borrow(), &own, prefix)),
             Arc::clone(&self.refresh),
+            ids,
         );
         let member = Member {
             supervisor: Arc::new(supervisor),
@@ -215,7 +218,8 @@ impl Cluster {
 
     fn no_master(&self, slot: u16) -> BackendError {
         let failure = || lock(&self.failure).clone();
-        if let Some(failure) = self.server.awaits_credentials().or_else(failure) {
+        let awaited = self.server.awaits_credentials().or_else(failure);
+        if let Some(failure) = awaited.or_else(|| self.server.awaits_any_lookup()) {
             return failure.into_error(&self.name);
         }
         BackendError::new(
@@ -253,6 +257,8 @@ impl Cluster {
                 }
                 Err(failure) => *lock(&self.failure) = Some(failure),
             }
+            self.probe.ids.report_strangers(&self.name);
+            let late_answer = pin!(self.await_late_answer());
             clock::sleep(pauses.advance()).await;
             // read it often only while a call requested it or a master is unreachable: waiters of that master depend on it
             let masters = self.slots.borrow().masters();
@@ -260,12 +266,27 @@ impl Cluster {
                 .iter()
                 .any(|(address, member)| masters.contains(address) && member.supervisor.is_down());
             let limit = if is_down { LAST_PAUSE } else { QUIET_PAUSE };
-            let requested = clock::within(limit, self.refresh.notified())
+            let refresh = pin!(self.refresh.notified());
+            let requested = clock::within(limit, future::select(refresh, late_answer))
                 .await
                 .is_some();
             if !requested && !is_down {
                 self.stop_unused();
                 pauses.reset();
+            }
+        }
+    }
+
+    /// Completes when the answer arrives for which the latest query has failed. It would expire
+    /// during a quiet pause, so a manager with few calls would never get a map.
+    fn await_late_answer(&self) -> impl Future<Output = ()> {
+        let answer = self.server.resolver.next_late_answer();
+        let has_failed = lock(&self.failure).is_some();
+        async move {
+            if has_failed {
+                answer.await;
+            } else {
+                future::pending().await
             }
         }
     }

@@ -34,6 +34,16 @@ fn crc16(bytes: &[u8]) -> u16 {
     })
 }
 
+/// The ids of all nodes in a reply to `CLUSTER SLOTS`.
+pub(in crate::backend::redis::connect) fn node_ids(reply: &Value) -> Vec<String> {
+    let ranges = reply::sequence(reply).unwrap_or_default().iter();
+    let nodes = ranges.filter_map(reply::sequence).flatten();
+    let ids = nodes.filter_map(|node| reply::text(reply::sequence(node)?.get(2)?));
+    // A node is listed for each of its ranges.
+    let ids: BTreeSet<_> = ids.filter(|id| !id.is_empty()).collect();
+    ids.into_iter().map(str::to_owned).collect()
+}
+
 /// The known masters of all slots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Slots {

@@ -1,5 +1,6 @@
 //! Opens one connection, and checks that its server can hold locks for this user.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,6 +11,8 @@ use redis::{Cmd, FromRedisValue, RedisError, Value};
 
 use super::{Source, Supervisor};
 use crate::backend::Notifier;
+#[cfg(feature = "cluster")]
+use crate::backend::redis::connect::cluster::node_ids;
 use crate::backend::redis::connect::connection::Connection;
 use crate::backend::redis::connect::endpoint::{self, CONNECT_TIMEOUT, Endpoint};
 use crate::backend::redis::connect::failure::Failure;
@@ -28,6 +31,8 @@ pub(super) struct Connected {
     pub(super) connection: Connection,
     pub(super) liveness: Arc<Liveness>,
     pub(super) task: BoxFuture<'static, ()>,
+    /// The address that it has reached; see [`Reached`](endpoint::Reached).
+    pub(super) peer: Vec<SocketAddr>,
 }
 
 impl Supervisor {
@@ -38,21 +43,17 @@ impl Supervisor {
         notifier: &Notifier,
         is_spare: bool,
     ) -> Result<Connected, Failure> {
+        // These futures are so large that their copies would overflow the stack of a debug build.
+        let connect = |endpoint: Endpoint| -> BoxFuture<'_, _> {
+            Box::pin(async move {
+                self.connect_to(&endpoint, channel, notifier, is_spare)
+                    .await
+            })
+        };
         match &self.source {
-            // This future is so large that its copies would overflow the stack of a debug build.
-            Source::Server(endpoint) => {
-                Box::pin(self.connect_to(endpoint, channel, notifier, is_spare)).await
-            }
+            Source::Server(endpoint) => Box::pin(self.connect_by_name(endpoint, connect)).await,
             #[cfg(feature = "sentinel")]
-            Source::Master(sentinels) => {
-                let connect = |endpoint: Endpoint| -> BoxFuture<'_, _> {
-                    Box::pin(async move {
-                        self.connect_to(&endpoint, channel, notifier, is_spare)
-                            .await
-                    })
-                };
-                Box::pin(sentinels.connect(connect)).await
-            }
+            Source::Master(sentinels) => Box::pin(sentinels.connect(connect)).await,
         }
     }
 
@@ -78,10 +79,12 @@ impl Supervisor {
         // first, because the time that this takes says nothing about the network
         endpoint.prepare().await?;
         let begun = clock::now();
-        let (inner, session) = endpoint.connect(config, Some(&liveness)).await?;
+        let ((inner, peer), session) = endpoint.connect_with(config, Some(&liveness)).await?;
+        // The further connections must reach the same server, and need no lookup of their own.
+        let endpoint = &endpoint.pinned_to(&peer);
         // servers that others announce have no proxy of that kind, and the known ones speak only RESP2
-        let is_in_url = self.refresh.is_none() && !self.source.must_be_master();
-        let suspected = is_in_url && (!endpoint.pushes || self.info_failed.load(Ordering::Relaxed));
+        let suspected =
+            self.is_in_url() && (!endpoint.pushes || self.info_failed.load(Ordering::Relaxed));
         let proxy = StrictProxy::new(suspected.then_some(endpoint));
         // more than one round trip, but callers need an estimate before they time out
         let connecting = clock::now().since(begun);
@@ -99,8 +102,9 @@ impl Supervisor {
             (reply, clock::now().since(sent))
         };
         let rights = future::join(by_hash, send(&inner, &script));
-        let checks = future::join4(
+        let checks = future::join5(
             rights,
+            self.check_cluster(&inner),
             self.is_master(&inner),
             Self::open_wait(endpoint),
             self.run_of(&inner, &proxy),
@@ -115,7 +119,7 @@ impl Supervisor {
                 .await),
             }
         };
-        let ((rights, is_master, wait, run), subscription) =
+        let ((rights, cluster, is_master, wait, run), subscription) =
             future::join(checks, subscribing).await;
         let received = clock::now();
         let ((by_hash, round_trip), script) = rights;
@@ -125,6 +129,7 @@ impl Supervisor {
         } else {
             round_trip
         };
+        cluster?;
         let (wait, subscription) = (wait?, subscription?);
         let mut rights = rights::evaluate(channel, by_hash, script)?;
         // not before the errors: a server that loads its data replies late, whatever the network
@@ -167,7 +172,26 @@ impl Supervisor {
             connection,
             liveness,
             task: future::join(subscription.task, logins).map(drop).boxed(),
+            peer,
         })
+    }
+
+    /// Whether the URL names this server, and not sentinels or a cluster.
+    pub(super) fn is_in_url(&self) -> bool {
+        self.refresh.is_none() && !self.source.must_be_master()
+    }
+
+    /// Fails if the server should be a node of the manager's cluster, but belongs to another one.
+    async fn check_cluster(&self, connection: &MultiplexedConnection) -> Result<(), Failure> {
+        #[cfg(feature = "cluster")]
+        if let (Some(cluster), Some(endpoint)) = (&self.cluster_ids, self.endpoint())
+            && let Ok(map) = send(connection, redis::cmd("CLUSTER").arg("SLOTS")).await
+            && !cluster.admits(&endpoint.address, &node_ids(&map))
+        {
+            return Err(Failure::OtherCluster);
+        }
+        let _ = connection;
+        Ok(())
     }
 
     /// Whether the server is a master, if it must be one. A user who may not call `ROLE` gets `true`; a replica then refuses writes.
@@ -210,7 +234,7 @@ impl Supervisor {
         if !endpoint.confirms_replicas {
             return Ok(None);
         }
-        let (connection, session) = endpoint.connect(endpoint::without_timeouts(), None).await?;
+        let (connection, session) = endpoint.connect().await?;
         // for 0 replicas; a replica refuses this too, but with an error that isn't about rights
         let reply = send(&connection, redis::cmd("WAIT").arg(0).arg(1)).await;
         let refused = reply.err().filter(server_error::is_withheld);

@@ -33,6 +33,7 @@ impl Supervisor {
             BackendError::new(BackendErrorKind::Timeout, message)
         })?;
         health.findings.extend(self.credentials_findings());
+        health.findings.extend(self.name_state.finding());
         Ok(health)
     }
 

@@ -24,8 +24,10 @@
 //!
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
+mod comparison;
 mod handshake;
 mod health;
+mod name;
 mod round_trip;
 mod source;
 mod spare;
@@ -43,6 +45,8 @@ use tokio::sync::{Notify, watch};
 use super::connection::Connection;
 use super::endpoint::{CONNECT_TIMEOUT, Endpoint, LONGEST_ATTEMPT};
 use super::failure::Failure;
+#[cfg(feature = "cluster")]
+use super::group_ids::GroupIds;
 use super::liveness::Liveness;
 use super::watchers::Watchers;
 use super::{health_check, upkeep};
@@ -54,6 +58,7 @@ use crate::clock::{self, Moment};
 use crate::health::Finding;
 use crate::telemetry::{self, Event};
 use handshake::Connected;
+use name::NameState;
 pub(in crate::backend::redis) use source::Source;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -68,6 +73,10 @@ pub(in crate::backend::redis) struct Supervisor {
     probe: Option<Probe>,
     /// Notified when a connection is lost, because another server may be the master now.
     refresh: Option<Arc<Notify>>,
+    /// The ids of the cluster that the server must belong to. `None` for a server in the URL.
+    #[cfg(feature = "cluster")]
+    cluster_ids: Option<Arc<GroupIds>>,
+    name_state: NameState,
     state: watch::Sender<ConnectionState>,
     watchers: Watchers,
     /// When the server became unreachable, by the boot-time clock in nanoseconds. 0 while it is reachable.
@@ -126,15 +135,24 @@ impl Supervisor {
             is_sharded: AtomicBool::new(false),
             probe: None,
             refresh: None,
+            #[cfg(feature = "cluster")]
+            cluster_ids: None,
+            name_state: NameState::default(),
             source,
         }
     }
 
     /// Makes this the supervisor of one server of a cluster.
     #[cfg(feature = "cluster")]
-    pub(super) fn of_cluster(mut self, probe: Probe, refresh: Arc<Notify>) -> Self {
+    pub(super) fn of_cluster(
+        mut self,
+        probe: Probe,
+        refresh: Arc<Notify>,
+        ids: Option<Arc<GroupIds>>,
+    ) -> Self {
         self.probe = Some(probe);
         self.refresh = Some(refresh);
+        self.cluster_ids = ids;
         self
     }
 
@@ -293,7 +311,9 @@ impl Supervisor {
             };
             let upkeep = self.upkeep(&connection, channel);
             // These futures are so large that their copies would overflow the stack of a debug build.
-            let background = Box::pin(future::join3(checking, upkeep, connected.task).map(drop));
+            let name = Box::pin(self.follow_name(&connection, &connected.peer));
+            let background = future::join4(checking, upkeep, name, connected.task);
+            let background = Box::pin(background.map(drop));
             let dead = Box::pin(self.spare_for(&connection, channel, notifier));
             let ended = async {
                 let unusable = until_unusable(&new.liveness, background);

@@ -21,6 +21,7 @@ impl Source {
             #[cfg(feature = "sentinel")]
             Self::Master(sentinels) => (sentinels.logins().iter())
                 .find_map(|endpoint| endpoint.awaits_credentials())
+                .or_else(|| sentinels.awaits_lookup())
                 .unwrap_or(Failure::NoReply { tls: false }),
         }
     }
