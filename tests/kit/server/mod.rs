@@ -70,8 +70,9 @@ impl RedisServer {
             let own = || Arc::new(Certificates::new(folder.path()));
             (claim(), shared.unwrap_or_else(own))
         });
+        let given = settings.address.map(|it| Port::claimed(it.port()));
         let mut server = Self {
-            port: claim(),
+            port: given.unwrap_or_else(claim),
             folder,
             clock,
             tls,
@@ -117,10 +118,13 @@ impl RedisServer {
             .set_pause(pause);
     }
 
-    /// `127.0.0.1:port`.
+    /// `127.0.0.1:port`, or the address of [`Settings::at`].
     #[must_use]
     pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.port.number())
+        match self.settings.address {
+            Some(address) => address.to_string(),
+            None => format!("127.0.0.1:{}", self.port.number()),
+        }
     }
 
     /// Its port on 127.0.0.1.

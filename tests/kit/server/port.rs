@@ -56,6 +56,11 @@ impl Port {
         panic!("no free port in {range:?}")
     }
 
+    /// A port that this process has claimed before.
+    pub(super) fn claimed(number: u16) -> Self {
+        Self { number }
+    }
+
     /// Its number.
     #[must_use]
     pub fn number(&self) -> u16 {

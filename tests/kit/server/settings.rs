@@ -1,6 +1,7 @@
 //! Settings of a server.
 
 use std::fmt::Write;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ pub struct Settings {
     pub(super) role: Role,
     pub(super) tls: Option<ClientCertificate>,
     pub(super) certificates: Option<Arc<Certificates>>,
+    pub(super) address: Option<SocketAddr>,
     lines: Vec<String>,
 }
 
@@ -59,6 +61,14 @@ impl Settings {
     pub fn own_clock(mut self) -> Self {
         self.own_clock = true;
         self
+    }
+
+    /// Makes the server listen on this loopback address, whose port the test has claimed. Servers
+    /// can then share a port, or take over the address of one that has gone.
+    #[must_use]
+    pub fn at(mut self, address: SocketAddr) -> Self {
+        self.address = Some(address);
+        self.line(&format!("bind {}", address.ip()))
     }
 
     /// Makes the server part of a cluster.
