@@ -25,10 +25,13 @@ pub(crate) use {certificate::Certificate, verifier::Scrutiny};
 /// The PEM text can contain a literal `\n` in place of each line break, as in an environment
 /// variable.
 ///
-/// The server's certificate and host name are always verified, with one exception. If the server
+/// The server's certificate and host name are verified, with one exception. If the server
 /// has a self-signed certificate (for example, from `openssl req -x509`), use that certificate
 /// itself as `ca` or `tls_ca`. Then the host name isn't verified. `Debug` doesn't show the private
 /// key.
+///
+/// A manager that reconnects can resume its TLS session without a new verification. So it may keep
+/// working after the certificate has expired, until the server restarts, while new instances fail.
 ///
 /// In a `postgres://` URL, an `sslmode` other than `verify-full` weakens this verification.
 ///
