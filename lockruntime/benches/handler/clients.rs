@@ -15,22 +15,32 @@ pub(crate) const MOST_CLIENTS: i64 = 32;
 /// More than a window can use, so that none finds the keys of an earlier one.
 const IDS_PER_WINDOW: i64 = 100_000_000;
 
-pub(crate) const LOADS: [Load; 4] = [
+const ONE_CLIENT: Load = Load {
+    clients: 1,
+    is_hot: false,
+    is_distant: false,
+};
+
+pub(crate) const LOADS: [Load; 5] = [
+    ONE_CLIENT,
     Load {
-        clients: 1,
-        is_hot: false,
-    },
-    Load {
-        clients: 1,
         is_hot: true,
+        ..ONE_CLIENT
     },
     Load {
         clients: MOST_CLIENTS,
-        is_hot: false,
+        ..ONE_CLIENT
     },
     Load {
         clients: MOST_CLIENTS,
         is_hot: true,
+        is_distant: false,
+    },
+    // The proxy delays a connection's requests one after another, so with more clients it would
+    // also queue those that share a connection.
+    Load {
+        is_distant: true,
+        ..ONE_CLIENT
     },
 ];
 
@@ -39,12 +49,18 @@ pub(crate) struct Load {
     clients: i64,
     /// Whether all requests have the same key. Otherwise each has a new one.
     pub(crate) is_hot: bool,
+    /// Whether a round trip from an instance to a server takes 1 ms.
+    pub(crate) is_distant: bool,
 }
 
 impl fmt::Display for Load {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let keys = if self.is_hot { "hot key" } else { "own keys" };
-        write!(f, "{}, {keys}", self.clients)
+        write!(f, "{}, {keys}", self.clients)?;
+        if self.is_distant {
+            write!(f, ", round trip of 1 ms")?;
+        }
+        Ok(())
     }
 }
 
@@ -55,28 +71,22 @@ pub(crate) struct Window {
     pub(crate) times: Vec<f64>,
 }
 
+#[derive(Default)]
 pub(crate) struct Clients {
-    instances: [SocketAddr; 2],
     first_id: i64,
 }
 
 impl Clients {
-    pub(crate) fn new(instances: [SocketAddr; 2]) -> Self {
-        Self {
-            instances,
-            first_id: 0,
-        }
-    }
-
     pub(crate) async fn send(
         &mut self,
+        instances: [SocketAddr; 2],
         variant: Variant,
         load: Load,
         length: Duration,
     ) -> Result<Window, Failure> {
         self.first_id += IDS_PER_WINDOW;
         let mut sockets = Vec::new();
-        for (_, address) in (0..load.clients).zip(self.instances.iter().cycle()) {
+        for (_, address) in (0..load.clients).zip(instances.iter().cycle()) {
             sockets.push(TcpStream::connect(address).await?);
         }
         let end = Instant::now() + length;

@@ -31,7 +31,8 @@ impl Row {
     }
 }
 
-pub(crate) fn print_header() {
+pub(crate) fn print_header(title: &str) {
+    println!("### {title}\n");
     println!(
         "| clients | lock | requests a second | p50, ms | p99, ms | slowest, ms | lost updates |"
     );
@@ -44,8 +45,10 @@ pub(crate) fn print_rows(load: Load, rows: &[Row]) {
             Variant::Unlocked => "none",
             Variant::Polls1Ms => "`SET NX`, every 1 ms",
             Variant::Polls50Ms => "`SET NX`, every 50 ms",
+            Variant::ForUpdate => "`SELECT … FOR UPDATE`",
+            Variant::Table => "a table of locks, every 1 ms",
             Variant::Attribute => "the attribute",
-            Variant::OnceByHand => "`once` by hand",
+            Variant::OnceByHand | Variant::OnceInTable => "`once` by hand",
             Variant::Once => "`once`",
         };
         let rate = row.summarize(0, |window| window.per_second);

@@ -18,6 +18,7 @@ use tokio_postgres::{Client, NoTls, Statement};
 
 use crate::Failure;
 use crate::clients::MOST_CLIENTS;
+use crate::table::{Attempt, Table};
 
 /// A multiple of the clients, so that clients with their own keys never share a row.
 pub(crate) const ACCOUNTS: i64 = 3_000 * MOST_CLIENTS;
@@ -33,23 +34,17 @@ pub(crate) enum Variant {
     Unlocked,
     Polls1Ms,
     Polls50Ms,
+    ForUpdate,
+    Table,
     Attribute,
     OnceByHand,
+    OnceInTable,
     Once,
 }
 
 impl Variant {
-    pub(crate) const ALL: [Self; 6] = [
-        Self::Unlocked,
-        Self::Polls1Ms,
-        Self::Polls50Ms,
-        Self::Attribute,
-        Self::OnceByHand,
-        Self::Once,
-    ];
-
     pub(crate) fn stores_results(self) -> bool {
-        matches!(self, Self::OnceByHand | Self::Once)
+        matches!(self, Self::OnceByHand | Self::OnceInTable | Self::Once)
     }
 }
 
@@ -61,10 +56,38 @@ struct Instance {
     store: Script,
 }
 
+impl Instance {
+    fn take_connection(&self) -> Connection {
+        let mut pool = self.pool.lock().expect("no handler has panicked");
+        pool.pop().expect("a connection is free")
+    }
+
+    fn return_connection(&self, db: Connection) {
+        self.pool.lock().expect("no handler has panicked").push(db);
+    }
+}
+
 struct Connection {
     client: Client,
     read: Statement,
+    read_for_update: Statement,
     write: Statement,
+    locks: Table,
+}
+
+impl Connection {
+    /// Reads a balance and writes it back, so two overlapping calls lose an update.
+    async fn deposit(&self, read: &Statement, id: i64) -> String {
+        let account = id % ACCOUNTS;
+        let row = self.client.query_one(read, &[&account]).await;
+        let balance = row.expect("the read succeeds").get::<_, i64>(0) + 1;
+        let written = self
+            .client
+            .execute(&self.write, &[&account, &balance])
+            .await;
+        written.expect("the write succeeds");
+        RECEIPT.to_owned()
+    }
 }
 
 type App = State<Arc<Instance>>;
@@ -95,6 +118,9 @@ pub(crate) async fn run() -> Result<(), Failure> {
         .route(&path(Variant::Polls1Ms), post(pay_polling::<1>))
         .route(&path(Variant::Polls50Ms), post(pay_polling::<50>))
         .route(&path(Variant::OnceByHand), post(pay_once_by_hand))
+        .route(&path(Variant::ForUpdate), post(pay_for_update))
+        .route(&path(Variant::Table), post(pay_with_table::<false>))
+        .route(&path(Variant::OnceInTable), post(pay_with_table::<true>))
         .with_state(Arc::new(instance));
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     println!("{}", listener.local_addr()?);
@@ -113,22 +139,18 @@ async fn connect(config: &Config) -> Result<Connection, Failure> {
     let write = "UPDATE accounts SET balance = $2 WHERE id = $1";
     Ok(Connection {
         read: client.prepare(read).await?,
+        read_for_update: client.prepare(&format!("{read} FOR UPDATE")).await?,
         write: client.prepare(write).await?,
+        locks: Table::prepare(&client).await?,
         client,
     })
 }
 
-/// Reads a balance and writes it back, so two overlapping calls lose an update.
 async fn deposit(app: &Instance, id: i64) -> String {
-    let pool = || app.pool.lock().expect("no handler has panicked");
-    let db = pool().pop().expect("a connection is free");
-    let account = id % ACCOUNTS;
-    let row = db.client.query_one(&db.read, &[&account]).await;
-    let balance = row.expect("the read succeeds").get::<_, i64>(0) + 1;
-    let written = db.client.execute(&db.write, &[&account, &balance]).await;
-    written.expect("the write succeeds");
-    pool().push(db);
-    RECEIPT.to_owned()
+    let db = app.take_connection();
+    let receipt = db.deposit(&db.read, id).await;
+    app.return_connection(db);
+    receipt
 }
 
 async fn pay_unlocked(app: App, Path(id): Path<i64>) -> String {
@@ -187,5 +209,40 @@ async fn pay_once_by_hand(app: App, Path(id): Path<i64>) -> String {
         .arg(&receipt)
         .invoke_async::<()>(&mut redis);
     stored.await.expect("Redis replies");
+    receipt
+}
+
+async fn pay_for_update(app: App, Path(id): Path<i64>) -> String {
+    let db = app.take_connection();
+    let begun = db.client.batch_execute("BEGIN").await;
+    begun.expect("the transaction begins");
+    let receipt = db.deposit(&db.read_for_update, id).await;
+    let committed = db.client.batch_execute("COMMIT").await;
+    committed.expect("the transaction commits");
+    app.return_connection(db);
+    receipt
+}
+
+async fn pay_with_table<const STORES_RESULT: bool>(app: App, Path(id): Path<i64>) -> String {
+    let db = app.take_connection();
+    let key = format!("boleto:{id}");
+    let owner: i64 = rand::random();
+    loop {
+        match db.locks.try_acquire(&db.client, &key, owner).await {
+            Attempt::Acquired => break,
+            Attempt::Busy => tokio::time::sleep(Duration::from_millis(1)).await,
+            Attempt::Stored(receipt) => {
+                app.return_connection(db);
+                return receipt;
+            }
+        }
+    }
+    let receipt = db.deposit(&db.read, id).await;
+    if STORES_RESULT {
+        db.locks.store(&db.client, &key, owner, &receipt).await;
+    } else {
+        db.locks.release(&db.client, &key, owner).await;
+    }
+    app.return_connection(db);
     receipt
 }
