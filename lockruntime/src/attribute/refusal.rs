@@ -67,8 +67,10 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
     diagnostic::on_unimplemented(
         note = "in axum, keep the lock's status: store the error and respond with \
                 `error.into_response()`, or use `let (status, text) = error.into();`, whose text \
-                is safe to send. If a foreign type has no status, return \
-                `axum::response::Result<T>` instead"
+                is safe to send. If your type derives `Clone` or `PartialEq`, or your axum is \
+                older than 0.8, store the status and text of \
+                `lockruntime::web::LockProblem::from(&error)` instead. If a foreign type has no \
+                status, return `axum::response::Result<T>` instead"
     )
 )]
 #[cfg_attr(
@@ -76,7 +78,8 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
     diagnostic::on_unimplemented(
         note = "in actix-web, keep the lock's status: store the error, and forward both \
                 `status_code()` and `error_response()` to it in your `ResponseError`. \
-                Or take only `error.status_code()`, and send a text of your own. If a \
+                If your type derives `Clone` or `PartialEq`, or only has a status and a text, \
+                take both from `lockruntime::web::LockProblem::from(&error)` instead. If a \
                 foreign type has no status, return `actix_web::Result<T>` instead"
     )
 )]

@@ -16,6 +16,7 @@ mod axum_service;
 mod names;
 mod on_actix;
 mod on_axum;
+mod with_clone;
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
@@ -28,7 +29,7 @@ use tests::page::Page;
 use tests::server::Port;
 use tests::{Child, RedisServer, timing};
 
-const RECIPES: [&str; 3] = ["/enum", "/struct", "/wrapper"];
+const RECIPES: [&str; 4] = ["/enum", "/clone", "/struct", "/wrapper"];
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Serves the recipes in both frameworks. The layers would store any status, and have their own
@@ -38,6 +39,7 @@ async fn serve_recipes(locks: &LockManager) -> [SocketAddr; 2] {
     let user = |_: &axum::http::request::Parts| Some("user".to_owned());
     let router = axum::Router::new()
         .route("/enum", axum::routing::post(on_axum::with_enum))
+        .route("/clone", axum::routing::post(with_clone::pay))
         .route("/struct", axum::routing::post(on_axum::with_struct))
         .route("/wrapper", axum::routing::post(on_axum::with_wrapper))
         .layer(layer.clone())
@@ -50,6 +52,7 @@ async fn serve_recipes(locks: &LockManager) -> [SocketAddr; 2] {
         let user = |_: &actix_web::HttpRequest| Some("user".to_owned());
         actix_web::App::new()
             .route("/enum", actix_web::web::to(on_actix::with_enum))
+            .route("/clone", actix_web::web::to(on_actix::with_clone))
             .route("/struct", actix_web::web::to(on_actix::with_struct))
             .route("/wrapper", actix_web::web::to(on_actix::with_wrapper))
             .wrap(layer.clone())
@@ -142,6 +145,7 @@ fn all_code_of_the_page_is_tested() {
         .excerpt("examples/actix_service.rs", "let locks", 8)
         .excerpt(axum, "#[distributed_lock", 2)
         .excerpt(axum, "impl IntoResponse", 8)
+        .excerpt("tests/pages/service_page/with_clone.rs", "impl From", 7)
         .excerpt(axum_recipes, "impl From<LockError>", 6)
         .excerpt(axum_recipes, "let error", 4)
         .excerpt(

@@ -20,6 +20,27 @@ impl ResponseError for Variants {
     }
 }
 
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub(super) enum Cloneable {
+    #[error("{1}")]
+    Lock(StatusCode, String),
+}
+
+impl From<LockError> for Cloneable {
+    fn from(error: LockError) -> Self {
+        let problem = lockruntime::web::LockProblem::from(&error);
+        let status = StatusCode::from_u16(problem.status()).expect("a valid status");
+        Self::Lock(status, problem.to_string())
+    }
+}
+
+impl ResponseError for Cloneable {
+    fn status_code(&self) -> StatusCode {
+        let Self::Lock(status, _) = self;
+        *status
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct ApiError {
@@ -29,8 +50,7 @@ pub(super) struct ApiError {
 
 impl From<LockError> for ApiError {
     fn from(error: LockError) -> Self {
-        let status = error.status_code();
-        let message = lockruntime::web::LockProblem::from(&error).to_string();
+        let Cloneable::Lock(status, message) = error.into();
         Self { status, message }
     }
 }
@@ -67,6 +87,11 @@ impl ResponseError for Wrapper {
 
 #[distributed_lock(key = "boleto:secret", mode = "reject")]
 pub(super) async fn with_enum() -> Result<&'static str, Variants> {
+    Ok("paid")
+}
+
+#[distributed_lock(key = "boleto:secret", mode = "reject")]
+pub(super) async fn with_clone() -> Result<&'static str, Cloneable> {
     Ok("paid")
 }
 
