@@ -221,8 +221,12 @@ impl LockManagerBuilder {
     /// `tracing` nor `metrics`.
     ///
     /// The hook runs in the caller's task, or on the thread that renews all locks of this manager,
-    /// so it must be quick and must not block. Do longer work on another thread. A panic in the
-    /// hook doesn't affect locks. It is no longer called once
+    /// so it must be quick and must not block. **While it blocks that thread, no lease is renewed,
+    /// so you can lose your locks.** If it would wait for anything, such as a mutex, a full pipe or
+    /// Python's GIL, send the event to another thread instead, through a channel that never blocks
+    /// its sender. The same goes for your logger.
+    ///
+    /// A panic in the hook doesn't affect locks. The hook is no longer called once
     /// [the process's exit](crate::guide::guarantees#when-the-process-exits) has begun to wait.
     ///
     /// ```

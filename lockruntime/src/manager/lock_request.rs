@@ -398,6 +398,10 @@ impl<'a> LockRequest<'a> {
     /// `tokio::task::spawn_blocking`. To find out whether the release succeeds, use
     /// [`LockGuard::blocking_release`].
     ///
+    /// A signal doesn't interrupt it, so a host that handles Ctrl-C itself, such as Python, only
+    /// reacts when the wait ends. In such a host, poll [`acquire`](Self::acquire)
+    /// [between checks for signals](crate::guide::hosts#python-extensions).
+    ///
     /// # Errors
     ///
     /// Same as [`acquire`](Self::acquire).

@@ -498,6 +498,9 @@ impl LockManager {
     /// [a script](crate::guide::guards#a-script), so that its last release or result of `once`
     /// also outlasts a failover.
     ///
+    /// Stop the threads that hold locks first. A shutdown can't cancel a guard or a synchronous
+    /// function, so it would use up its budget, and leave their keys locked.
+    ///
     /// ```
     /// # fn main() -> Result<(), lockruntime::LockError> {
     /// let locks = lockruntime::LockManager::memory();
