@@ -1,6 +1,5 @@
 //! One WebSocket for each user, across all instances, in axum 0.8.
 
-// Begin guards.md
 use std::time::Duration;
 
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
@@ -11,6 +10,7 @@ use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+// Begin guards.md
 async fn connect(
     State(locks): State<LockManager>,
     Path(user): Path<u64>, // In a real service, this comes from your authentication.
@@ -33,6 +33,7 @@ async fn connect(
 async fn answer(user: u64, text: &str) -> Result<String, LockError> {
     Ok(text.into()) // your work
 }
+// End guards.md
 
 async fn talk(mut socket: WebSocket, user: u64, locks: &LockManager) {
     let mut awaits_pong = false;
@@ -58,7 +59,6 @@ async fn talk(mut socket: WebSocket, user: u64, locks: &LockManager) {
         };
     }
 }
-// End guards.md
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
