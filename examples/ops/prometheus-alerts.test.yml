@@ -582,3 +582,312 @@ tests:
       - expr: count by (job) (ALERTS{alertname="LockCallsFail", alertstate="pending"})
         eval_time: 22m
         exp_samples: [{labels: '{job="failover"}', value: 1}]
+  - name: a quorum's minority warns, and only a lost majority pages
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_backend_up{job="api", instance="a", address="q1"}'
+        values: '1x4 0x35'
+      - series: 'lockruntime_backend_available{job="api", instance="a", address="q1", backend="q1,q2,q3"}'
+        values: '1x19 0x4 1x15'
+      - series: 'lockruntime_backend_up{job="api", instance="a", address="q2"}'
+        values: '1x19 0x4 1x15'
+      - series: 'lockruntime_backend_available{job="api", instance="a", address="q2", backend="q1,q2,q3"}'
+        values: '1x19 0x4 1x15'
+      - series: 'lockruntime_backend_up{job="api", instance="a", address="q3"}'
+        values: '1x40'
+      - series: 'lockruntime_backend_available{job="api", instance="a", address="q3", backend="q1,q2,q3"}'
+        values: '1x40'
+    promql_expr_test:
+      - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="LockServerDown", job="api", address="q1"}', value: 1}
+      - expr: count by (severity) (max_over_time(ALERTS{alertstate="firing"}[20m]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{severity="warning"}', value: 1}
+      - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="LockStorageDown", job="api", address="q1"}', value: 1}
+          - {labels: '{alertname="LockStorageDown", job="api", address="q2"}', value: 1}
+      - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="LockServerDown", job="api", address="q1"}', value: 1}
+  - name: every other dead server pages after a minute, also beside a healthy quorum
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_backend_up{job="cluster", instance="a", address="c1"}'
+        values: '1x4 0x10'
+      - series: 'lockruntime_backend_available{job="cluster", instance="a", address="c1", backend="c1"}'
+        values: '1x4 0x10'
+      - series: 'lockruntime_backend_up{job="cluster", instance="a", address="c2"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_available{job="cluster", instance="a", address="c2", backend="c1"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_up{job="cluster", instance="a", address="c3"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_available{job="cluster", instance="a", address="c3", backend="c1"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_up{job="beside", instance="a", address="redis"}'
+        values: '1x4 0x10'
+      - series: 'lockruntime_backend_available{job="beside", instance="a", address="redis", backend="redis"}'
+        values: '1x4 0x10'
+      - series: 'lockruntime_backend_up{job="beside", instance="a", address="q1"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_available{job="beside", instance="a", address="q1", backend="q1,q2,q3"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_up{job="beside", instance="a", address="q2"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_available{job="beside", instance="a", address="q2", backend="q1,q2,q3"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_up{job="beside", instance="a", address="q3"}'
+        values: '1x15'
+      - series: 'lockruntime_backend_available{job="beside", instance="a", address="q3", backend="q1,q2,q3"}'
+        values: '1x15'
+      # One manager uses a master of another's quorum as its only Redis.
+      - series: 'lockruntime_backend_up{job="shared", instance="a", address="q1"}'
+        values: '1x4 0x10'
+      - series: 'lockruntime_backend_available{job="shared", instance="a", address="q1", backend="q1"}'
+        values: '1x4 0x10'
+      - series: 'lockruntime_backend_available{job="shared", instance="a", address="q1", backend="q1,q2,q3"}'
+        values: '1x15'
+      # A release before 0.1.17 has only one gauge.
+      - series: 'lockruntime_backend_up{job="older", instance="a", address="q1"}'
+        values: '1x4 0x10'
+    promql_expr_test:
+      - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="LockStorageDown", job="cluster", address="c1"}', value: 1}
+          - {labels: '{alertname="LockStorageDown", job="beside", address="redis"}', value: 1}
+          - {labels: '{alertname="LockStorageDown", job="shared", address="q1"}', value: 1}
+          - {labels: '{alertname="LockStorageDown", job="older", address="q1"}', value: 1}
+      - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="LockStorageDown", job="cluster", address="c1"}', value: 1}
+          - {labels: '{alertname="LockStorageDown", job="beside", address="redis"}', value: 1}
+          - {labels: '{alertname="LockStorageDown", job="shared", address="q1"}', value: 1}
+          - {labels: '{alertname="LockStorageDown", job="older", address="q1"}', value: 1}
+  - name: an outage keeps paging while its instances are replaced
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_backend_up{job="api", instance="a", address="redis"}'
+        values: '0x5 stale'
+      - series: 'lockruntime_backend_available{job="api", instance="a", address="redis", backend="redis"}'
+        values: '0x5 stale'
+      - series: 'lockruntime_backend_up{job="api", instance="b", address="redis"}'
+        values: '_x8 0x7'
+      - series: 'lockruntime_backend_available{job="api", instance="b", address="redis", backend="redis"}'
+        values: '_x8 0x7'
+    promql_expr_test:
+      - expr: sum(count_over_time(ALERTS{alertname="LockStorageDown", alertstate="firing"}[1h]))
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{}', value: 15}
+  - name: LockCallsFail needs over 3 minutes of failures, and never outlasts the alert that inhibits it
+    interval: 15s
+    input_series:
+      - series: 'lockruntime_backend_failures_total{job="2.5 minutes", instance="a", template="boleto:<id>", kind="unreachable"}'
+        values: '_x20 1+1x10 11x80'
+      - series: 'lockruntime_backend_failures_total{job="3.5 minutes", instance="a", template="boleto:<id>", kind="unreachable"}'
+        values: '_x20 1+1x14 15x80'
+      - series: 'lockruntime_backend_failures_total{job="10 minutes", instance="a", template="boleto:<id>", kind="unreachable"}'
+        values: '_x20 1+1x40 41x80'
+      - series: 'lockruntime_backend_up{job="3.5 minutes", instance="a", address="redis"}'
+        values: '1x19 0x13 1x80'
+      - series: 'lockruntime_backend_available{job="3.5 minutes", instance="a", address="redis", backend="redis"}'
+        values: '1x19 0x13 1x80'
+      - series: 'lockruntime_backend_up{job="10 minutes", instance="a", address="redis"}'
+        values: '1x19 0x39 1x80'
+      - series: 'lockruntime_backend_available{job="10 minutes", instance="a", address="redis", backend="redis"}'
+        values: '1x19 0x39 1x80'
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="LockCallsFail", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (job) (max_over_time(ALERTS{alertname="LockCallsFail", alertstate="firing"}[25m]))
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{job="3.5 minutes"}', value: 1}
+          - {labels: '{job="10 minutes"}', value: 1}
+      - expr: max_over_time((ALERTS{alertname="LockCallsFail", alertstate="firing"} unless on (job) ALERTS{alertname="LockStorageDown", alertstate="firing"})[25m:1m])
+        eval_time: 25m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertstate="firing"})
+        eval_time: 19m
+        exp_samples: []
+  - name: a cause must last as long as its rule's comment says
+    interval: 15s
+    input_series:
+      # The counters rise once or for 1.5 minutes, for 4 or 6 minutes (twice), and for 9 or 11 minutes.
+      - series: 'lockruntime_renewals_total{job="shorter", instance="a", template="k", result="failed"}'
+        values: '0x9 1x200'
+      - series: 'lockruntime_renewals_total{job="longer", instance="a", template="k", result="failed"}'
+        values: '0x9 1+1x6 7x200'
+      - series: 'lockruntime_withdrawn_total{job="shorter", instance="a", template="k"}'
+        values: '0x9 50+50x15 800x200'
+      - series: 'lockruntime_withdrawn_total{job="longer", instance="a", template="k"}'
+        values: '0x9 50+50x24 1250x200'
+      - series: 'lockruntime_hold_seconds_count{job="shorter", instance="a", template="k"}'
+        values: '0x9 50+50x15 800x200'
+      - series: 'lockruntime_hold_seconds_count{job="longer", instance="a", template="k"}'
+        values: '0x9 50+50x24 1250x200'
+      - series: 'lockruntime_background_failures_total{job="shorter", instance="a", template="k", kind="run"}'
+        values: '_x10 1+1x35 36x200'
+      - series: 'lockruntime_background_failures_total{job="longer", instance="a", template="k", kind="run"}'
+        values: '_x10 1+1x44 45x200'
+      - series: 'lockruntime_leading{job="shorter", instance="a", template="k"}'
+        values: '1x220'
+      - series: 'lockruntime_leading{job="longer", instance="a", template="k"}'
+        values: '1x220'
+    promql_expr_test:
+      - expr: count by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[40m]))
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="LockRenewalsFail", job="longer"}', value: 1}
+          - {labels: '{alertname="LockWaitsTimeOut", job="longer"}', value: 1}
+          - {labels: '{alertname="LeaderKeepsChanging", job="longer"}', value: 1}
+          - {labels: '{alertname="BackgroundWorkKeepsFailing", job="longer"}', value: 1}
+  - name: LockStuck lasts as long as a call is stuck, through a failed scrape
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_stuck_total{job="deadlock", instance="a", template="k", what="hold"}'
+        values: '_x5 1x19 stale 1x40'
+      - series: 'lockruntime_stuck_calls{job="deadlock", instance="a", template="k", what="hold"}'
+        values: '_x5 1x19 stale 1x13 0x26'
+      - series: 'lockruntime_stuck_total{job="short", instance="a", template="k", what="wait"}'
+        values: '_x5 1x60'
+      - series: 'lockruntime_stuck_calls{job="short", instance="a", template="k", what="wait"}'
+        values: '_x5 1 0x59'
+      - series: 'lockruntime_stuck_total{job="killed", instance="a", template="k", what="hold"}'
+        values: '_x5 1 2 2 stale'
+      - series: 'lockruntime_stuck_calls{job="killed", instance="a", template="k", what="hold"}'
+        values: '_x5 1 2 2 stale'
+      - series: 'lockruntime_stuck_total{job="queue", instance="a", template="k", what="queue"}'
+        values: '_x5 1x60'
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="LockStuck", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{job="deadlock"}', value: 1}
+          - {labels: '{job="short"}', value: 1}
+          - {labels: '{job="killed"}', value: 1}
+          - {labels: '{job="queue"}', value: 1}
+      - expr: count by (job) (ALERTS{alertname="LockStuck", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{job="deadlock"}', value: 1}
+          - {labels: '{job="queue"}', value: 1}
+      - expr: sum(count_over_time(ALERTS{job="deadlock", alertstate="firing"}[1h]))
+        eval_time: 39m
+        exp_samples:
+          - {labels: '{}', value: 35}
+      - expr: count by (job) (ALERTS{alertname="LockStuck", alertstate="firing"})
+        eval_time: 42m
+        exp_samples: []
+  - name: clients that give up fire LockWaitsTimeOut without any wait that expires
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_withdrawn_total{job="busy", instance="a", template="k"}'
+        values: '_x5 240+240x20'
+      - series: 'lockruntime_withdrawn_total{job="rare", instance="a", template="k"}'
+        values: '_x5 2+2x20'
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="LockWaitsTimeOut", job="busy"}', value: 1}
+  - name: two leaders page, unless they hand over or belong to two environments
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_leading{namespace="prod", job="split", instance="a", template="feed"}'
+        values: '1x20'
+      - series: 'lockruntime_leading{namespace="prod", job="split", instance="b", template="feed"}'
+        values: '_x5 1x9 0x5'
+      - series: 'lockruntime_leading{namespace="prod", job="handover", instance="a", template="feed"}'
+        values: '1x6 0x13'
+      - series: 'lockruntime_leading{namespace="prod", job="handover", instance="b", template="feed"}'
+        values: '0x4 1x15'
+      - series: 'lockruntime_leading{namespace="staging", job="handover", instance="a", template="feed"}'
+        values: '1x20'
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: []
+      - expr: count by (alertname, namespace, job) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="TwoLeaders", namespace="prod", job="split"}', value: 1}
+      - expr: count by (job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (job) (max_over_time(ALERTS{alertstate="firing"}[20m]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{job="split"}', value: 1}
+  - name: an alert in staging doesn't swallow the same one in production
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_backend_up{namespace="prod", job="api", instance="a", address="redis"}'
+        values: '0x20'
+      - series: 'lockruntime_lost_total{namespace="prod", job="api", instance="a", template="k", reason="taken"}'
+        values: '20+20x20'
+      - series: 'lockruntime_renewals_total{namespace="prod", job="api", instance="a", template="k", result="failed"}'
+        values: '20+20x20'
+      - series: 'lockruntime_stuck_total{namespace="prod", job="api", instance="a", template="k", what="queue"}'
+        values: '20+20x20'
+      - series: 'lockruntime_refused_total{namespace="prod", job="api", instance="a", template="k", reason="wait_timed_out"}'
+        values: '20+20x20'
+      - series: 'lockruntime_cap_reached_total{namespace="prod", job="api", instance="a", template="k"}'
+        values: '20+20x20'
+      - series: 'lockruntime_interrupted_total{namespace="prod", job="api", instance="a", template="k", cause="error"}'
+        values: '20+20x20'
+      - series: 'lockruntime_marks_found_total{namespace="prod", job="api", instance="a", template="k", action="refused"}'
+        values: '20+20x20'
+      - series: 'lockruntime_backend_up{namespace="staging", job="api", instance="a", address="redis"}'
+        values: '0x20'
+      - series: 'lockruntime_lost_total{namespace="staging", job="api", instance="a", template="k", reason="taken"}'
+        values: '20+20x20'
+      - series: 'lockruntime_renewals_total{namespace="staging", job="api", instance="a", template="k", result="failed"}'
+        values: '20+20x20'
+      - series: 'lockruntime_stuck_total{namespace="staging", job="api", instance="a", template="k", what="queue"}'
+        values: '20+20x20'
+      - series: 'lockruntime_refused_total{namespace="staging", job="api", instance="a", template="k", reason="wait_timed_out"}'
+        values: '20+20x20'
+      - series: 'lockruntime_cap_reached_total{namespace="staging", job="api", instance="a", template="k"}'
+        values: '20+20x20'
+      - series: 'lockruntime_interrupted_total{namespace="staging", job="api", instance="a", template="k", cause="error"}'
+        values: '20+20x20'
+      - series: 'lockruntime_marks_found_total{namespace="staging", job="api", instance="a", template="k", action="refused"}'
+        values: '20+20x20'
+    promql_expr_test:
+      - expr: count by (namespace, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{namespace="prod", job="api"}', value: 8}
+          - {labels: '{namespace="staging", job="api"}', value: 8}
+  - name: a target with the same address in another namespace brings no old event back
+    interval: 1m
+    input_series:
+      - series: 'lockruntime_lost_total{namespace="prod", job="api", instance="a", template="k", reason="taken"}'
+        values: '1x30 stale 1x20'
+      - series: 'up{namespace="prod", job="api", instance="a"}'
+        values: '1x30 0 1x20'
+      - series: 'up{namespace="staging", job="api", instance="a"}'
+        values: '1x52'
+    promql_expr_test:
+      - expr: count by (job) (max_over_time(ALERTS{alertstate="firing"}[30m]))
+        eval_time: 50m
+        exp_samples: []

@@ -5,6 +5,7 @@
     reason = "a test that panics has failed, as it should"
 )]
 
+mod alerts;
 mod cut_off;
 mod deadlocks;
 mod events;

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::future::ready;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockManager, OnLost};
+use metrics_exporter_prometheus_0_18 as older;
 use tests::calls::variant;
 use tests::{RedisServer, meters, tidy, timing, wire};
 use tokio::time::sleep;
@@ -35,6 +37,8 @@ async fn everything() {
         .unwrap_err();
     let renewed = || meters::value("lockruntime_renewals_total", &["result=\"ok\""]) > 0.0;
     timing::until("it is renewed", timing::timeout(), renewed).await;
+    let is_stuck = || meters::names().contains("lockruntime_stuck_calls");
+    timing::until("it counts as stuck", timing::timeout(), is_stuck).await;
     guard.release().await.unwrap();
     for _ in 0..2 {
         let once = locks.lock("counted").once(after * 10);
@@ -439,11 +443,16 @@ async fn contention_is_counted_and_causes_no_warning() {
     tidy::end(&server, "contended", timing::lease(), 1).await;
 }
 
+/// Installs the exporter for the feature `metrics`, once per process.
+pub(crate) fn install_older_exporter() -> &'static older::PrometheusHandle {
+    static HANDLE: OnceLock<older::PrometheusHandle> = OnceLock::new();
+    HANDLE.get_or_init(|| older::PrometheusBuilder::new().install_recorder().unwrap())
+}
+
 #[tokio::test]
 async fn with_both_features_the_exporter_of_each_version_counts_a_call_once() {
     meters::count();
-    let older = metrics_exporter_prometheus_0_18::PrometheusBuilder::new();
-    let older = older.install_recorder().unwrap();
+    let older = install_older_exporter();
     let locks = LockManager::from_url("memory://").unwrap();
     locks
         .lock("both")

@@ -105,7 +105,7 @@ use crate::identity::Origin;
 use crate::mutex::{lock, try_lock};
 use crate::options::Mode;
 use crate::stored::{AttemptEnd, StoredResult};
-use crate::telemetry::{CutOff, Event, Observer, Subject};
+use crate::telemetry::{CutOff, Event, Observer, Stuck, Subject};
 use crate::timing::Timing;
 use crate::token::{FencingToken, OwnerToken};
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
@@ -334,6 +334,12 @@ impl Acquisition {
     /// Whether the ticket waits in the storage's queue, as far as this process knows.
     pub(crate) fn is_queued(&self) -> bool {
         lock(&self.state).is_queued()
+    }
+
+    /// What the call has been doing for `warn_after` or longer.
+    pub(crate) fn find_stuck(&self, now: Moment, warn_after: Duration) -> Option<Stuck> {
+        let (what, _) = lock(&self.state).find_stuck(self, now, warn_after)?;
+        Some(what)
     }
 
     /// Returns each reminder once, for a call that may be in a deadlock.

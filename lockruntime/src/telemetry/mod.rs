@@ -1,5 +1,6 @@
 //! Events of locks. All events go through this module, which passes them on to `tracing`, `metrics` and the callback.
 
+mod availability;
 mod background_event;
 mod cut_off;
 mod event;
@@ -12,6 +13,8 @@ mod metrics {
     pub(super) fn event(_: &super::Event<'_>) {}
     pub(super) fn backend_failure(_: super::Subject<'_>, _: crate::error::BackendErrorKind) {}
     pub(super) fn background(_: &'static str, _: &super::BackgroundEvent<'_>) {}
+    pub(super) fn availability(_: &str, _: &str, _: bool) {}
+    pub(super) fn stuck_calls(_: &'static str, _: super::Stuck, _: u32) {}
 }
 mod mistakes;
 mod nested_wait;
@@ -23,6 +26,7 @@ mod span;
 #[cfg(not(feature = "tracing"))]
 #[path = "no_span.rs"]
 mod span;
+mod stuck;
 #[cfg(feature = "tracing")]
 mod trace;
 #[cfg(not(feature = "tracing"))]
@@ -58,6 +62,7 @@ pub(crate) use silence::{is_silenced, silence_process};
 #[cfg(feature = "tracing")]
 pub(crate) use silence::{log_line, may_trace};
 pub(crate) use span::{CallSpan, in_current_span};
+pub(crate) use stuck::{Stuck, StuckCalls, StuckCounts};
 pub(crate) use trace::{advise, not_run, resolved, started};
 
 /// The template of a lock that was acquired without the attribute.
@@ -87,7 +92,7 @@ pub(crate) fn emit(event: &Event<'_>) {
     {
         observer.warn_of_master(address, error);
     }
-    observer.emit(event);
+    observer.emit_backend_event(event);
 }
 
 /// Logs that a master of this thread's quorum fails or doesn't count, at most once a minute.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::availability::Availability;
 use super::log_limit::LogLimit;
 use super::reach::Reach;
 use super::{CutOff, Event, NestedWait, Subject, is_silenced, metrics, trace};
@@ -44,6 +45,7 @@ pub(crate) struct Observer {
     /// When the last large result has arrived, in nanoseconds.
     large_result: AtomicU64,
     reach: Reach,
+    availability: Availability,
 }
 
 impl Observer {
@@ -66,6 +68,7 @@ impl Observer {
             failure_lines: LogLimit::default(),
             large_result: AtomicU64::new(0),
             reach: Reach::default(),
+            availability: Availability::default(),
         }
     }
 
@@ -92,9 +95,16 @@ impl Observer {
         Moment::from_nanos(self.large_result.load(Ordering::Relaxed))
     }
 
+    /// Passes on an event that the backend has reported.
+    pub(crate) fn emit_backend_event(&self, event: &Event<'_>) {
+        self.reach.note(&self.storage, event);
+        let majority = self.reach.majority.load(Ordering::Relaxed);
+        call_safely(|| self.availability.export(&self.storage, majority, event));
+        self.emit(event);
+    }
+
     /// Passes the event on.
     pub(crate) fn emit(&self, event: &Event<'_>) {
-        self.reach.note(&self.storage, event);
         call_safely(|| trace::event(event));
         self.emit_unlogged(event);
     }
@@ -184,7 +194,7 @@ impl Observer {
 
 /// Calls the application's subscriber, recorder or callback, unless the exit has begun to wait. A
 /// panic in them must not affect a lock.
-fn call_safely(report: impl FnOnce()) {
+pub(super) fn call_safely(report: impl FnOnce()) {
     if is_silenced() {
         return;
     }

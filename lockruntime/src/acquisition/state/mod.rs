@@ -25,6 +25,7 @@ use crate::backend::{BackendError, BackendErrorKind};
 use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
 use crate::stored::AttemptEnd;
+use crate::telemetry::Stuck;
 use crate::timing::Timing;
 use crate::token::FencingToken;
 
@@ -323,6 +324,22 @@ impl State {
         self.release_error.as_deref()
     }
 
+    /// What the call has been doing for `warn_after` or longer, and for how long.
+    pub(super) fn find_stuck(
+        &self,
+        acquisition: &Acquisition,
+        now: Moment,
+        warn_after: Duration,
+    ) -> Option<(Stuck, Duration)> {
+        let (what, since) = match self.phase {
+            Phase::Acquiring { .. } | Phase::Queued { .. } => (Stuck::Wait, acquisition.since),
+            Phase::Held { .. } | Phase::Lost { .. } => (Stuck::Hold, self.held_since),
+            Phase::Granted { .. } | Phase::Leaving(_) | Phase::Done(_) => return None,
+        };
+        let time = now.since(since);
+        (time >= warn_after && !acquisition.spec.holder.endless).then_some((what, time))
+    }
+
     /// Whether the request that was sent at `sent` still has no reply.
     pub(super) fn awaits(&self, sent: Moment) -> bool {
         self.acquiring.is_some_and(|flight| flight.sent == sent)
@@ -494,24 +511,17 @@ impl<'a> Step<'a> {
     }
 
     fn check_stuck(&mut self, warn_after: Duration) {
-        if self.acquisition.spec.holder.endless {
-            return;
-        }
+        let stuck = self
+            .state
+            .find_stuck(self.acquisition, self.now, warn_after);
         let (waits, holds) = &mut self.state.reported_stuck;
-        match self.state.phase {
-            Phase::Acquiring { .. } | Phase::Queued { .. } => {
-                let waited = self.now.since(self.acquisition.since);
-                if waited >= warn_after && !std::mem::replace(waits, true) {
-                    self.effects.event = Some(PendingEvent::StuckWait(waited));
-                }
-            }
-            Phase::Held { .. } | Phase::Lost { .. } => {
-                let held = self.now.since(self.state.held_since);
-                if held >= warn_after && !std::mem::replace(holds, true) {
-                    self.effects.event = Some(PendingEvent::StuckHold(held));
-                }
-            }
-            Phase::Granted { .. } | Phase::Leaving(_) | Phase::Done(_) => {}
+        let (is_reported, event) = match stuck {
+            Some((Stuck::Wait, waited)) => (waits, PendingEvent::StuckWait(waited)),
+            Some((Stuck::Hold, held)) => (holds, PendingEvent::StuckHold(held)),
+            None => return,
+        };
+        if !std::mem::replace(is_reported, true) {
+            self.effects.event = Some(event);
         }
     }
 

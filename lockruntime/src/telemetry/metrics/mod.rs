@@ -40,3 +40,17 @@ pub(super) fn background(key: &'static str, event: &super::BackgroundEvent<'_>) 
     #[cfg(feature = "metrics-0_25")]
     v0_25::record::background(key, event);
 }
+
+pub(super) fn availability(backend: &str, address: &str, is_available: bool) {
+    #[cfg(feature = "metrics")]
+    v0_24::record::availability(backend, address, is_available);
+    #[cfg(feature = "metrics-0_25")]
+    v0_25::record::availability(backend, address, is_available);
+}
+
+pub(super) fn stuck_calls(template: &'static str, what: super::Stuck, count: u32) {
+    #[cfg(feature = "metrics")]
+    v0_24::record::stuck_calls(template, what, count);
+    #[cfg(feature = "metrics-0_25")]
+    v0_25::record::stuck_calls(template, what, count);
+}

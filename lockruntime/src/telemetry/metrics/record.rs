@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::facade::{Key, Label, Level, Metadata, counter, gauge, histogram, with_recorder};
 use crate::error::{BackendErrorKind, LossReason};
 use crate::options::Mode;
-use crate::telemetry::{BackgroundEvent, Event, Subject};
+use crate::telemetry::{BackgroundEvent, Event, Stuck, Subject};
 
 macro_rules! count {
     ($name:literal, $lock:expr $(, $label:literal => $value:expr)*) => {
@@ -181,6 +181,22 @@ pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {
         | BackgroundEvent::Elected(_)
         | BackgroundEvent::SteppedDown => {}
     }
+}
+
+pub(crate) fn availability(backend: &str, address: &str, is_available: bool) {
+    let labels = [
+        ("backend", backend.to_owned()),
+        ("address", address.to_owned()),
+    ];
+    gauge!("lockruntime_backend_available", &labels).set(f64::from(is_available));
+}
+
+pub(crate) fn stuck_calls(template: &'static str, what: Stuck, count: u32) {
+    let what = match what {
+        Stuck::Wait => "wait",
+        Stuck::Hold => "hold",
+    };
+    gauge!("lockruntime_stuck_calls", "template" => template, "what" => what).set(count);
 }
 
 fn refused(lock: Subject<'_>, reason: &'static str) {

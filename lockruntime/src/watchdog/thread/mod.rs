@@ -26,7 +26,7 @@ use crate::backend::{
     Notifier, RenewRequest,
 };
 use crate::clock::{self, Moment};
-use crate::telemetry;
+use crate::telemetry::{self, StuckCalls, StuckCounts};
 use shutdown::{BackendEnd, Shutdown};
 
 /// How many messages are received before timers are checked.
@@ -93,6 +93,7 @@ pub(super) struct Thread {
     shutdown: Option<Shutdown>,
     backend_end: BackendEnd,
     next_stuck_check: Moment,
+    stuck_calls: StuckCalls,
     registration: Option<Registration>,
 }
 
@@ -114,6 +115,7 @@ impl Thread {
             shutdown: None,
             backend_end: BackendEnd::NotYet,
             next_stuck_check: Moment::ZERO,
+            stuck_calls: StuckCalls::default(),
             registration: None,
         }
     }
@@ -138,7 +140,7 @@ impl Thread {
             acquisition.is_some_and(|acquisition| acquisition.waits())
         });
         let observer = Arc::clone(&self.shared.settings.observer);
-        let notifier = notifier.on_event(move |event| observer.emit(event));
+        let notifier = notifier.on_event(move |event| observer.emit_backend_event(event));
         let channel = &self.shared.settings.channel;
         let mut backend = Some(self.backend.run(channel, notifier));
         let mut messages = Vec::with_capacity(MESSAGES);
@@ -202,7 +204,7 @@ impl Thread {
             budgets.chain([shutdown.functions_until])
         });
         let stuck = (self.shared.settings.observer.warn_after)
-            .filter(|_| !self.shared.table.is_empty())
+            .filter(|_| self.needs_stuck_check())
             .map(|_| self.next_stuck_check);
         let next = shutdown.chain(stuck).min().unwrap_or(Moment::END);
         next.min(self.shared.table.next_check())
@@ -323,17 +325,29 @@ impl Thread {
         }
     }
 
+    /// After the last stuck call has ended, one more check returns its gauge to 0.
+    fn needs_stuck_check(&self) -> bool {
+        !self.shared.table.is_empty() || !self.stuck_calls.is_empty()
+    }
+
     fn check_stuck(&mut self) {
         let now = clock::now();
         let Some(warn_after) = self.shared.settings.observer.warn_after else {
             return;
         };
-        if now < self.next_stuck_check || self.shared.table.is_empty() {
+        if now < self.next_stuck_check || !self.needs_stuck_check() {
             return;
         }
         let (shortest, longest) = STUCK_CHECKS;
         self.next_stuck_check = now + (warn_after / STUCK_SHARE).clamp(shortest, longest);
-        self.step_all(|| Input::StuckCheck { warn_after });
+        let mut counts = StuckCounts::new();
+        for acquisition in self.shared.table.all() {
+            if let Some(what) = acquisition.find_stuck(now, warn_after) {
+                *counts.entry((acquisition.spec.template, what)).or_default() += 1;
+                self.step(&acquisition, Input::StuckCheck { warn_after });
+            }
+        }
+        self.stuck_calls.replace(counts);
     }
 }
 
