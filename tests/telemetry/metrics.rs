@@ -124,7 +124,11 @@ fn the_files_load() {
             "two panels of one id"
         );
         for target in panel["targets"].as_array().unwrap() {
-            balanced(target["expr"].as_str().unwrap());
+            let query = target["expr"].as_str().unwrap();
+            balanced(query);
+            let selected = query.matches(r#"{namespace=~"$namespace", job=~"$job""#);
+            let metrics = query.matches("lockruntime_");
+            assert_eq!(selected.count(), metrics.count(), "{query}");
         }
     }
     let rules: Vec<_> = ALERTS.split("- alert: ").skip(1).collect();
@@ -199,6 +203,39 @@ fn prometheus_takes_rules_and_queries() {
     let groups = serde_json::json!({ "groups": [{ "name": "dashboard", "rules": rules }] });
     std::fs::write(file, groups.to_string()).unwrap();
     promtool(ops, &["check", "rules", file]);
+}
+
+#[test]
+#[ignore = "needs promtool; ./tests/run --long runs it"]
+fn the_counting_panels_show_0_when_healthy_and_remember_an_instance_that_has_gone() {
+    let dashboard: serde_json::Value = serde_json::from_str(DASHBOARD).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap().iter();
+    let counting = panels.filter(|panel| panel["title"].as_str().unwrap().contains("in the last"));
+    let tests: Vec<_> = counting
+        .map(|panel| {
+            let query = panel["targets"][0]["expr"].as_str().unwrap();
+            let name = named(query).pop_first().unwrap();
+            let query = query.replace("$namespace", "prod").replace("$job", ".*");
+            let query = format!("sum({})", query.replace("$template", ".*"));
+            let series = |namespace, values| {
+                let series = format!("{name}{{namespace=\"{namespace}\"}}");
+                serde_json::json!({ "series": series, "values": values })
+            };
+            let expect = |time, value| {
+                let samples = [serde_json::json!({ "value": value })];
+                serde_json::json!({ "expr": query, "eval_time": time, "exp_samples": samples })
+            };
+            serde_json::json!({
+                "interval": "1m",
+                "input_series": [series("prod", "_x5 1 stale"), series("staging", "1+1x9")],
+                "promql_expr_test": [expect("4m", 0), expect("9m", 1), expect("70m", 0)],
+            })
+        })
+        .collect();
+    assert_eq!(tests.len(), 4);
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/dashboard-counts.yml");
+    std::fs::write(file, serde_json::json!({ "tests": tests }).to_string()).unwrap();
+    promtool(".", &["test", "rules", file]);
 }
 
 fn promtool(folder: &str, words: &[&str]) {
