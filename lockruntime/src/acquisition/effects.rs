@@ -222,7 +222,7 @@ impl Effects {
         let event = match *event {
             PendingEvent::Waiting { rank, joined } => {
                 acquisition.emit(&Event::Waiting { lock, rank, joined });
-                if !joined || !acquisition.observer.warns_of_queue(rank) {
+                if !joined || !acquisition.context.observer.warns_of_queue(rank) {
                     return;
                 }
                 Event::LongQueue { lock, rank }
@@ -261,7 +261,8 @@ impl Effects {
             PendingEvent::ResultGivenUp => return Observer::log_result_given_up(lock),
             PendingEvent::ValueGivenUp(ref error) => {
                 Observer::log_value_given_up(lock, error);
-                return (acquisition.observer).emit_unlogged(&Event::ReleaseFailed { lock, error });
+                let observer = &acquisition.context.observer;
+                return observer.emit_unlogged(&Event::ReleaseFailed { lock, error });
             }
             PendingEvent::StuckWait(waited) => Event::StuckWait { lock, waited },
             PendingEvent::StuckHold(held) => Event::StuckHold { lock, held },

@@ -77,6 +77,7 @@
 //! | while the function runs | `Run` or `RunInBackground` in `call/run.rs` | the function's locals are dropped, then the guard |
 //! | a guard, or its release | `guard::LockGuard` | the release continues in the background |
 
+mod context;
 mod delivery;
 mod effects;
 mod exit_state;
@@ -105,9 +106,10 @@ use crate::identity::Origin;
 use crate::mutex::{lock, try_lock};
 use crate::options::Mode;
 use crate::stored::{AttemptEnd, StoredResult};
-use crate::telemetry::{CutOff, Event, Observer, Stuck, Subject};
+use crate::telemetry::{CutOff, Event, Stuck, Subject};
 use crate::timing::Timing;
 use crate::token::{FencingToken, OwnerToken};
+pub(crate) use context::ManagerContext;
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
 pub(crate) use exit_state::ExitState;
 pub(crate) use leaving::ReleaseOutcome;
@@ -138,7 +140,7 @@ pub(crate) struct Acquisition {
     state: Mutex<State>,
     /// Notified when the lock was lost, extended or released. The call itself uses the waker in `state`.
     changed: Notify,
-    observer: Arc<Observer>,
+    context: Arc<ManagerContext>,
     origin: Origin,
 }
 
@@ -158,7 +160,7 @@ impl Acquisition {
         ticket: OwnerToken,
         since: Moment,
         runtime: Option<Id>,
-        observer: Arc<Observer>,
+        context: Arc<ManagerContext>,
     ) -> Self {
         Self {
             spec,
@@ -168,7 +170,7 @@ impl Acquisition {
             deadline: AtomicU64::new(0),
             state: Mutex::new(State::new()),
             changed: Notify::new(),
-            observer,
+            context,
             origin: Origin::here(),
         }
     }
@@ -440,13 +442,14 @@ impl Acquisition {
     }
 
     pub(crate) fn emit(&self, event: &Event<'_>) {
-        self.observer.emit(event);
+        self.context.observer.emit(event);
     }
 
     /// Counts and logs that the call didn't get its lock because of this error.
     #[cold]
     pub(crate) fn report_backend_failure(&self, error: &BackendError) {
-        self.observer
+        self.context
+            .observer
             .report_backend_failure(self.subject(), error, self.spec.has_own_log);
     }
 
@@ -456,14 +459,15 @@ impl Acquisition {
             return self.emit(event);
         };
         self.log_cut_off(warning, &self.spec);
-        self.observer.emit_unlogged(event);
+        self.context.observer.emit_unlogged(event);
     }
 
     /// Logs what has happened to the function of `call`, which is this call or one nested in it.
     #[cold]
     pub(crate) fn log_cut_off(&self, what: CutOff, call: &CallSpec) {
         let function = &call.holder.name_of;
-        self.observer
+        self.context
+            .observer
             .log_cut_off(what, self.subject(), function, call.identify_code());
     }
 

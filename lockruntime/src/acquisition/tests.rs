@@ -1536,7 +1536,7 @@ fn a_first_reply_may_take_longer_while_large_results_arrive() {
         let mut bench = Bench::new(spec(Mode::Reject, None));
         let refused = (500..=60_000).step_by(500).find(|now| {
             if *now <= every_until {
-                bench.acquisition.observer.result_arrived(bytes, at(*now));
+                bench.acquisition.context.record_result(bytes, at(*now));
             }
             bench.tick(*now);
             bench.poll_with(Waker::noop(), *now).0.is_ready()

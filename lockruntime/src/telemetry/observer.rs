@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -22,9 +22,6 @@ const BETWEEN_WARNINGS: Duration = Duration::from_secs(60);
 /// The application's callback for events.
 pub(crate) type Hook = Arc<dyn Fn(&Event<'_>) + Send + Sync>;
 
-/// In bytes.
-const LARGE_RESULT: usize = 8 * 1_024;
-
 /// Receives the events of one manager.
 #[derive(Default)]
 pub(crate) struct Observer {
@@ -42,8 +39,6 @@ pub(crate) struct Observer {
     deadlock_reporters: Mutex<HashMap<[&'static str; 2], OwnerToken>>,
     dropped_lines: LogLimit<&'static str>,
     failure_lines: LogLimit<BackendErrorKind>,
-    /// When the last large result has arrived, in nanoseconds.
-    large_result: AtomicU64,
     reach: Reach,
     availability: Availability,
 }
@@ -66,7 +61,6 @@ impl Observer {
             deadlock_reporters: Mutex::default(),
             dropped_lines: LogLimit::default(),
             failure_lines: LogLimit::default(),
-            large_result: AtomicU64::new(0),
             reach: Reach::default(),
             availability: Availability::default(),
         }
@@ -81,18 +75,6 @@ impl Observer {
     #[cfg(feature = "quorum")]
     pub(super) fn expect_masters(&self, majority: usize) {
         self.reach.majority.store(majority, Ordering::Relaxed);
-    }
-
-    /// A stored result of this many bytes has arrived.
-    pub(crate) fn result_arrived(&self, bytes: usize, now: Moment) {
-        if bytes > LARGE_RESULT {
-            self.large_result.store(now.as_nanos(), Ordering::Relaxed);
-        }
-    }
-
-    /// When the last result has arrived that is large enough to delay other replies.
-    pub(crate) fn last_large_result(&self) -> Moment {
-        Moment::from_nanos(self.large_result.load(Ordering::Relaxed))
     }
 
     /// Passes on an event that the backend has reported.

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::Settings;
 use super::table::{Changed, Table};
 use super::window::Windows;
-use crate::acquisition::{Acquisition, CallSpec, Effects, Input};
+use crate::acquisition::{Acquisition, CallSpec, Effects, Input, ManagerContext};
 use crate::backend::{
     AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, Patience,
     ReleaseRequest, WithdrawRequest,
@@ -25,6 +25,7 @@ const BLOCKED_CLAIM: Duration = Duration::from_millis(50);
 pub(super) struct Shared {
     pub(super) settings: Settings,
     pub(super) table: Table,
+    context: Arc<ManagerContext>,
     /// Becomes true when a shutdown stops the running functions.
     pub(super) stopped: watch::Sender<bool>,
     /// Whether a call of `shutdown` has returned.
@@ -63,6 +64,7 @@ impl Shared {
             connections: connections.filter(|_| settings.direct),
             late_direct: Arc::default(),
             tickets: in_memory.then(AtomicU64::default),
+            context: Arc::new(ManagerContext::new(Arc::clone(&settings.observer))),
             settings,
             table: Table::default(),
             stopped: watch::Sender::new(false),
@@ -146,14 +148,14 @@ impl Shared {
     }
 
     pub(super) fn acquisition(&self, spec: CallSpec, since: Moment) -> Acquisition {
-        let observer = Arc::clone(&self.settings.observer);
+        let context = Arc::clone(&self.context);
         let runtime = Handle::try_current().ok().map(|handle| handle.id());
         let process = self.settings.process;
         let ticket = match &self.tickets {
             Some(count) => OwnerToken::counted(process, count.fetch_add(1, Ordering::Relaxed)),
             None => OwnerToken::new(process),
         };
-        Acquisition::new(spec, ticket, since, runtime, observer)
+        Acquisition::new(spec, ticket, since, runtime, context)
     }
 
     /// Performs the effects of a step. The calling thread still has to send its request, and to do what this returns.
@@ -197,8 +199,8 @@ impl Shared {
                 marks: false,
                 ..holder.spec.clone()
             };
-            let observer = Arc::clone(&self.settings.observer);
-            let abandoned = Arc::new(Acquisition::new(spec, handoff.ticket, sent, None, observer));
+            let context = Arc::clone(&self.context);
+            let abandoned = Arc::new(Acquisition::new(spec, handoff.ticket, sent, None, context));
             (self.table.adopt(&abandoned)).then_some((abandoned, Input::Abandoned))
         })
     }

@@ -156,7 +156,9 @@ impl Step<'_> {
 
     /// The function needn't run. The storage removed the ticket from the queue when it stored the result.
     pub(super) fn already_done(&mut self, result: Arc<[u8]>) {
-        (self.acquisition.observer).result_arrived(result.len(), self.now);
+        self.acquisition
+            .context
+            .record_result(result.len(), self.now);
         self.not_stored();
         if let Phase::Acquiring { .. } | Phase::Queued { .. } = self.state.phase {
             self.refuse(self.acquisition.spec.already_done(result));
@@ -302,7 +304,7 @@ impl Step<'_> {
             return since + wait;
         }
         // while large results arrive, the storage works, and this call's reply is behind them
-        let busy_until = self.acquisition.observer.last_large_result();
+        let busy_until = self.acquisition.context.last_large_result();
         let silent_since = busy_until.clamp(since, since + self.acquisition.spec.lease);
         (since + wait).max(silent_since + self.timing.first_reply_timeout())
     }
@@ -339,7 +341,7 @@ impl Step<'_> {
         match failures {
             Some(failures) if lasts(&failures) => spec.failed(failures.error),
             _ if !self.state.replied || is_silent => {
-                let storage = &self.acquisition.observer.storage;
+                let storage = &self.acquisition.context.observer.storage;
                 let message =
                     format!("timed out waiting for a reply from the backend at {storage}");
                 let error = BackendError::new(BackendErrorKind::Timeout, message);
