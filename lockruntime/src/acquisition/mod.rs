@@ -86,6 +86,7 @@ mod lease;
 mod leaving;
 mod long_wait;
 mod renewals;
+mod reports;
 mod spec;
 mod state;
 #[cfg(test)]

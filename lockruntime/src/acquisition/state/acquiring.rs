@@ -228,7 +228,7 @@ impl Step<'_> {
         // A request expires with its call, so the last one's timeout mustn't hide the real cause.
         let was_cut_short = self.wait_ends() < sent + self.timing.request_timeout(spec.lease);
         if !was_cut_short || !may_come_from_expiry(kind) {
-            self.state.acquire_error = Some(error.again());
+            self.state.reports.record_failure(&error);
         }
         let error = match before {
             Some(before) if kind == BackendErrorKind::Timeout && was_cut_short => before.error,
@@ -268,10 +268,12 @@ impl Step<'_> {
     /// failed, the backend is to blame all the same.
     #[cold]
     pub(super) fn report_acquire_error(&mut self) {
-        let Some(error) = self.state.acquire_error.take() else {
-            self.state.reports_late_failure = true;
-            return;
-        };
+        if let Some(error) = self.state.reports.take_failure() {
+            self.report_failure(error);
+        }
+    }
+
+    fn report_failure(&mut self, error: BackendError) {
         let error = error.about(&self.acquisition.spec.key);
         (self.effects.event).get_or_insert(PendingEvent::BackendFailure(error));
     }
@@ -280,9 +282,8 @@ impl Step<'_> {
     /// its request only arrives afterwards.
     #[cold]
     fn failed_late(&mut self, error: &BackendError) {
-        if self.state.reports_late_failure && !may_come_from_expiry(error.kind()) {
-            self.state.acquire_error = Some(error.again());
-            self.report_acquire_error();
+        if self.state.reports.expects_late_failure() && !may_come_from_expiry(error.kind()) {
+            self.report_failure(error.again());
         }
     }
 

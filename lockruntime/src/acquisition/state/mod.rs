@@ -16,6 +16,7 @@ use super::effects::PendingEvent;
 use super::in_doubt::InDoubt;
 use super::leaving::{Cleanup, Leaving};
 use super::renewals::{Extensions, Renewals};
+use super::reports::Reports;
 use super::{
     Acquisition, CallSpec, Effects, ExitState, Input, QueueChange, ReleaseOutcome, Request,
 };
@@ -101,10 +102,6 @@ pub(super) struct State {
     /// The storage has replied to this call.
     replied: bool,
     failures: Option<Box<Failures>>,
-    /// The last failure of an acquire request. Unlike `failures`, it outlasts a place in the queue.
-    acquire_error: Option<BackendError>,
-    /// The call has stopped waiting, and is reported if its last request turns out to have failed.
-    reports_late_failure: bool,
     /// How often the lock came with too little of its lease left.
     late_grants: u8,
     /// How often enough was left, but the confirmation was old.
@@ -133,7 +130,7 @@ pub(super) struct State {
     /// Calls for the same key wait until this one has released its lock (invariant 9).
     blocks_key: bool,
     shutting_down: bool,
-    reported_stuck: (bool, bool),
+    reports: Reports,
     pub(super) long_wait: LongWait,
 }
 
@@ -150,8 +147,6 @@ impl State {
             acquire_again: false,
             replied: false,
             failures: None,
-            acquire_error: None,
-            reports_late_failure: false,
             late_grants: 0,
             old_confirmations: 0,
             rank: None,
@@ -168,7 +163,7 @@ impl State {
             has_found_loss: false,
             blocks_key: false,
             shutting_down: false,
-            reported_stuck: (false, false),
+            reports: Reports::default(),
             long_wait: LongWait::Off,
         }
     }
@@ -514,14 +509,13 @@ impl<'a> Step<'a> {
         let stuck = self
             .state
             .find_stuck(self.acquisition, self.now, warn_after);
-        let (waits, holds) = &mut self.state.reported_stuck;
-        let (is_reported, event) = match stuck {
-            Some((Stuck::Wait, waited)) => (waits, PendingEvent::StuckWait(waited)),
-            Some((Stuck::Hold, held)) => (holds, PendingEvent::StuckHold(held)),
-            None => return,
-        };
-        if !std::mem::replace(is_reported, true) {
-            self.effects.event = Some(event);
+        if let Some((what, time)) = stuck
+            && self.state.reports.claim_stuck_event(what)
+        {
+            self.effects.event = Some(match what {
+                Stuck::Wait => PendingEvent::StuckWait(time),
+                Stuck::Hold => PendingEvent::StuckHold(time),
+            });
         }
     }
 
