@@ -198,7 +198,7 @@ async fn each_manager_logs_a_lasting_outage_once_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_expires_after_its_own_request_has_failed_is_logged_and_keeps_its_error() {
+async fn a_wait_that_expires_soon_after_its_request_has_failed_is_logged_and_keeps_its_error() {
     let (holder, log) = start_virtual();
     let _guard = holder.manager().lock("hot").acquire().await.unwrap();
     let process = holder.another_process();
@@ -208,10 +208,33 @@ async fn a_wait_that_expires_after_its_own_request_has_failed_is_logged_and_keep
         sleep(SECOND * 35).await;
         process.heal();
     };
-    let (waited, ()) = tokio::join!(request.wait(SECOND * 50).acquire(), heal);
+    let (waited, ()) = tokio::join!(request.wait(SECOND * 38).acquire(), heal);
     assert_eq!(calls::variant(&waited.unwrap_err()), "WaitTimedOut");
     assert_eq!(count_lines(&log, LINE), 1);
     assert_eq!(count("hot", ""), 1.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_gives_up_long_after_the_backend_has_recovered_does_not_blame_it() {
+    let (holder, log) = start_virtual();
+    let _guard = holder.manager().lock("slow").acquire().await.unwrap();
+    let process = holder.another_process();
+    process.cut();
+    let request = || process.manager().lock("slow").template("recovered");
+    let heal = async {
+        sleep(SECOND * 35).await;
+        process.heal();
+    };
+    let expiring = request().wait(SECOND * 50).acquire();
+    let dropped = timeout(SECOND * 50, request().wait(HOUR).acquire());
+    let once = request().wait(SECOND * 50).once(HOUR);
+    let once = once.run(async { Ok::<_, ()>(()) });
+    let (expired, dropped, once, ()) = tokio::join!(expiring, dropped, once, heal);
+    assert_eq!(calls::variant(&expired.unwrap_err()), "WaitTimedOut");
+    assert_eq!(calls::variant(&once.unwrap_err()), "WaitTimedOut");
+    dropped.unwrap_err();
+    assert_eq!(count_lines(&log, LINE), 0);
+    assert_eq!(count("recovered", ""), 0.0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1564,7 +1564,7 @@ fn waiter_that_asks_at(turn: u64) -> Bench {
 
 #[test]
 fn an_expired_wait_is_reported_once_if_its_request_has_failed_before_or_after_its_end() {
-    for (turn, reply) in [(100, 200), (9_900, 9_950), (9_900, 10_100)] {
+    for (turn, reply) in [(5_300, 5_400), (9_900, 9_950), (9_900, 10_100)] {
         let mut bench = waiter_that_asks_at(turn);
         bench.tick(reply.min(10_000));
         bench.no_reply(BackendErrorKind::NotReplicated, 0, turn, reply);
@@ -1572,6 +1572,32 @@ fn an_expired_wait_is_reported_once_if_its_request_has_failed_before_or_after_it
         let error = bench.refusal(10_200);
         assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error}");
         assert_eq!(bench.backend_failures, 1, "{turn}, {reply}");
+    }
+}
+
+#[test]
+fn a_waiter_that_keeps_its_place_forgets_an_old_failure() {
+    let mut bench = waiter_that_asks_at(4_800);
+    bench.no_reply(BackendErrorKind::NotReady, 0, 4_800, 4_900);
+    bench.tick(10_000);
+    assert!(bench.refusal(10_000).is_busy());
+    assert_eq!(bench.backend_failures, 0);
+}
+
+#[test]
+fn a_failure_is_blamed_until_5_s_after_the_backend_has_queued_the_call() {
+    for (queued_at, failures) in [(None, 1), (Some(5_100), 1), (Some(4_900), 0)] {
+        let mut bench = Bench::queue();
+        bench.no_reply(BackendErrorKind::NotReady, 0, 0, 1);
+        assert_eq!(bench.tick(100), Some(Request::Acquire));
+        if let Some(now) = queued_at {
+            bench.reply(queued(5), 100, now);
+            // A later reply doesn't restart the time.
+            assert_eq!(bench.message(5, 9, 9_000), Some(Request::Acquire));
+            bench.reply(queued(5), 9_000, 9_001);
+        }
+        bench.leave(10_000);
+        assert_eq!(bench.backend_failures, failures, "{queued_at:?}");
     }
 }
 

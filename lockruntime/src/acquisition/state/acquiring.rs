@@ -175,6 +175,7 @@ impl Step<'_> {
     fn queued(&mut self, number: u64, rank: u64, left: Duration, sent: Moment) {
         self.state.replied = true;
         self.state.failures = None;
+        self.state.reports.record_queued(self.now);
         self.joined = Some((sent, rank, left));
         if let Some(once) = &self.acquisition.spec.once {
             once.queued(number);
@@ -229,6 +230,9 @@ impl Step<'_> {
         let was_cut_short = self.wait_ends() < sent + self.timing.request_timeout(spec.lease);
         if !was_cut_short || !may_come_from_expiry(kind) {
             self.state.reports.record_failure(&error);
+            if self.state.is_queued() {
+                self.state.reports.record_queued(self.now);
+            }
         }
         let error = match before {
             Some(before) if kind == BackendErrorKind::Timeout && was_cut_short => before.error,
@@ -265,10 +269,10 @@ impl Step<'_> {
     }
 
     /// For a call that stops waiting without an error of the backend. If one of its requests has
-    /// failed, the backend is to blame all the same.
+    /// failed recently, the backend is to blame all the same.
     #[cold]
     pub(super) fn report_acquire_error(&mut self) {
-        if let Some(error) = self.state.reports.take_failure() {
+        if let Some(error) = self.state.reports.take_failure(self.now) {
             self.report_failure(error);
         }
     }
