@@ -4,14 +4,15 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lockruntime::backend::{AcquireRequest, ProcessId};
 use lockruntime::testing::TestLocks;
-use lockruntime::{BackendErrorKind as Kind, LockError, LockManager, distributed_lock};
+use lockruntime::{BackendErrorKind as Kind, LockError, LockManager, OwnerToken, distributed_lock};
 use tests::fault::Proxy;
 use tests::logs::ThreadLog;
 use tests::masters::Masters;
 use tests::postgres::{self, DATABASE, PostgresServer};
 use tests::server::{ClientCertificate, Settings, manager_builder};
-use tests::{RedisServer, calls, logs, meters, timing, wire};
+use tests::{RedisServer, calls, logs, meters, silence, timing, wire};
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -235,6 +236,22 @@ async fn a_call_that_gives_up_long_after_the_backend_has_recovered_does_not_blam
     dropped.unwrap_err();
     assert_eq!(count_lines(&log, LINE), 0);
     assert_eq!(count("recovered", ""), 0.0);
+}
+
+/// Only `Timeout` tells the manager that a request may just have expired with its call.
+#[tokio::test]
+async fn a_request_in_the_last_millisecond_of_its_wait_does_not_blame_the_servers_clock() {
+    let server = RedisServer::start();
+    let (backend, held) = silence::hold(&server.url()).await;
+    for is_once in [false, true].repeat(100) {
+        let ticket = OwnerToken::new(ProcessId::random());
+        let mut request = AcquireRequest::new(&held.record, ticket, "channel");
+        request.once = is_once;
+        request.valid = Duration::from_millis(1);
+        if let Err(error) = backend.acquire(request).await.outcome {
+            assert_ne!(error.kind(), Kind::NotReady, "{error}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -63,6 +63,9 @@ use script::{Pair, Script, Scripts};
 const CONNECT_LIMIT: Duration = Duration::from_millis(900);
 /// How often an acquire request is repeated because our estimate of the server's clock was wrong.
 const CORRECTIONS: u32 = 3;
+/// That estimate is rounded down twice, so a request with less time left can be late again and
+/// again although the server and its clock are healthy.
+const SHORTEST_VALIDITY: Duration = Duration::from_millis(2);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 const SHOWN: usize = 1_000;
 
@@ -251,7 +254,7 @@ impl RedisShared {
                 reply.interrupted = once::found_mark(&value);
                 return reply;
             }
-            if request.patience.validity(request.valid).is_zero() {
+            if request.patience.validity(request.valid) < SHORTEST_VALIDITY {
                 return AcquireReply::new(Err(expired(&connection)), 0);
             }
         }
