@@ -254,6 +254,22 @@ async fn a_request_in_the_last_millisecond_of_its_wait_does_not_blame_the_server
     }
 }
 
+#[tokio::test]
+async fn a_masters_warning_is_still_true_without_a_majority() {
+    logs::listen();
+    let mut masters = Masters::start(3);
+    let locks = masters.manager();
+    masters.connect(&locks).await;
+    for server in &mut masters.servers[..2] {
+        server.kill();
+        let address = format!("address={:?}", server.address());
+        let read = || logs::warnings_about(&[&address]).concat();
+        let is_logged = || read().contains("quorum master is failing");
+        timing::until("it is logged", timing::timeout(), is_logged).await;
+        assert!(read().contains("only work while a majority"), "{}", read());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn every_form_of_call_is_logged() {
     #[distributed_lock(key = "form", mode = "skip")]

@@ -192,7 +192,8 @@ pub enum Event<'a> {
         failure: Option<&'a BackendError>,
         /// How long the outage lasted, if the server is reachable again.
         outage: Option<Duration>,
-        /// Whether the server is one master of a quorum. In that case, locks still work without this server.
+        /// Whether the server is one master of a quorum. In that case, locks work without it while
+        /// a majority is up.
         is_node: bool,
     },
     /// A health check of the backend found a problem.

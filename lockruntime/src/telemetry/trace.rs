@@ -21,9 +21,9 @@ pub(super) fn mistake(at: &Location<'_>, error: &LockError) {
     log_line!(error, %at, %error, "locked call fails until this is fixed");
 }
 
-/// The level is `warn` although calls still succeed, because the next failure may stop all locks.
+/// The level is `warn` even if calls still succeed, because the next failure may stop all locks.
 pub(super) fn master_fails(address: &str, error: &crate::error::BackendError) {
-    log_line!(warn, address, %error, "quorum master is failing, continuing with the others");
+    log_line!(warn, address, %error, "quorum master is failing, and locks only work while a majority is up");
 }
 
 /// The line stands for all calls of a minute, so it has neither the key nor the span of one.
