@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::future::ready;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockManager, OnLost};
+use metrics_exporter_prometheus_0_18 as older;
 use tests::calls::variant;
 use tests::{RedisServer, meters, tidy, timing, wire};
 use tokio::time::sleep;
@@ -35,6 +37,8 @@ async fn everything() {
         .unwrap_err();
     let renewed = || meters::value("lockruntime_renewals_total", &["result=\"ok\""]) > 0.0;
     timing::until("it is renewed", timing::timeout(), renewed).await;
+    let is_stuck = || meters::names().contains("lockruntime_stuck_calls");
+    timing::until("it counts as stuck", timing::timeout(), is_stuck).await;
     guard.release().await.unwrap();
     for _ in 0..2 {
         let once = locks.lock("counted").once(after * 10);
@@ -120,7 +124,11 @@ fn the_files_load() {
             "two panels of one id"
         );
         for target in panel["targets"].as_array().unwrap() {
-            balanced(target["expr"].as_str().unwrap());
+            let query = target["expr"].as_str().unwrap();
+            balanced(query);
+            let selected = query.matches(r#"{namespace=~"$namespace", job=~"$job""#);
+            let metrics = query.matches("lockruntime_");
+            assert_eq!(selected.count(), metrics.count(), "{query}");
         }
     }
     let rules: Vec<_> = ALERTS.split("- alert: ").skip(1).collect();
@@ -195,6 +203,39 @@ fn prometheus_takes_rules_and_queries() {
     let groups = serde_json::json!({ "groups": [{ "name": "dashboard", "rules": rules }] });
     std::fs::write(file, groups.to_string()).unwrap();
     promtool(ops, &["check", "rules", file]);
+}
+
+#[test]
+#[ignore = "needs promtool; ./tests/run --long runs it"]
+fn the_counting_panels_show_0_when_healthy_and_remember_an_instance_that_has_gone() {
+    let dashboard: serde_json::Value = serde_json::from_str(DASHBOARD).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap().iter();
+    let counting = panels.filter(|panel| panel["title"].as_str().unwrap().contains("in the last"));
+    let tests: Vec<_> = counting
+        .map(|panel| {
+            let query = panel["targets"][0]["expr"].as_str().unwrap();
+            let name = named(query).pop_first().unwrap();
+            let query = query.replace("$namespace", "prod").replace("$job", ".*");
+            let query = format!("sum({})", query.replace("$template", ".*"));
+            let series = |namespace, values| {
+                let series = format!("{name}{{namespace=\"{namespace}\"}}");
+                serde_json::json!({ "series": series, "values": values })
+            };
+            let expect = |time, value| {
+                let samples = [serde_json::json!({ "value": value })];
+                serde_json::json!({ "expr": query, "eval_time": time, "exp_samples": samples })
+            };
+            serde_json::json!({
+                "interval": "1m",
+                "input_series": [series("prod", "_x5 1 stale"), series("staging", "1+1x9")],
+                "promql_expr_test": [expect("4m", 0), expect("9m", 1), expect("70m", 0)],
+            })
+        })
+        .collect();
+    assert_eq!(tests.len(), 4);
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/dashboard-counts.yml");
+    std::fs::write(file, serde_json::json!({ "tests": tests }).to_string()).unwrap();
+    promtool(".", &["test", "rules", file]);
 }
 
 fn promtool(folder: &str, words: &[&str]) {
@@ -439,11 +480,16 @@ async fn contention_is_counted_and_causes_no_warning() {
     tidy::end(&server, "contended", timing::lease(), 1).await;
 }
 
+/// Installs the exporter for the feature `metrics`, once per process.
+pub(crate) fn install_older_exporter() -> &'static older::PrometheusHandle {
+    static HANDLE: OnceLock<older::PrometheusHandle> = OnceLock::new();
+    HANDLE.get_or_init(|| older::PrometheusBuilder::new().install_recorder().unwrap())
+}
+
 #[tokio::test]
 async fn with_both_features_the_exporter_of_each_version_counts_a_call_once() {
     meters::count();
-    let older = metrics_exporter_prometheus_0_18::PrometheusBuilder::new();
-    let older = older.install_recorder().unwrap();
+    let older = install_older_exporter();
     let locks = LockManager::from_url("memory://").unwrap();
     locks
         .lock("both")

@@ -4,14 +4,15 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lockruntime::backend::{AcquireRequest, ProcessId};
 use lockruntime::testing::TestLocks;
-use lockruntime::{BackendErrorKind as Kind, LockError, LockManager, distributed_lock};
+use lockruntime::{BackendErrorKind as Kind, LockError, LockManager, OwnerToken, distributed_lock};
 use tests::fault::Proxy;
 use tests::logs::ThreadLog;
 use tests::masters::Masters;
 use tests::postgres::{self, DATABASE, PostgresServer};
 use tests::server::{ClientCertificate, Settings, manager_builder};
-use tests::{RedisServer, calls, logs, meters, timing, wire};
+use tests::{RedisServer, calls, logs, meters, silence, timing, wire};
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -198,7 +199,7 @@ async fn each_manager_logs_a_lasting_outage_once_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_expires_after_its_own_request_has_failed_is_logged_and_keeps_its_error() {
+async fn a_wait_that_expires_soon_after_its_request_has_failed_is_logged_and_keeps_its_error() {
     let (holder, log) = start_virtual();
     let _guard = holder.manager().lock("hot").acquire().await.unwrap();
     let process = holder.another_process();
@@ -208,10 +209,65 @@ async fn a_wait_that_expires_after_its_own_request_has_failed_is_logged_and_keep
         sleep(SECOND * 35).await;
         process.heal();
     };
-    let (waited, ()) = tokio::join!(request.wait(SECOND * 50).acquire(), heal);
+    let (waited, ()) = tokio::join!(request.wait(SECOND * 38).acquire(), heal);
     assert_eq!(calls::variant(&waited.unwrap_err()), "WaitTimedOut");
     assert_eq!(count_lines(&log, LINE), 1);
     assert_eq!(count("hot", ""), 1.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_gives_up_long_after_the_backend_has_recovered_does_not_blame_it() {
+    let (holder, log) = start_virtual();
+    let _guard = holder.manager().lock("slow").acquire().await.unwrap();
+    let process = holder.another_process();
+    process.cut();
+    let request = || process.manager().lock("slow").template("recovered");
+    let heal = async {
+        sleep(SECOND * 35).await;
+        process.heal();
+    };
+    let expiring = request().wait(SECOND * 50).acquire();
+    let dropped = timeout(SECOND * 50, request().wait(HOUR).acquire());
+    let once = request().wait(SECOND * 50).once(HOUR);
+    let once = once.run(async { Ok::<_, ()>(()) });
+    let (expired, dropped, once, ()) = tokio::join!(expiring, dropped, once, heal);
+    assert_eq!(calls::variant(&expired.unwrap_err()), "WaitTimedOut");
+    assert_eq!(calls::variant(&once.unwrap_err()), "WaitTimedOut");
+    dropped.unwrap_err();
+    assert_eq!(count_lines(&log, LINE), 0);
+    assert_eq!(count("recovered", ""), 0.0);
+}
+
+/// Only `Timeout` tells the manager that a request may just have expired with its call.
+#[tokio::test]
+async fn a_request_in_the_last_millisecond_of_its_wait_does_not_blame_the_servers_clock() {
+    let server = RedisServer::start();
+    let (backend, held) = silence::hold(&server.url()).await;
+    for is_once in [false, true].repeat(100) {
+        let ticket = OwnerToken::new(ProcessId::random());
+        let mut request = AcquireRequest::new(&held.record, ticket, "channel");
+        request.once = is_once;
+        request.valid = Duration::from_millis(1);
+        if let Err(error) = backend.acquire(request).await.outcome {
+            assert_ne!(error.kind(), Kind::NotReady, "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_masters_warning_is_still_true_without_a_majority() {
+    logs::listen();
+    let mut masters = Masters::start(3);
+    let locks = masters.manager();
+    masters.connect(&locks).await;
+    for server in &mut masters.servers[..2] {
+        server.kill();
+        let address = format!("address={:?}", server.address());
+        let read = || logs::warnings_about(&[&address]).concat();
+        let is_logged = || read().contains("quorum master is failing");
+        timing::until("it is logged", timing::timeout(), is_logged).await;
+        assert!(read().contains("only work while a majority"), "{}", read());
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -77,6 +77,7 @@
 //! | while the function runs | `Run` or `RunInBackground` in `call/run.rs` | the function's locals are dropped, then the guard |
 //! | a guard, or its release | `guard::LockGuard` | the release continues in the background |
 
+mod context;
 mod delivery;
 mod effects;
 mod exit_state;
@@ -85,6 +86,7 @@ mod lease;
 mod leaving;
 mod long_wait;
 mod renewals;
+mod reports;
 mod spec;
 mod state;
 #[cfg(test)]
@@ -105,9 +107,10 @@ use crate::identity::Origin;
 use crate::mutex::{lock, try_lock};
 use crate::options::Mode;
 use crate::stored::{AttemptEnd, StoredResult};
-use crate::telemetry::{CutOff, Event, Observer, Subject};
+use crate::telemetry::{CutOff, Event, Stuck, Subject};
 use crate::timing::Timing;
 use crate::token::{FencingToken, OwnerToken};
+pub(crate) use context::ManagerContext;
 pub(crate) use effects::{Effects, Input, QueueChange, Request};
 pub(crate) use exit_state::ExitState;
 pub(crate) use leaving::ReleaseOutcome;
@@ -138,7 +141,7 @@ pub(crate) struct Acquisition {
     state: Mutex<State>,
     /// Notified when the lock was lost, extended or released. The call itself uses the waker in `state`.
     changed: Notify,
-    observer: Arc<Observer>,
+    context: Arc<ManagerContext>,
     origin: Origin,
 }
 
@@ -158,7 +161,7 @@ impl Acquisition {
         ticket: OwnerToken,
         since: Moment,
         runtime: Option<Id>,
-        observer: Arc<Observer>,
+        context: Arc<ManagerContext>,
     ) -> Self {
         Self {
             spec,
@@ -168,7 +171,7 @@ impl Acquisition {
             deadline: AtomicU64::new(0),
             state: Mutex::new(State::new()),
             changed: Notify::new(),
-            observer,
+            context,
             origin: Origin::here(),
         }
     }
@@ -336,6 +339,12 @@ impl Acquisition {
         lock(&self.state).is_queued()
     }
 
+    /// What the call has been doing for `warn_after` or longer.
+    pub(crate) fn find_stuck(&self, now: Moment, warn_after: Duration) -> Option<Stuck> {
+        let (what, _) = lock(&self.state).find_stuck(self, now, warn_after)?;
+        Some(what)
+    }
+
     /// Returns each reminder once, for a call that may be in a deadlock.
     pub(crate) fn take_long_wait(&self) -> Option<Reminder> {
         if !self.spec.may_deadlock() {
@@ -434,13 +443,14 @@ impl Acquisition {
     }
 
     pub(crate) fn emit(&self, event: &Event<'_>) {
-        self.observer.emit(event);
+        self.context.observer.emit(event);
     }
 
     /// Counts and logs that the call didn't get its lock because of this error.
     #[cold]
     pub(crate) fn report_backend_failure(&self, error: &BackendError) {
-        self.observer
+        self.context
+            .observer
             .report_backend_failure(self.subject(), error, self.spec.has_own_log);
     }
 
@@ -450,14 +460,15 @@ impl Acquisition {
             return self.emit(event);
         };
         self.log_cut_off(warning, &self.spec);
-        self.observer.emit_unlogged(event);
+        self.context.observer.emit_unlogged(event);
     }
 
     /// Logs what has happened to the function of `call`, which is this call or one nested in it.
     #[cold]
     pub(crate) fn log_cut_off(&self, what: CutOff, call: &CallSpec) {
         let function = &call.holder.name_of;
-        self.observer
+        self.context
+            .observer
             .log_cut_off(what, self.subject(), function, call.identify_code());
     }
 

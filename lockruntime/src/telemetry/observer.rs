@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::availability::Availability;
 use super::log_limit::LogLimit;
 use super::reach::Reach;
 use super::{CutOff, Event, NestedWait, Subject, is_silenced, metrics, trace};
@@ -20,9 +21,6 @@ const BETWEEN_WARNINGS: Duration = Duration::from_secs(60);
 
 /// The application's callback for events.
 pub(crate) type Hook = Arc<dyn Fn(&Event<'_>) + Send + Sync>;
-
-/// In bytes.
-const LARGE_RESULT: usize = 8 * 1_024;
 
 /// Receives the events of one manager.
 #[derive(Default)]
@@ -41,9 +39,8 @@ pub(crate) struct Observer {
     deadlock_reporters: Mutex<HashMap<[&'static str; 2], OwnerToken>>,
     dropped_lines: LogLimit<&'static str>,
     failure_lines: LogLimit<BackendErrorKind>,
-    /// When the last large result has arrived, in nanoseconds.
-    large_result: AtomicU64,
     reach: Reach,
+    availability: Availability,
 }
 
 impl Observer {
@@ -64,8 +61,8 @@ impl Observer {
             deadlock_reporters: Mutex::default(),
             dropped_lines: LogLimit::default(),
             failure_lines: LogLimit::default(),
-            large_result: AtomicU64::new(0),
             reach: Reach::default(),
+            availability: Availability::default(),
         }
     }
 
@@ -80,21 +77,16 @@ impl Observer {
         self.reach.majority.store(majority, Ordering::Relaxed);
     }
 
-    /// A stored result of this many bytes has arrived.
-    pub(crate) fn result_arrived(&self, bytes: usize, now: Moment) {
-        if bytes > LARGE_RESULT {
-            self.large_result.store(now.as_nanos(), Ordering::Relaxed);
-        }
-    }
-
-    /// When the last result has arrived that is large enough to delay other replies.
-    pub(crate) fn last_large_result(&self) -> Moment {
-        Moment::from_nanos(self.large_result.load(Ordering::Relaxed))
+    /// Passes on an event that the backend has reported.
+    pub(crate) fn emit_backend_event(&self, event: &Event<'_>) {
+        self.reach.note(&self.storage, event);
+        let majority = self.reach.majority.load(Ordering::Relaxed);
+        call_safely(|| self.availability.export(&self.storage, majority, event));
+        self.emit(event);
     }
 
     /// Passes the event on.
     pub(crate) fn emit(&self, event: &Event<'_>) {
-        self.reach.note(&self.storage, event);
         call_safely(|| trace::event(event));
         self.emit_unlogged(event);
     }
@@ -184,7 +176,7 @@ impl Observer {
 
 /// Calls the application's subscriber, recorder or callback, unless the exit has begun to wait. A
 /// panic in them must not affect a lock.
-fn call_safely(report: impl FnOnce()) {
+pub(super) fn call_safely(report: impl FnOnce()) {
     if is_silenced() {
         return;
     }

@@ -156,7 +156,9 @@ impl Step<'_> {
 
     /// The function needn't run. The storage removed the ticket from the queue when it stored the result.
     pub(super) fn already_done(&mut self, result: Arc<[u8]>) {
-        (self.acquisition.observer).result_arrived(result.len(), self.now);
+        self.acquisition
+            .context
+            .record_result(result.len(), self.now);
         self.not_stored();
         if let Phase::Acquiring { .. } | Phase::Queued { .. } = self.state.phase {
             self.refuse(self.acquisition.spec.already_done(result));
@@ -173,6 +175,7 @@ impl Step<'_> {
     fn queued(&mut self, number: u64, rank: u64, left: Duration, sent: Moment) {
         self.state.replied = true;
         self.state.failures = None;
+        self.state.reports.record_queued(self.now);
         self.joined = Some((sent, rank, left));
         if let Some(once) = &self.acquisition.spec.once {
             once.queued(number);
@@ -226,7 +229,10 @@ impl Step<'_> {
         // A request expires with its call, so the last one's timeout mustn't hide the real cause.
         let was_cut_short = self.wait_ends() < sent + self.timing.request_timeout(spec.lease);
         if !was_cut_short || !may_come_from_expiry(kind) {
-            self.state.acquire_error = Some(error.again());
+            self.state.reports.record_failure(&error);
+            if self.state.is_queued() {
+                self.state.reports.record_queued(self.now);
+            }
         }
         let error = match before {
             Some(before) if kind == BackendErrorKind::Timeout && was_cut_short => before.error,
@@ -263,13 +269,15 @@ impl Step<'_> {
     }
 
     /// For a call that stops waiting without an error of the backend. If one of its requests has
-    /// failed, the backend is to blame all the same.
+    /// failed recently, the backend is to blame all the same.
     #[cold]
     pub(super) fn report_acquire_error(&mut self) {
-        let Some(error) = self.state.acquire_error.take() else {
-            self.state.reports_late_failure = true;
-            return;
-        };
+        if let Some(error) = self.state.reports.take_failure(self.now) {
+            self.report_failure(error);
+        }
+    }
+
+    fn report_failure(&mut self, error: BackendError) {
         let error = error.about(&self.acquisition.spec.key);
         (self.effects.event).get_or_insert(PendingEvent::BackendFailure(error));
     }
@@ -278,9 +286,8 @@ impl Step<'_> {
     /// its request only arrives afterwards.
     #[cold]
     fn failed_late(&mut self, error: &BackendError) {
-        if self.state.reports_late_failure && !may_come_from_expiry(error.kind()) {
-            self.state.acquire_error = Some(error.again());
-            self.report_acquire_error();
+        if self.state.reports.expects_late_failure() && !may_come_from_expiry(error.kind()) {
+            self.report_failure(error.again());
         }
     }
 
@@ -302,7 +309,7 @@ impl Step<'_> {
             return since + wait;
         }
         // while large results arrive, the storage works, and this call's reply is behind them
-        let busy_until = self.acquisition.observer.last_large_result();
+        let busy_until = self.acquisition.context.last_large_result();
         let silent_since = busy_until.clamp(since, since + self.acquisition.spec.lease);
         (since + wait).max(silent_since + self.timing.first_reply_timeout())
     }
@@ -339,7 +346,7 @@ impl Step<'_> {
         match failures {
             Some(failures) if lasts(&failures) => spec.failed(failures.error),
             _ if !self.state.replied || is_silent => {
-                let storage = &self.acquisition.observer.storage;
+                let storage = &self.acquisition.context.observer.storage;
                 let message =
                     format!("timed out waiting for a reply from the backend at {storage}");
                 let error = BackendError::new(BackendErrorKind::Timeout, message);

@@ -16,6 +16,7 @@ use super::effects::PendingEvent;
 use super::in_doubt::InDoubt;
 use super::leaving::{Cleanup, Leaving};
 use super::renewals::{Extensions, Renewals};
+use super::reports::Reports;
 use super::{
     Acquisition, CallSpec, Effects, ExitState, Input, QueueChange, ReleaseOutcome, Request,
 };
@@ -25,6 +26,7 @@ use crate::backend::{BackendError, BackendErrorKind};
 use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
 use crate::stored::AttemptEnd;
+use crate::telemetry::Stuck;
 use crate::timing::Timing;
 use crate::token::FencingToken;
 
@@ -100,10 +102,6 @@ pub(super) struct State {
     /// The storage has replied to this call.
     replied: bool,
     failures: Option<Box<Failures>>,
-    /// The last failure of an acquire request. Unlike `failures`, it outlasts a place in the queue.
-    acquire_error: Option<BackendError>,
-    /// The call has stopped waiting, and is reported if its last request turns out to have failed.
-    reports_late_failure: bool,
     /// How often the lock came with too little of its lease left.
     late_grants: u8,
     /// How often enough was left, but the confirmation was old.
@@ -132,7 +130,7 @@ pub(super) struct State {
     /// Calls for the same key wait until this one has released its lock (invariant 9).
     blocks_key: bool,
     shutting_down: bool,
-    reported_stuck: (bool, bool),
+    reports: Reports,
     pub(super) long_wait: LongWait,
 }
 
@@ -149,8 +147,6 @@ impl State {
             acquire_again: false,
             replied: false,
             failures: None,
-            acquire_error: None,
-            reports_late_failure: false,
             late_grants: 0,
             old_confirmations: 0,
             rank: None,
@@ -167,7 +163,7 @@ impl State {
             has_found_loss: false,
             blocks_key: false,
             shutting_down: false,
-            reported_stuck: (false, false),
+            reports: Reports::default(),
             long_wait: LongWait::Off,
         }
     }
@@ -321,6 +317,22 @@ impl State {
 
     pub(super) fn release_error(&self) -> Option<&BackendError> {
         self.release_error.as_deref()
+    }
+
+    /// What the call has been doing for `warn_after` or longer, and for how long.
+    pub(super) fn find_stuck(
+        &self,
+        acquisition: &Acquisition,
+        now: Moment,
+        warn_after: Duration,
+    ) -> Option<(Stuck, Duration)> {
+        let (what, since) = match self.phase {
+            Phase::Acquiring { .. } | Phase::Queued { .. } => (Stuck::Wait, acquisition.since),
+            Phase::Held { .. } | Phase::Lost { .. } => (Stuck::Hold, self.held_since),
+            Phase::Granted { .. } | Phase::Leaving(_) | Phase::Done(_) => return None,
+        };
+        let time = now.since(since);
+        (time >= warn_after && !acquisition.spec.holder.endless).then_some((what, time))
     }
 
     /// Whether the request that was sent at `sent` still has no reply.
@@ -494,24 +506,16 @@ impl<'a> Step<'a> {
     }
 
     fn check_stuck(&mut self, warn_after: Duration) {
-        if self.acquisition.spec.holder.endless {
-            return;
-        }
-        let (waits, holds) = &mut self.state.reported_stuck;
-        match self.state.phase {
-            Phase::Acquiring { .. } | Phase::Queued { .. } => {
-                let waited = self.now.since(self.acquisition.since);
-                if waited >= warn_after && !std::mem::replace(waits, true) {
-                    self.effects.event = Some(PendingEvent::StuckWait(waited));
-                }
-            }
-            Phase::Held { .. } | Phase::Lost { .. } => {
-                let held = self.now.since(self.state.held_since);
-                if held >= warn_after && !std::mem::replace(holds, true) {
-                    self.effects.event = Some(PendingEvent::StuckHold(held));
-                }
-            }
-            Phase::Granted { .. } | Phase::Leaving(_) | Phase::Done(_) => {}
+        let stuck = self
+            .state
+            .find_stuck(self.acquisition, self.now, warn_after);
+        if let Some((what, time)) = stuck
+            && self.state.reports.claim_stuck_event(what)
+        {
+            self.effects.event = Some(match what {
+                Stuck::Wait => PendingEvent::StuckWait(time),
+                Stuck::Hold => PendingEvent::StuckHold(time),
+            });
         }
     }
 
