@@ -27,6 +27,7 @@ mod outcomes;
 mod paused;
 mod queue;
 mod quorum;
+mod quorum_backlog;
 mod quorum_clocks;
 mod quorum_copies;
 mod quorum_masters;

@@ -190,10 +190,8 @@ impl RedisShared {
         renewals: &[(usize, &RenewRequest)],
         replies: &Replies<Renewed>,
     ) -> bool {
-        let Some(supervisor) = self.topology.single() else {
-            return false;
-        };
-        let connection = match supervisor.connection(first.timeout).await {
+        let mut route = self.short_route(&first.record, first.timeout);
+        let connection = match route.connection_to_renew().await {
             Ok(connection) => connection,
             Err(error) => {
                 fail(renewals, replies, || error.again());

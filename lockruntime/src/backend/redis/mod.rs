@@ -65,6 +65,8 @@ const CONNECT_LIMIT: Duration = Duration::from_millis(900);
 const CORRECTIONS: u32 = 3;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 const SHOWN: usize = 1_000;
+/// The longest lease on a quorum. It is here because every build has the connections that use it.
+const LONGEST_QUORUM_LEASE: Duration = Duration::from_secs(60);
 
 /// A backend for a single Redis, Sentinel or Redis Cluster. It needs Redis 6.2 or later, or a
 /// compatible server.
@@ -299,7 +301,7 @@ impl RedisShared {
             reply::renewed(value, request.token).ok_or_else(|| connection.unreadable_reply())
         };
         loop {
-            let connection = match route.connection().await {
+            let connection = match route.connection_to_renew().await {
                 Ok(connection) => connection,
                 Err(error) => return report(Err(error)),
             };

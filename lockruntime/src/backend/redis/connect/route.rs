@@ -26,6 +26,7 @@ use redis::RedisError;
 use super::cluster::{Cluster, slot_of};
 use super::connection::Connection;
 use super::late::Wait;
+use super::supervisor::Supervisor;
 use super::topology::Topology;
 use crate::backend::BackendError;
 use crate::backend::redis::server_error;
@@ -94,6 +95,18 @@ impl<'a> Route<'a> {
                 None => cluster.connection(slot_of(self.record), connect).await,
             },
         }?;
+        self.until.get_or_insert_with(|| clock::now() + self.limit);
+        Ok(connection)
+    }
+
+    /// Like [`connection`](Self::connection), but can pass the backlog of a quorum's node.
+    pub(in crate::backend::redis) async fn connection_to_renew(
+        &mut self,
+    ) -> Result<Arc<Connection>, BackendError> {
+        let supervisor = self.topology.single();
+        let Some(connection) = supervisor.and_then(Supervisor::current_for_renewals) else {
+            return self.connection().await;
+        };
         self.until.get_or_insert_with(|| clock::now() + self.limit);
         Ok(connection)
     }

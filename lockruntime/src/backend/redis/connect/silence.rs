@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::backend::patience::{IDLE, REPORT_AFTER, SILENCE_LIMIT};
+use crate::backend::redis::LONGEST_QUORUM_LEASE;
 use crate::clock::{self, Moment};
 use crate::mutex::lock;
 
@@ -115,6 +116,11 @@ impl Silence {
             && self.unanswered().is_some_and(is_long)
     }
 
+    /// Whether a lease that this node of a quorum has confirmed can still be running.
+    pub(super) fn may_have_locks(&self, now: Moment) -> bool {
+        now.since(self.last_reply()) < LONGEST_QUORUM_LEASE
+    }
+
     /// Reports that the request of `sent` has no reply, and returns since when none has had one.
     pub(super) fn unanswered_since(&self, sent: Moment) -> Moment {
         self.report(sent, Duration::MAX);
@@ -184,6 +190,15 @@ mod tests {
         assert!(wait_in_vain(start + REPORT_AFTER, 1));
         silence.end();
         assert!(!wait_in_vain(clock::now() + REPORT_AFTER, MOST_OVERDUE));
+    }
+
+    #[test]
+    fn a_silent_node_may_have_locks_for_a_minute_after_its_last_reply() {
+        let silence = Silence::default();
+        silence.end();
+        let after = |seconds| silence.last_reply() + Duration::from_secs(seconds);
+        assert!(silence.may_have_locks(after(59)));
+        assert!(!silence.may_have_locks(after(60)));
     }
 
     #[test]

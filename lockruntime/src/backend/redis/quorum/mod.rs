@@ -85,7 +85,7 @@ use release::Release;
 use tally::{Tally, majority};
 
 /// The longest lease on a quorum.
-pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(60);
+pub(crate) const LONGEST_LEASE: Duration = super::LONGEST_QUORUM_LEASE;
 /// For how long a node that lost its data doesn't count. After that, all locks that it may have forgotten have ended. This is two seconds
 /// longer than the longest lease, because after a restart the time begins up to two seconds early: see `quarantine_left` in
 /// `scripts/quorum/prelude.lua`, and servers report whole seconds.

@@ -19,8 +19,10 @@
 //! 4. If connections end soon after they were opened, the pauses between them double like those between failed attempts.
 //! 5. A silent connection is only replaced by a spare that answers first: see `spare.rs`.
 //! 6. A quorum's node with a backlog of unanswered requests gets no further one, so that a server
-//!    which never answers costs bounded memory. On any other server, calls wait for their replies,
-//!    so the watchdog's window limits the rate of their requests.
+//!    which never answers costs bounded memory. Only renewals pass, for the longest lease after its
+//!    last reply, because a node that resumes must still have the locks when another one fails.
+//!    On any other server, calls wait for their replies, so the watchdog's window limits the rate
+//!    of their requests.
 //!
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
@@ -190,6 +192,13 @@ impl Supervisor {
             ConnectionState::Up(connection) => Some(Arc::clone(connection)),
             ConnectionState::Down { .. } => None,
         }
+    }
+
+    /// The current connection of a node, if renewals may pass any backlog on it (invariant 6).
+    pub(super) fn current_for_renewals(&self) -> Option<Arc<Connection>> {
+        let connection = self.current().filter(|_| self.is_node)?;
+        let may_have_locks = connection.liveness.silence.may_have_locks(clock::now());
+        (may_have_locks && !connection.is_closed()).then_some(connection)
     }
 
     /// The current connection. If there is none, waits for the result of one attempt, for at most `limit`.
