@@ -67,6 +67,8 @@ pub struct BackendError(Box<BackendErrorInner>);
 struct BackendErrorInner {
     kind: BackendErrorKind,
     message: String,
+    /// What to say instead outside a call, if `message` may quote a key.
+    keyless_message: Option<String>,
     source: Option<Box<dyn Error + Send + Sync>>,
     /// No request was sent, so nothing was executed.
     unsent: bool,
@@ -107,6 +109,7 @@ impl BackendError {
         Self(Box::new(BackendErrorInner {
             kind,
             message: message.into(),
+            keyless_message: None,
             source: None,
             unsent: false,
             rolled_back: false,
@@ -174,8 +177,24 @@ impl BackendError {
     /// The same error for another lock, without its source.
     pub(crate) fn again(&self) -> Self {
         let mut again = Self::new(self.0.kind, &*self.0.message);
+        again.0.keyless_message.clone_from(&self.0.keyless_message);
         again.0.unsent = self.0.unsent;
         again
+    }
+
+    /// Sets the message of [`without_key`](Self::without_key). Every error whose own message names
+    /// a key, or quotes a reply that may, needs one.
+    #[cfg(feature = "redis")]
+    pub(crate) fn with_keyless_message(mut self, message: String) -> Self {
+        self.0.keyless_message = Some(message);
+        self
+    }
+
+    /// The same error for a log line or an event that belongs to no call, and so has no key to
+    /// redact. It has no source, because that may quote the key too.
+    pub(crate) fn without_key(&self) -> Self {
+        let message = self.0.keyless_message.as_ref().unwrap_or(&self.0.message);
+        Self::new(self.0.kind, message)
     }
 
     pub(crate) fn was_sent(&self) -> bool {

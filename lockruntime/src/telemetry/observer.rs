@@ -133,7 +133,7 @@ impl Observer {
         call_safely(|| metrics::backend_failure(lock, kind));
         // Any other error is a mistake, which `CallSite` logs.
         if kind.is_transient() && !has_own_log && self.failure_lines.claim_line(kind) {
-            call_safely(|| trace::backend_failure(error));
+            call_safely(|| trace::backend_failure(&error.without_key()));
         }
     }
 

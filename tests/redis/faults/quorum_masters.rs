@@ -1,8 +1,9 @@
 //! Masters of a quorum that fail, forget or reply late, and requests that reach only some of them.
 
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lockruntime::{LockError, LockGuard, LockManager};
+use lockruntime::{Event, LockError, LockGuard, LockManager};
 use tests::calls::patient;
 use tests::fault::{Close, Flow, Request};
 use tests::masters::Masters;
@@ -45,6 +46,64 @@ async fn a_master_that_fails_or_does_not_count_gets_one_warning() {
         let warnings = failure_warnings(&address);
         assert_eq!(warnings.len() - before, 1, "{fault}: {warnings:?}");
     }
+}
+
+/// The manager redacts nothing, and each request is the first one that fails on its master.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_warning_and_the_event_about_a_master_quote_no_key() {
+    const KEY: &str = "cpf:master-report";
+    for request in ["acquire", "snapshot"] {
+        let masters = Masters::start(3);
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let seen = Arc::clone(&events);
+        let builder = patient(manager_builder(&masters.url())).on_event(move |event| {
+            if let Event::Node {
+                failure: Some(error),
+                ..
+            } = event
+            {
+                seen.lock().unwrap().push(format!("{error:?}"));
+            }
+        });
+        let locks = builder.build().unwrap();
+        masters.connect(&locks).await;
+        let server = &masters.servers[0];
+        let raw = server.raw();
+        raw.run::<()>(&["SET", &wire::record(KEY), "x", "EX", "3600"]);
+        timing::until_async("the master is reported", async || {
+            // Only a master that has worked since its last failure gets a new event.
+            locks.lock("cpf:readable").run(async {}).await.unwrap();
+            if request == "acquire" {
+                locks.lock(KEY).run(async {}).await.unwrap();
+            } else {
+                locks.snapshot(KEY).await.unwrap();
+            }
+            events.lock().unwrap().concat().contains("isn't a lock")
+        })
+        .await;
+        let warnings = failure_warnings(&server.address());
+        assert!(!warnings.is_empty(), "{request}");
+        let reports = warnings.concat() + &events.lock().unwrap().concat();
+        assert!(!reports.contains(KEY), "{request}: {reports}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_warning_about_all_failing_calls_quotes_no_key() {
+    const KEY: &str = "cpf:outage-report";
+    let masters = Masters::start(3);
+    let locks = masters.manager();
+    masters.connect(&locks).await;
+    let foreign = masters.servers[0].raw();
+    foreign.run::<()>(&["SET", &wire::record(KEY), "x"]);
+    // The error is only temporary if the masters fail for different reasons.
+    let full = &masters.servers[1];
+    full.raw().run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    let error = locks.lock(KEY).try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains(&wire::record(KEY)), "{error}");
+    let lines = logs::failures_about(&full.address()).concat();
+    assert!(lines.contains("isn't a lock"), "{lines}");
+    assert!(!lines.contains(KEY), "{lines}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -387,13 +387,7 @@ impl RedisShared {
         let called = self.call(&mut route, &self.scripts.snapshot, keys::SHARED, write);
         let (connection, value) = called.await.map_err(|no| no.error)?;
         let snapshot = reply::snapshot(&value).unwrap_or(Err(()));
-        snapshot.map_err(|()| {
-            let message = format!(
-                "Redis at {} has a value that isn't a lock at {record}",
-                connection.address()
-            );
-            BackendError::new(BackendErrorKind::Foreign, message)
-        })
+        snapshot.map_err(|()| server_error::foreign(connection.address(), record))
     }
 }
 

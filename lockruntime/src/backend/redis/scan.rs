@@ -149,13 +149,8 @@ async fn read(
     let key = listing.key_of(&record).unwrap_or(&record);
     let listed = reply::listed(key, &value);
     // foreign data can cause this, so the connection stays
-    listed.map(Some).ok_or_else(|| {
-        let message = format!(
-            "Redis at {} has a value that isn't a lock at {record}",
-            connection.address()
-        );
-        BackendError::new(crate::backend::BackendErrorKind::Foreign, message)
-    })
+    let foreign = || server_error::foreign(connection.address(), &record);
+    listed.map(Some).ok_or_else(foreign)
 }
 
 /// The keys that have a mark, but no result and no running attempt.

@@ -112,6 +112,9 @@ const CODES: &[Row] = &[
     ),
 ];
 
+/// Stands for a reply that the tables lack, where no key may be shown.
+const UNKNOWN_REPLY: &str = "an unknown error, which `lockctl doctor` may show";
+
 const DATABASE: &str = "no permissions to access database";
 const NO_CLUSTER: &str = "cluster support disabled";
 
@@ -225,25 +228,36 @@ fn row(text: &str) -> Option<&'static Row> {
 
 /// Converts the error of a request. Shows only the address and the server's message, never the password.
 pub(super) fn failed(address: &str, error: RedisError) -> BackendError {
-    let kind = kind_of(&error);
-    let text = message(&error).unwrap_or_else(|| error.to_string());
-    described(address, kind, &text).with_source(error)
+    let converted = match message(&error) {
+        Some(text) => replied(address, &text),
+        None => {
+            let kind = kind_of(&error);
+            let text = error.to_string();
+            BackendError::new(kind, describe(address, kind, &text, &text))
+        }
+    };
+    converted.with_source(error)
 }
 
-/// Converts an error that a script has caught.
+/// Converts an error that the server has sent, or that a script has caught.
 pub(super) fn replied(address: &str, text: &str) -> BackendError {
-    described(address, kind_of_message(text), text)
+    let kind = kind_of_message(text);
+    // Any reply may quote the request's keys, so the keyless message only has our tables' words.
+    let known = row(text).map_or(UNKNOWN_REPLY, |(known, ..)| known);
+    BackendError::new(kind, describe(address, kind, text, text))
+        .with_keyless_message(describe(address, kind, text, known))
 }
 
 fn has_code(text: &str, code: &str) -> bool {
     text.split([' ', ':', '-']).any(|word| word == code)
 }
 
-fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError {
+/// Explains the error `text`. The message shows `quote` for it.
+fn describe(address: &str, kind: BackendErrorKind, text: &str, quote: &str) -> String {
     let code = |code| has_code(text, code);
-    let message = match kind {
+    match kind {
         Unreachable => format!(
-            "Redis at {address} can't be reached ({text}); check the address and that it is running"
+            "Redis at {address} can't be reached ({quote}); check the address and that it is running"
         ),
         // the last two don't occur here: a single server has no quorum, and replicas are checked elsewhere
         Timeout | NoQuorum | NotReplicated => {
@@ -265,8 +279,8 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
             "Redis at {address} has reached its maxclients limit; raise it, or close unused \
              connections"
         ),
-        NotReady => format!("Redis at {address} is not ready ({text}); this is usually temporary"),
-        ReadOnly => return replica(address),
+        NotReady => format!("Redis at {address} is not ready ({quote}); this is usually temporary"),
+        ReadOnly => replica(address).to_string(),
         OutOfMemory => format!(
             "Redis at {address} is out of memory and is rejecting new locks; raise its maxmemory, \
              or free some memory"
@@ -281,23 +295,23 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
              set a password for its default user (requirepass), and put your credentials in the URL"
         ),
         Permission if code("WRONGPASS") || text.contains("invalid password") => format!(
-            "Redis at {address}: authentication failed or permission denied ({text}); check the \
+            "Redis at {address}: authentication failed or permission denied ({quote}); check the \
              URL's credentials and the user's ACL{PERCENT}"
         ),
         Permission => format!(
-            "Redis at {address}: authentication failed or permission denied ({text}); check the \
+            "Redis at {address}: authentication failed or permission denied ({quote}); check the \
              URL's credentials and the user's ACL"
         ),
         Foreign => format!(
-            "Redis at {address} has a value that isn't a lock at this lock's key ({text}); choose \
+            "Redis at {address} has a value that isn't a lock at this lock's key ({quote}); choose \
              a different app, env or key, or delete the value if nothing else uses it"
         ),
         Tls => format!(
-            "Redis at {address} closed the TLS connection ({text}); check the client certificate \
+            "Redis at {address} closed the TLS connection ({quote}); check the client certificate \
              (tls_cert, tls_key)"
         ),
         Unsupported if code("CROSSSLOT") => format!(
-            "Redis at {address} refuses keys from several slots ({text}); if it is part of a \
+            "Redis at {address} refuses keys from several slots ({quote}); if it is part of a \
              cluster, use a redis+cluster:// URL, and otherwise check that your proxy supports \
              hash tags"
         ),
@@ -305,7 +319,7 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
             "Redis at {address} isn't part of a cluster; remove +cluster from the URL's scheme"
         ),
         Unsupported => format!(
-            "Redis at {address} lacks a feature that locks need ({text}); it may be disabled, or \
+            "Redis at {address} lacks a feature that locks need ({quote}); it may be disabled, or \
              a proxy doesn't support it"
         ),
         Protocol => match BadReply::in_text(text) {
@@ -313,10 +327,16 @@ fn described(address: &str, kind: BackendErrorKind, text: &str) -> BackendError 
                 "disconnected from Redis at {address} because {bad}; check that this is a Redis \
                  server, and check any proxy in front of it"
             ),
-            None => format!("Redis at {address} rejected the command: {text}"),
+            None => format!("Redis at {address} rejected the command: {quote}"),
         },
-    };
-    BackendError::new(kind, message)
+    }
+}
+
+/// The error for a `record` that can't be read as a lock.
+pub(super) fn foreign(address: &str, record: &str) -> BackendError {
+    let problem = format!("Redis at {address} has a value that isn't a lock");
+    BackendError::new(Foreign, format!("{problem} at {record}"))
+        .with_keyless_message(format!("{problem} at a lock's key"))
 }
 
 /// The error for a cluster that was still redirecting a request when its time was over.
@@ -628,6 +648,25 @@ mod tests {
             ("ERR Error running script: CROSSSLOT", false),
         ] {
             assert_eq!(is_before_a_script(&error_reply(text)), is_before, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_the_error_of_a_call_quotes_a_reply_with_its_key() {
+        for (text, kept) in [
+            ("FOREIGN lib_lock:a:b:secret holds something", "FOREIGN"),
+            ("NOPERM No permissions to access the 'secret' key", "NOPERM"),
+            ("ERR unknown command 'EVAL': 'secret'", "unknown command"),
+            ("ERR undeclared key: secret", "lockctl doctor"),
+            ("ERR user_script:3: secret", "lockctl doctor"),
+        ] {
+            let error = failed("db:6379", error_reply(text));
+            assert!(error.to_string().contains(text), "{error}");
+            let keyless = error.again().without_key();
+            assert_eq!(keyless.kind(), error.kind());
+            assert!(keyless.to_string().contains(kept), "{keyless}");
+            let shown = format!("{keyless:?} {:?}", error.without_key());
+            assert!(!shown.contains("secret"), "{shown}");
         }
     }
 

@@ -115,7 +115,7 @@ impl Quorum {
     /// Records how any request to this node has ended. The timeouts follow the nodes that work.
     pub(super) fn record_request(&self, node: usize, failure: Option<&BackendError>) {
         if let Some(error) = failure {
-            telemetry::warn_of_master(self.name_of(node), error);
+            telemetry::warn_of_master(self.name_of(node), &error.without_key());
         }
         let changed = self.states.record_request(node, failure.is_some());
         if let Some((round_trip, notifier)) = changed.zip(self.notifier.get()) {
@@ -169,6 +169,8 @@ impl Quorum {
             |state: &mut NodeState| std::mem::replace(&mut state.is_failing, failure.is_some());
         if self.states.with(node, replace) != failure.is_some() {
             let address = self.name_of(node);
+            let keyless = failure.map(BackendError::without_key);
+            let failure = keyless.as_ref();
             telemetry::emit(&Event::Node { address, failure });
         }
     }

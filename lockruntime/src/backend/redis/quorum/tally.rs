@@ -130,13 +130,23 @@ impl Tally {
 
     /// The error if too few nodes replied, with the missing nodes and the reasons.
     pub(super) fn no_quorum<'a>(&self, name: impl Fn(usize) -> &'a str) -> BackendError {
-        // nodes without a result haven't replied yet
-        let mut why: Vec<_> = (self.failed.iter())
-            .map(|(node, error)| format!("{}: {error}", name(*node)))
-            .collect();
-        if self.outstanding() > 0 {
-            why.push(format!("{} had not replied yet", self.outstanding()));
-        }
+        let describe = |show: fn(&BackendError) -> String| {
+            let failed = self.failed.iter();
+            let mut why: Vec<_> = failed
+                .map(|(node, error)| format!("{}: {}", name(*node), show(error)))
+                .collect();
+            // nodes without a result haven't replied yet
+            if self.outstanding() > 0 {
+                why.push(format!("{} had not replied yet", self.outstanding()));
+            }
+            format!(
+                "{} of {} nodes replied, but {} are required ({})",
+                self.answers(),
+                self.nodes,
+                majority(self.nodes),
+                why.join("; ")
+            )
+        };
         // if all these nodes report the same lasting error, it is the error of the call; so is a wrong address
         let lasts =
             |kind: BackendErrorKind| !kind.is_transient() || kind == BackendErrorKind::Unreachable;
@@ -151,17 +161,9 @@ impl Tally {
             }
             _ => BackendErrorKind::NoQuorum,
         };
-        BackendError::new(
-            kind,
-            format!(
-                "{} of {} nodes replied, but {} are required ({})",
-                self.answers(),
-                self.nodes,
-                majority(self.nodes),
-                why.join("; ")
-            ),
-        )
-        .with_failed_nodes(self.failures().collect())
+        BackendError::new(kind, describe(BackendError::to_string))
+            .with_keyless_message(describe(|error| error.without_key().to_string()))
+            .with_failed_nodes(self.failures().collect())
     }
 }
 
