@@ -281,6 +281,26 @@ async fn a_refusing_server_gets_one_request_at_a_time_and_delays_no_shutdown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_large_result_is_repeated_after_a_longer_pause() {
+    let mut server = server_that_needs_a_replica();
+    let locks = manager(&server, &server.address());
+    let large = async { Ok::<_, ()>("x".repeat(200_000)) };
+    locks.lock(KEY).once(DAY).run(large).await.unwrap().unwrap();
+    restart(&mut server);
+    let monitor = server.monitor();
+    let start = monitor.mark();
+    let list_times = || -> Vec<_> {
+        let mut seen = monitor.since(start);
+        seen.retain(|seen| Verb::of_seen(seen) == Some(Verb::Release));
+        seen.iter().map(|seen| seen.micros).collect()
+    };
+    let is_repeated = || list_times().len() >= 3;
+    timing::until("it is repeated", timing::timeout(), is_repeated).await;
+    let times = list_times();
+    assert!(times[2] - times[1] >= 700_000, "{times:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_result_that_its_manager_has_forgotten_does_not_return() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());

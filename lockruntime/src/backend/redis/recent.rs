@@ -18,7 +18,8 @@
 //! 4. Each master of a cluster has its own window, and only a replaced one's is repeated. Otherwise
 //!    results that were deleted on purpose would return on healthy masters.
 //! 5. After a refusal, one request goes at a time until the master has accepted a write. The
-//!    refused key goes to the back, so that it holds up no other.
+//!    refused key goes to the back, so that it holds up no other. The pause before the next
+//!    request is longer after a large result, but at most a second.
 //! 6. The requests for one key keep their order, because a result isn't stored while an earlier
 //!    holder still has the lock.
 //! 7. All results together, including pending ones, take at most [`RESULTS`] bytes. A release that
@@ -65,7 +66,7 @@ impl RecentRelease {
         }
     }
 
-    fn result_size(&self) -> usize {
+    pub(super) fn result_size(&self) -> usize {
         match self {
             Self::Lock(release) => release
                 .result

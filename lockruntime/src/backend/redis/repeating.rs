@@ -14,11 +14,19 @@ use crate::backend::{
     BackendError, Notification, Notifier, Patience, ReleaseRequest, Released, WithdrawRequest,
 };
 use crate::clock;
+use crate::timing::transfer_time;
 
 /// How many requests a master gets at the same time, unless it refuses them.
 const AT_ONCE: usize = 100;
-/// The pause after a refusal.
-const PAUSE: Duration = Duration::from_millis(100);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+/// During a pause, another process's retry can overtake the results that are still pending.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pause after the refusal of a result with this many bytes. It grows, because a master only
+/// refuses a result after it has received all of it.
+fn find_pause(result_size: usize) -> Duration {
+    transfer_time(result_size as u64).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+}
 
 impl RedisShared {
     /// Remembers a request that was confirmed on this connection of the manager.
@@ -69,10 +77,12 @@ impl RedisShared {
             let replies = future::join_all(next.iter().map(|it| self.repeat(it, notifier))).await;
             let mut done = Vec::new();
             let mut refused = Vec::new();
+            let mut largest_refused = 0;
             for (repetition, reply) in next.into_iter().zip(replies) {
                 match reply {
                     Err(error) if error.kind().is_transient() => {
                         refused.push(Arc::clone(repetition.request.record()));
+                        largest_refused = largest_refused.max(repetition.request.result_size());
                         continue;
                     }
                     Ok(true) => at_once = AT_ONCE,
@@ -84,7 +94,7 @@ impl RedisShared {
             // Rule 5.
             if !refused.is_empty() {
                 at_once = 1;
-                clock::sleep(PAUSE).await;
+                clock::sleep(find_pause(largest_refused)).await;
             }
         }
     }
@@ -137,5 +147,17 @@ impl RedisShared {
         let (_, withdrawn) = self.withdraw(&withdraw).await?;
         wake_next(withdrawn.released);
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_grows_with_the_refused_result_up_to_a_second() {
+        for (size, millis) in [(0, 100), (25_000, 100), (200_000, 800), (16 << 20, 1_000)] {
+            assert_eq!(find_pause(size), Duration::from_millis(millis), "{size}");
+        }
     }
 }
