@@ -149,6 +149,11 @@ const PHRASES: &[Row] = &[
         "the server doesn't allow the command in scripts",
     ),
     (
+        "could not find scripting engine",
+        Unsupported,
+        "Valkey runs without its Lua module",
+    ),
+    (
         "invalid password",
         Permission,
         "wrong password, reported by Redis before 6 and by proxies",
@@ -607,6 +612,7 @@ mod tests {
             ),
             ("ERR unknown command 'HELLO'", Unsupported),
             ("unsupported command 'subscribe'", Unsupported),
+            ("ERR Could not find scripting engine 'lua'", Unsupported),
             (
                 "ERR Unknown Redis command called from script script: 5f0c, on @user_script:11.",
                 Unsupported,
