@@ -108,12 +108,18 @@ fn add_info(info: &mut ServerInfo, text: &str) {
     };
     let (used, policy) = (field("used_memory_human"), field("maxmemory_policy"));
     let evicts = finding(|found| matches!(found, Finding::Evicts { .. }));
-    add(
-        "memory",
-        MEMORY,
-        (evicts, Warning),
-        format!("{used} used, {limit}, {policy}"),
-    );
+    let usage = format!("{used} used, {limit}, {policy}");
+    let bytes = |name| field(name).parse::<u64>().unwrap_or(0);
+    // This is only a warning, because Redis doesn't count its replicas' buffers toward the limit.
+    // The test lock shows whether writes fail.
+    let is_full = (1..bytes("used_memory")).contains(&bytes("maxmemory"));
+    let full = is_full.then(|| {
+        Finding::other(format!(
+            "{usage}: the server is above its limit, so it may reject new locks; raise its \
+             maxmemory, or free some memory"
+        ))
+    });
+    add("memory", MEMORY, (evicts.or(full.as_ref()), Warning), usage);
     match field("aof_enabled") {
         "" => info.add("persistence", Unknown, "INFO doesn't show aof_enabled"),
         enabled => persistence(
@@ -289,6 +295,20 @@ mod tests {
         );
         assert_eq!(state(&info(1), "replicas"), CheckState::Good);
         assert_eq!(state(&info(9), "replicas"), CheckState::Warning);
+    }
+
+    #[test]
+    fn memory_above_its_limit_is_a_warning() {
+        for (limit, policy, expected) in [
+            (0, "noeviction", Good),
+            (99, "noeviction", Warning),
+            (99, "allkeys-lru", Warning),
+            (100, "noeviction", Good),
+        ] {
+            let text =
+                format!("used_memory:100\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n");
+            assert_eq!(state(&text, "memory"), expected, "{text}");
+        }
     }
 
     #[test]
