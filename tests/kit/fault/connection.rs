@@ -331,6 +331,9 @@ impl<'a> Pump<'a> {
                     if !self.from_client && message.windows(HOST.len()).any(|part| part == HOST) {
                         replace(&mut message, &rules.words);
                     }
+                    if !self.from_client {
+                        replace(&mut message, &rules.reply_words);
+                    }
                     match judge(&message, rules) {
                         Action::Forward => match self.travelling.back_mut() {
                             // one request or reply consists of several messages

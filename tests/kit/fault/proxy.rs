@@ -122,6 +122,15 @@ impl Proxy {
         self.change(|rules| rules.words = words);
     }
 
+    /// Replaces a word in the server's replies, until [`heal`](Self::heal).
+    ///
+    /// # Panics
+    /// If the two words have different lengths.
+    pub fn replace_in_replies(&self, from: &str, to: &str) {
+        assert_eq!(from.len(), to.len(), "{from} and {to} differ in length");
+        self.change(|rules| rules.reply_words = Arc::new(vec![(from.into(), to.into())]));
+    }
+
     /// From now on new connections lead to this server (`127.0.0.1:port`), until [`heal`](Self::heal).
     pub fn lead_to(&self, server: &str) {
         self.change(|rules| rules.instead = Some(server.into()));

@@ -41,6 +41,8 @@ pub(crate) struct Rules {
     pub(crate) instead: Option<Arc<str>>,
     /// Replacements in addresses that the server sends: old and new text.
     pub(crate) words: Arc<Vec<(Vec<u8>, Vec<u8>)>>,
+    /// Replacements in all that the server sends.
+    pub(crate) reply_words: Arc<Vec<(Vec<u8>, Vec<u8>)>>,
     /// Counts the cuts; a connection that was made before the last one ends.
     pub(crate) cuts: u64,
     pub(crate) close: Close,
@@ -61,6 +63,7 @@ impl Default for Rules {
             drop_messages: false,
             instead: None,
             words: Arc::default(),
+            reply_words: Arc::default(),
             cuts: 0,
             close: Close::Fin,
             forgotten: 0,

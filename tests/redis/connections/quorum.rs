@@ -243,3 +243,46 @@ async fn health_and_doctor_name_two_addresses_of_one_server() {
     assert_eq!(check["state"], "warning");
     assert!(check.to_string().contains(&problem), "{check}");
 }
+
+/// Dragonfly has no `run_id`.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_master_of_a_quorum_is_reported_for_lacking_a_run_id() {
+    let masters = Masters::start(3);
+    masters.connect(&masters.manager()).await;
+    masters.proxies[1].replace_in_replies("run_id:", "hidden:");
+    let address = masters.proxies[1].address();
+
+    let health = masters.fragile_manager().health().await.unwrap();
+    assert!(
+        matches!(&health.findings[..], [Finding::NotChecked { what, reason, .. }]
+            if what.contains(&address) && reason.contains("run_id")),
+        "{health:?}"
+    );
+    let json = lockctl(&masters.proxied_url(), &["doctor", "--json"]).json();
+    for (master, server) in json["servers"].as_array().unwrap().iter().enumerate() {
+        assert_eq!(
+            server.to_string().contains("run_id"),
+            master == 1,
+            "{server}"
+        );
+    }
+
+    let alone = masters.servers[1].manager_at(&address);
+    assert_eq!(alone.health().await.unwrap().findings, []);
+    let checks = format!("{:?}", alone.server_info().await.unwrap());
+    assert!(!checks.contains("run_id"), "{checks}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_withholds_info_gets_no_second_finding_for_its_run_id() {
+    let masters = Masters::start(3);
+    masters.connect(&masters.manager()).await;
+    let raw = masters.servers[1].raw();
+    raw.run::<()>(&["ACL", "SETUSER", "default", "-info"]);
+    masters.proxies[2].refuse_requests(|request| request.is("INFO"));
+    let locks = masters.fragile_manager();
+    let health = locks.health().await.unwrap();
+    assert_eq!(health.findings.len(), 2, "{health:?}");
+    let reports = format!("{health:?} {:?}", locks.server_info().await.unwrap());
+    assert!(!reports.contains("run_id"), "{reports}");
+}

@@ -12,6 +12,7 @@ const HEEDS_MIN_REPLICAS: [u32; 3] = [6, 2, 7];
 pub(super) const VERSION: &str = "the version";
 pub(super) const ROLE: &str = "the role";
 pub(super) const MEMORY: &str = "the memory policy";
+const EVERYTHING: &str = "version, role and memory policy";
 
 pub(super) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines()
@@ -85,9 +86,16 @@ pub(super) fn read(text: &str) -> Health {
 /// The finding that there is no reply to `INFO` to read.
 pub(super) fn missing(reason: &str) -> Finding {
     Finding::NotChecked {
-        what: "version, role and memory policy".to_owned(),
+        what: EVERYTHING.to_owned(),
         reason: reason.to_owned(),
     }
+}
+
+/// Whether this finding says that `INFO` can't be read at all.
+#[cfg(feature = "quorum")]
+pub(super) fn is_missing(finding: &Finding) -> bool {
+    matches!(finding, Finding::Unchecked { .. })
+        || matches!(finding, Finding::NotChecked { what, .. } if what == EVERYTHING)
 }
 
 /// `None` if the version doesn't begin with two numbers.
