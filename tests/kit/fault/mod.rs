@@ -4,6 +4,7 @@ mod backend;
 mod connection;
 mod firewall;
 mod link;
+mod panics;
 mod postgres;
 mod proxy;
 mod resp;

@@ -9,6 +9,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::connection::{RulesAtAccept, Traps, carry};
+use super::panics::Panics;
 use super::rules::{Armed, Rules, TrapTarget};
 use super::{Close, Flow, Request, Trap};
 use crate::server::{Port, stop_listening};
@@ -17,6 +18,7 @@ use crate::timing;
 /// A network between clients and one server that fails on demand.
 ///
 /// It has its own thread, so it doesn't depend on the test's runtime. Each change is effective when its call returns.
+/// A panic on that thread, as in a trap's closure, continues where the proxy is dropped.
 #[derive(Debug)]
 pub struct Proxy {
     port: Port,
@@ -24,6 +26,7 @@ pub struct Proxy {
     /// The version of the current rules.
     version: watch::Receiver<Option<u64>>,
     traps: TrapList,
+    panics: Panics,
     stop: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -44,12 +47,14 @@ impl Proxy {
         let (follows, version) = watch::channel(None);
         let (stop, stopped) = oneshot::channel();
         let traps = Traps::default();
+        let panics = Panics::default();
         let work = serve(
             port.number(),
             server.to_owned(),
             rules_seen,
             follows,
             Arc::clone(&traps),
+            panics.clone(),
         );
         let thread = std::thread::Builder::new()
             .name("proxy".to_owned())
@@ -71,6 +76,7 @@ impl Proxy {
             rules,
             version,
             traps: TrapList(traps),
+            panics,
             stop: Some((stop, thread)),
         };
         proxy.change(|_| {});
@@ -252,8 +258,11 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.stop.take() {
             stop.send(()).ok();
-            drop(thread.join());
+            if let Err(panic) = thread.join() {
+                self.panics.keep(panic);
+            }
         }
+        self.panics.resume();
     }
 }
 
@@ -263,6 +272,7 @@ async fn serve(
     mut rules: watch::Receiver<Rules>,
     follows: watch::Sender<Option<u64>>,
     traps: Traps,
+    panics: Panics,
 ) {
     let mut connections = JoinSet::new();
     let mut listener = None;
@@ -297,7 +307,8 @@ async fn serve(
                 if let Ok((client, _)) = client {
                     let server = rules.borrow().instead.as_deref().unwrap_or(&server).to_owned();
                     let (rules, traps) = (rules.clone(), Arc::clone(&traps));
-                    connections.spawn(async move { carry(client, &server, rules, at_accept, traps).await });
+                    let work = async move { carry(client, &server, rules, at_accept, traps).await };
+                    connections.spawn(panics.clone().catch(work));
                 }
             }
             Some(_) = connections.join_next() => {}
@@ -368,6 +379,16 @@ mod tests {
         let long = "x".repeat(300_000);
         raw.run::<()>(&["SET", "a", &long]);
         assert_eq!(raw.run::<String>(&["GET", "a"]), long);
+    }
+
+    #[test]
+    #[should_panic(expected = "in a trap")]
+    fn a_panic_on_the_thread_of_a_proxy_fails_its_test() {
+        let (_server, proxy) = pair();
+        proxy.swallow_requests(|_| panic!("in a trap"));
+        let mut client = Plain::connect(&proxy);
+        client.send("PING\r\n");
+        drop(client.end());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+use super::panics::Panics;
 use super::resp::first_message;
 use crate::server::Port;
 
@@ -14,6 +15,7 @@ use crate::server::Port;
 #[derive(Debug)]
 pub struct Rewriter {
     port: Port,
+    panics: Panics,
     stop: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -39,6 +41,8 @@ impl Rewriter {
             .expect("a listener can be set up");
         let (stop, stopped) = oneshot::channel();
         let server = server.to_owned();
+        let panics = Panics::default();
+        let caught = panics.clone();
         let thread = std::thread::Builder::new()
             .name("rewriter".to_owned())
             .spawn(move || {
@@ -48,7 +52,7 @@ impl Rewriter {
                     .expect("a runtime can be made");
                 runtime.block_on(async {
                     tokio::select! {
-                        () = serve(listener, &server, &words) => {}
+                        () = serve(listener, &server, &words, &caught) => {}
                         _ = stopped => {}
                     }
                 });
@@ -56,6 +60,7 @@ impl Rewriter {
             .expect("a thread can be started");
         Self {
             port,
+            panics,
             stop: Some((stop, thread)),
         }
     }
@@ -71,17 +76,25 @@ impl Drop for Rewriter {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.stop.take() {
             let _ = stop.send(());
-            drop(thread.join());
+            if let Err(panic) = thread.join() {
+                self.panics.keep(panic);
+            }
         }
+        self.panics.resume();
     }
 }
 
-async fn serve(listener: std::net::TcpListener, server: &str, words: &[(Vec<u8>, Vec<u8>)]) {
+async fn serve(
+    listener: std::net::TcpListener,
+    server: &str,
+    words: &[(Vec<u8>, Vec<u8>)],
+    panics: &Panics,
+) {
     let listener = TcpListener::from_std(listener).expect("the runtime has I/O");
     let mut connections = JoinSet::new();
     while let Ok((client, _)) = listener.accept().await {
         if let Ok(server) = TcpStream::connect(server).await {
-            connections.spawn(carry(client, server, words.to_vec()));
+            connections.spawn(panics.clone().catch(carry(client, server, words.to_vec())));
         }
     }
 }
@@ -124,5 +137,24 @@ pub(super) fn replace(message: &mut [u8], words: &[(Vec<u8>, Vec<u8>)]) {
             }
             start = end;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+
+    use super::*;
+    use crate::RedisServer;
+
+    /// The search for an empty word panics.
+    #[test]
+    #[should_panic(expected = "window size")]
+    fn a_panic_on_the_thread_of_a_rewriter_fails_its_test() {
+        let server = RedisServer::start();
+        let rewriter = Rewriter::before(&server.address(), &[("", "")]);
+        let mut client = std::net::TcpStream::connect(rewriter.address()).unwrap();
+        client.write_all(b"PING\r\n").unwrap();
+        drop(client.read_exact(&mut [0]));
     }
 }

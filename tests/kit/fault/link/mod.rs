@@ -11,6 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
+use super::panics::Panics;
 use crate::server::Port;
 pub use fault::Fault;
 use fault::Outage;
@@ -35,6 +36,7 @@ struct State {
     reset: Notify,
     has_exited: watch::Sender<bool>,
     opened: AtomicUsize,
+    panics: Panics,
 }
 
 impl Link {
@@ -44,7 +46,8 @@ impl Link {
         let listener = TcpListener::bind(("127.0.0.1", port.number())).await;
         let listener = listener.expect("the port is ours");
         let state = Arc::<State>::default();
-        let task = tokio::spawn(serve(listener, server, Arc::clone(&state)));
+        let work = serve(listener, server, Arc::clone(&state));
+        let task = tokio::spawn(state.panics.clone().catch(work));
         Self { port, state, task }
     }
 
@@ -85,6 +88,7 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.task.abort();
+        self.state.panics.resume();
     }
 }
 
@@ -105,13 +109,35 @@ async fn serve(listener: TcpListener, server: u16, state: Arc<State>) {
         };
         state.opened.fetch_add(1, Relaxed);
         let state = Arc::clone(&state);
-        connections.spawn(async move {
+        connections.spawn(state.panics.clone().catch(async move {
             tokio::select! {
                 () = state.reset.notified() => {}
                 () = connection::carry(client, server, &state) => {}
             }
-        });
+        }));
     }
     drop(listener);
     connections.join_all().await;
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
+    use super::*;
+    use crate::RedisServer;
+
+    /// A negative length makes the connection's task panic.
+    #[tokio::test]
+    #[should_panic(expected = "Duration")]
+    async fn a_panic_in_a_task_of_a_link_fails_its_test() {
+        let server = RedisServer::start();
+        let link = Link::to(server.port()).await;
+        link.start(Fault::Full(-1.0));
+        let address = ("127.0.0.1", link.port());
+        let mut client = TcpStream::connect(address).await.unwrap();
+        drop(client.write_all(b"PING\r\n").await);
+        drop(client.read_u8().await);
+    }
 }
