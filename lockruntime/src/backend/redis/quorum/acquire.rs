@@ -9,8 +9,8 @@
 //!                                       split, or they came too late to be extended
 //! ```
 //!
-//! The numbered rules are those in the header of [`quorum`](super). The watchdog only drops
-//! a request when its thread ends. The votes then expire.
+//! `retry.rs` chooses among these paths, and explains a split. The watchdog only drops a request
+//! when its thread ends. The votes then expire.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use super::Quorum;
 use super::attempt::{Attempt, Ballot};
+use super::retry::{LostAttempt, NextStep};
 use super::round::{Round, last_chance};
 use super::tally::{Tally, Verdict};
 use super::votes::Outcome;
@@ -26,14 +27,10 @@ use crate::backend::{AcquireReply, AcquireRequest, Acquired, BackendError, Backe
 use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::identity;
-use crate::options::Mode;
 
 /// If several callers tried at the same time and none has a majority, each waits for a random part of this time, so that one of them comes
 /// first. It doubles.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(25));
-/// After this many splits a waiter relies on its heartbeats, because the other votes are probably
-/// those of an earlier holder whose release was lost.
-const MOST_SPLITS_OF_A_WAITER: u32 = 8;
 /// A request ends this long before its call, so that the call's error says why each node failed. The
 /// manager pauses for as long after a failure, so no further request fits in.
 const REPORTING_TIME: Duration = Duration::from_millis(5);
@@ -107,11 +104,8 @@ impl Quorum {
             let votes = &attempt.votes;
             let last_token = votes.last;
             let has_a_vote = votes.tally.votes() > 0;
-            // A rival in a split would have a short vote by now, so this is a holder whose other
-            // nodes fail. Each vote that we take and return would only wake another waiter.
             let earlier_owner = lasting_owner;
             lasting_owner = votes.find_lasting_owner(short_lease);
-            let can_win = lasting_owner.is_none() || lasting_owner != earlier_owner;
             let result = if votes.tally.is_quorate() {
                 Ok(votes.to_refusal(request.mode, arrival))
             } else {
@@ -122,27 +116,30 @@ impl Quorum {
             }
             attempt.lose();
             let pause = PAUSES.after(splits).mul_f64(identity::spread());
-            let has_time = clock::now() + pause + took.max(shortest_attempt) < until;
-            let retries_split = match request.mode {
-                // A waiter without a vote is in all queues, so it gets a message at its turn.
-                Mode::Queue => has_a_vote && can_win && splits < MOST_SPLITS_OF_A_WAITER,
-                // Otherwise all callers could be refused although the lock is free.
-                Mode::Reject | Mode::Skip => {
-                    splits == 0 || clock::now() + pause < last_retry_of_split
-                }
+            let lost = LostAttempt {
+                outcome,
+                mode: request.mode,
+                has_call_left: self.has_left(request),
+                has_a_vote,
+                has_met_holder: lasting_owner.is_some() && lasting_owner == earlier_owner,
+                splits,
+                retry_at: clock::now() + pause,
+                retry_takes: took.max(shortest_attempt),
+                until,
+                last_retry_of_split,
             };
-            match outcome {
-                Outcome::NoQuorum => return result,
-                _ if self.has_left(request) => {
+            match lost.choose_next_step() {
+                NextStep::Fail => return result,
+                NextStep::Abandon => {
                     let message = "the call ended before the masters replied";
                     return Err(BackendError::new(BackendErrorKind::Timeout, message));
                 }
                 // This attempt replaces the second round, so it has its own time limit too.
-                Outcome::Held => {
+                NextStep::RetryWithWholeLease => {
                     slow_win = Some(took);
                     until = clock::now() + validity;
                 }
-                Outcome::NewQuorum => {
+                NextStep::EstablishQuorum => {
                     self.establish(request, until).await;
                     if clock::now() + shortest_attempt >= until {
                         let message = "the quorum is still initializing, because its masters are \
@@ -150,13 +147,13 @@ impl Quorum {
                         return Err(BackendError::new(BackendErrorKind::NotReady, message));
                     }
                 }
-                Outcome::Old if has_time => self.lead_tokens(last_token, took),
-                Outcome::Split if has_time && retries_split => {
+                NextStep::RetryWithGreaterToken => self.lead_tokens(last_token, took),
+                NextStep::RetryAfterPause => {
                     splits += 1;
                     slow_win = None;
                     clock::sleep(pause).await;
                 }
-                Outcome::Taken | Outcome::Split | Outcome::Old => {
+                NextStep::Refuse => {
                     // No withdrawal follows a refusal, so an exit wouldn't wait for the returned
                     // votes. This lets them reach the sockets first.
                     tokio::task::yield_now().await;

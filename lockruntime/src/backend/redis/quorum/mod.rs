@@ -17,7 +17,8 @@
 //!    lack it, so that the lock survives the loss of any minority (`copies.rs`).
 //!
 //! A call returns as soon as enough nodes have replied, and `round.rs` says how long it waits for
-//! them. `acquire.rs` makes the attempts, and `node_states.rs` knows which nodes work.
+//! them. `acquire.rs` makes the attempts, `retry.rs` decides whether another one follows, and
+//! `node_states.rs` knows which nodes work.
 //!
 //! # Safety rules
 //!
@@ -51,6 +52,7 @@ mod node_states;
 mod notifications;
 mod release;
 mod renew;
+mod retry;
 mod round;
 mod tally;
 mod votes;

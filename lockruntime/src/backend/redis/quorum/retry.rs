@@ -1,0 +1,177 @@
+//! Decides what follows an attempt that hasn't got the lock. It reads no clock and sends nothing.
+//!
+//! The hard case is a *split*. Take the masters A, B and C, and two callers that ask for a free
+//! lock at the same time, while C is down:
+//!
+//! 1. Ann's request reaches A first, and Bob's reaches B first. Each has one vote of the two that
+//!    it needs, and the other master refuses it.
+//! 2. Both return their votes (rule 3 of [`quorum`](super)). If both gave up now, they would be
+//!    told that the lock is busy, although nobody holds it.
+//! 3. So each pauses for a random time, and tries again. Ann's pause ends first, and she gets A
+//!    and B. Bob then finds the lock taken.
+//!
+//! A split looks the same as a holder whose majority we can't see. If Bob holds the lock on B and
+//! C, and C goes down, Ann gets A and is refused by B every time. Each vote that she returns wakes
+//! another waiter, who does the same. She can tell by Bob's lease on B: a rival's second attempt
+//! only has a short one, so an owner with a long lease in two attempts in a row is a holder.
+
+use std::time::Duration;
+
+use super::votes::Outcome;
+use crate::clock::Moment;
+use crate::options::Mode;
+
+/// After this many splits a waiter relies on its heartbeats, because the other votes are probably
+/// those of an earlier holder whose release was lost.
+const MOST_SPLITS_OF_A_WAITER: u32 = 8;
+
+/// An attempt that hasn't got the lock, and the state of its request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LostAttempt {
+    /// `Held` means that a majority has granted the lock too late to use it.
+    pub(super) outcome: Outcome,
+    pub(super) mode: Mode,
+    pub(super) has_call_left: bool,
+    pub(super) has_a_vote: bool,
+    /// Whether the same owner had a long lease in this attempt and in the one before.
+    pub(super) has_met_holder: bool,
+    /// How many splits the request has retried.
+    pub(super) splits: u32,
+    /// When a retry would start, after its random pause.
+    pub(super) retry_at: Moment,
+    /// How long a retry would need for its replies.
+    pub(super) retry_takes: Duration,
+    /// The request's deadline.
+    pub(super) until: Moment,
+    /// When a call that doesn't queue stops retrying splits.
+    pub(super) last_retry_of_split: Moment,
+}
+
+/// What the request does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NextStep {
+    /// Returns the error that too few nodes have replied.
+    Fail,
+    /// Ends, because its call has left.
+    Abandon,
+    /// Returns that the ticket is queued, or that the lock is busy.
+    Refuse,
+    RetryWithWholeLease,
+    EstablishQuorum,
+    RetryWithGreaterToken,
+    RetryAfterPause,
+}
+
+impl LostAttempt {
+    pub(super) fn choose_next_step(&self) -> NextStep {
+        let has_time = self.retry_at + self.retry_takes < self.until;
+        match self.outcome {
+            Outcome::NoQuorum => NextStep::Fail,
+            _ if self.has_call_left => NextStep::Abandon,
+            Outcome::Held => NextStep::RetryWithWholeLease,
+            Outcome::NewQuorum => NextStep::EstablishQuorum,
+            Outcome::Old if has_time => NextStep::RetryWithGreaterToken,
+            Outcome::Split if has_time && self.retries_split() => NextStep::RetryAfterPause,
+            Outcome::Taken | Outcome::Split | Outcome::Old => NextStep::Refuse,
+        }
+    }
+
+    fn retries_split(&self) -> bool {
+        let can_win = !self.has_met_holder;
+        match self.mode {
+            // A waiter without a vote is in all queues, so it gets a message at its turn.
+            Mode::Queue => self.has_a_vote && can_win && self.splits < MOST_SPLITS_OF_A_WAITER,
+            // Otherwise all callers could be refused although the lock is free.
+            Mode::Reject | Mode::Skip => {
+                self.splits == 0 || self.retry_at < self.last_retry_of_split
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::NextStep::{
+        Abandon, EstablishQuorum, Fail, Refuse, RetryAfterPause, RetryWithGreaterToken,
+        RetryWithWholeLease,
+    };
+    use super::*;
+
+    fn at(millis: u64) -> Moment {
+        Moment::ZERO + Duration::from_millis(millis)
+    }
+
+    /// A waiter's first split, with a vote and plenty of time.
+    fn first_split() -> LostAttempt {
+        LostAttempt {
+            outcome: Outcome::Split,
+            mode: Mode::Queue,
+            has_call_left: false,
+            has_a_vote: true,
+            has_met_holder: false,
+            splits: 0,
+            retry_at: at(10),
+            retry_takes: Duration::from_millis(100),
+            until: at(1_000),
+            last_retry_of_split: at(300),
+        }
+    }
+
+    #[test]
+    fn the_next_step_follows_the_outcome_the_time_left_and_the_call() {
+        // The steps are those with time for a retry, without it, and after the call has left.
+        for (outcome, expected) in [
+            (Outcome::NoQuorum, [Fail, Fail, Fail]),
+            (Outcome::Taken, [Refuse, Refuse, Abandon]),
+            (Outcome::Split, [RetryAfterPause, Refuse, Abandon]),
+            (Outcome::Old, [RetryWithGreaterToken, Refuse, Abandon]),
+            (
+                Outcome::NewQuorum,
+                [EstablishQuorum, EstablishQuorum, Abandon],
+            ),
+            (
+                Outcome::Held,
+                [RetryWithWholeLease, RetryWithWholeLease, Abandon],
+            ),
+        ] {
+            for mode in [Mode::Queue, Mode::Reject, Mode::Skip] {
+                let steps = [(899, false), (900, false), (10, true)].map(|(millis, has_left)| {
+                    let lost = LostAttempt {
+                        outcome,
+                        mode,
+                        retry_at: at(millis),
+                        has_call_left: has_left,
+                        ..first_split()
+                    };
+                    lost.choose_next_step()
+                });
+                assert_eq!(steps, expected, "{outcome:?}, {mode:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_waiter_retries_a_split_that_it_can_win_and_other_calls_until_their_limit() {
+        for (mode, has_a_vote, has_met_holder, splits, millis, expected) in [
+            (Mode::Queue, true, false, 7, 300, RetryAfterPause),
+            (Mode::Queue, true, false, 8, 10, Refuse),
+            (Mode::Queue, false, false, 0, 10, Refuse),
+            (Mode::Queue, true, true, 1, 10, Refuse),
+            (Mode::Reject, false, true, 8, 299, RetryAfterPause),
+            (Mode::Reject, true, false, 0, 300, RetryAfterPause),
+            (Mode::Reject, true, false, 1, 300, Refuse),
+            (Mode::Skip, false, true, 8, 299, RetryAfterPause),
+            (Mode::Skip, true, false, 1, 300, Refuse),
+        ] {
+            let lost = LostAttempt {
+                mode,
+                has_a_vote,
+                has_met_holder,
+                splits,
+                retry_at: at(millis),
+                ..first_split()
+            };
+            assert_eq!(lost.choose_next_step(), expected, "{lost:?}");
+        }
+    }
+}
