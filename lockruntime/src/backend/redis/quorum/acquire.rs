@@ -77,7 +77,7 @@ impl Quorum {
                 arrival,
                 until,
             };
-            // Rule 3.
+            // Rule 3 of `quorum`.
             if slow_win.is_none() && (splits > 0 || !self.is_healthy()) {
                 ballot.request.lease = short_lease;
             }
@@ -173,8 +173,9 @@ impl Quorum {
         votes.outcome(|node| self.young(node), clock::now())
     }
 
-    /// Gives the short votes of a majority the whole `lease` (rule S4). It waits for at most
-    /// `longest_hold`, because a minority may have that lease meanwhile, and block others.
+    /// Gives the short votes of a majority the whole `lease` (rule S4 of [`quorum`](super)). It
+    /// waits for at most `longest_hold`, because a minority may have that lease meanwhile, and
+    /// block others.
     async fn extend(
         self: &Arc<Self>,
         ballot: &Arc<Ballot>,

@@ -36,7 +36,8 @@ use crate::options::Mode;
 use crate::timing::LONGEST_PRESENCE;
 use crate::token::FencingToken;
 
-/// How often an attempt with late replies checks whether to return its votes (invariant 3).
+/// How often an attempt with late replies checks whether to return its votes (invariant 3 of
+/// [`attempt`](self)).
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What an attempt asks of each node.
@@ -173,7 +174,7 @@ impl Attempt {
         self.votes.count(node, reply, clock::now());
     }
 
-    /// Whether the attempt can no longer win (invariant 1).
+    /// Whether the attempt can no longer win (invariant 1 of [`attempt`](self)).
     pub(super) fn has_returned_votes(&self) -> bool {
         self.returned.is_some()
     }

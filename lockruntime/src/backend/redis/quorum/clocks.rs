@@ -13,7 +13,8 @@ use crate::token::FencingToken;
 
 /// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them.
 const CLOCK_JUMP: u64 = 50_000;
-/// How far a token may lead the nodes' clocks. The clocks must agree that much better (rule S7).
+/// How far a token may lead the nodes' clocks. The clocks must agree that much better (rule S7
+/// of [`quorum`](super)).
 const LONGEST_LEAD: Duration = Duration::from_secs(1);
 /// Makes up for the rounding of the clocks' estimates to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -22,7 +23,8 @@ const ROUNDING: Duration = Duration::from_millis(2);
 const TOKENS_PER_MILLISECOND: u64 = 10;
 
 impl Quorum {
-    /// A token that is greater than all that this process has used or seen (rules S1 and S7).
+    /// A token that is greater than all that this process has used or seen (rules S1 and S7 of
+    /// [`quorum`](super)).
     #[allow(
         deprecated,
         clippy::allow_attributes,
@@ -49,7 +51,8 @@ impl Quorum {
             .fetch_max(by_clock.max(by_counter), Ordering::Relaxed);
     }
 
-    /// When the call began, by the nodes' clocks. All queues are sorted by this (rule 2).
+    /// When the call began, by the nodes' clocks. All queues are sorted by this (rule 2 of
+    /// [`quorum`](super)).
     pub(super) fn arrival(&self, request: &AcquireRequest) -> u64 {
         let created = request.holder.created;
         let created = created

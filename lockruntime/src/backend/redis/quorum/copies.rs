@@ -32,7 +32,7 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_mi
 /// A copy's first lease, in timeouts. It outlasts its own reply and two more requests.
 const FIRST_LEASE_IN_TIMEOUTS: u32 = 4;
 
-/// The turns of the copies to each node (rule 2).
+/// The turns of the copies to each node (rule 2 of [`copies`](self)).
 pub(super) struct CopyTurns(Vec<Semaphore>);
 
 impl CopyTurns {
@@ -109,7 +109,7 @@ impl Quorum {
     }
 }
 
-/// The request that stores a copy with its short lease (rule 3).
+/// The request that stores a copy with its short lease (rule 3 of [`copies`](self)).
 fn to_first_request(renew: &RenewRequest) -> AcquireRequest {
     AcquireRequest {
         record: Arc::clone(&renew.record),

@@ -34,7 +34,7 @@ pub(super) struct Round<T> {
     asked: Moment,
 }
 
-/// When the stragglers of a round that is decided now are given up (rule 2).
+/// When the stragglers of a round that is decided now are given up (rule 2 of [`round`](self)).
 pub(super) fn last_chance(timeout: Duration) -> Moment {
     clock::now() + timeout + GRACE
 }
@@ -93,7 +93,7 @@ impl<T: Send + 'static> Round<T> {
     }
 
     /// Like [`next`](Self::next), but asks the nodes that have failed in `tally` again after each
-    /// `timeout` (rule 1). A reply removes its node's earlier failure.
+    /// `timeout` (rule 1 of [`round`](self)). A reply removes its node's earlier failure.
     pub(super) async fn next_with_retries<F>(
         &mut self,
         tally: &mut Tally,
@@ -118,7 +118,7 @@ impl<T: Send + 'static> Round<T> {
     }
 
     /// Like [`next`](Self::next), but from `until` on it gives up the other requests, and returns a
-    /// timeout for each of them (rule 2).
+    /// timeout for each of them (rule 2 of [`round`](self)).
     pub(super) async fn next_or_give_up(&mut self, until: Moment) -> Option<IndexedReply<T>> {
         if let Some(reply) = self.next(until).await {
             return Some(reply);
