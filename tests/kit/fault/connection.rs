@@ -332,7 +332,7 @@ impl<'a> Pump<'a> {
                         replace(&mut message, &rules.words);
                     }
                     if !self.from_client {
-                        replace(&mut message, &rules.anywhere);
+                        replace(&mut message, &rules.reply_words);
                     }
                     match judge(&message, rules) {
                         Action::Forward => match self.travelling.back_mut() {

@@ -39,7 +39,7 @@ fn start_disguised(disguise: &str) -> (Site, RedisServer, Proxy) {
     let site = Site::on(proxy.port());
     let server = site.start(2);
     proxy.lead_to(&server.address());
-    proxy.replace(&run_id(&server), &disguise.repeat(40));
+    proxy.replace_in_replies(&run_id(&server), &disguise.repeat(40));
     (site, server, proxy)
 }
 
@@ -138,7 +138,7 @@ async fn a_name_that_a_sentinel_announces_is_not_watched() {
     let sentinel = start_sentinel(&master, Settings::default());
     // A real sentinel can't look our name up, so the proxy puts it into the replies.
     let proxy = Proxy::before(&sentinel.address());
-    proxy.replace("127.0.0.100", &name.to_string());
+    proxy.replace_in_replies("127.0.0.100", &name.to_string());
     let locks = builder(&sentinel_url(&proxy.address())).build().unwrap();
     assert!(locks_on(&locks, &master).await);
     let clock = Site::new();

@@ -68,6 +68,8 @@ const CORRECTIONS: u32 = 3;
 const SHORTEST_VALIDITY: Duration = Duration::from_millis(2);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 const SHOWN: usize = 1_000;
+/// The longest lease on a quorum. It is here because every build has the connections that use it.
+const LONGEST_QUORUM_LEASE: Duration = Duration::from_secs(60);
 
 /// A backend for a single Redis, Sentinel or Redis Cluster. It needs Redis 6.2 or later, or a
 /// compatible server.
@@ -302,7 +304,7 @@ impl RedisShared {
             reply::renewed(value, request.token).ok_or_else(|| connection.unreadable_reply())
         };
         loop {
-            let connection = match route.connection().await {
+            let connection = match route.connection_to_renew().await {
                 Ok(connection) => connection,
                 Err(error) => return report(Err(error)),
             };
@@ -388,13 +390,7 @@ impl RedisShared {
         let called = self.call(&mut route, &self.scripts.snapshot, keys::SHARED, write);
         let (connection, value) = called.await.map_err(|no| no.error)?;
         let snapshot = reply::snapshot(&value).unwrap_or(Err(()));
-        snapshot.map_err(|()| {
-            let message = format!(
-                "Redis at {} has a value that isn't a lock at {record}",
-                connection.address()
-            );
-            BackendError::new(BackendErrorKind::Foreign, message)
-        })
+        snapshot.map_err(|()| server_error::foreign(connection.address(), record))
     }
 }
 

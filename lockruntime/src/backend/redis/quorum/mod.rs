@@ -17,7 +17,8 @@
 //!    lack it, so that the lock survives the loss of any minority (`copies.rs`).
 //!
 //! A call returns as soon as enough nodes have replied, and `round.rs` says how long it waits for
-//! them. `acquire.rs` makes the attempts, and `node_states.rs` knows which nodes work.
+//! them. `acquire.rs` makes the attempts, `retry.rs` decides whether another one follows, and
+//! `node_states.rs` knows which nodes work.
 //!
 //! # Safety rules
 //!
@@ -51,6 +52,7 @@ mod node_states;
 mod notifications;
 mod release;
 mod renew;
+mod retry;
 mod round;
 mod tally;
 mod votes;
@@ -85,7 +87,7 @@ use release::Release;
 use tally::{Tally, majority};
 
 /// The longest lease on a quorum.
-pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(60);
+pub(crate) const LONGEST_LEASE: Duration = super::LONGEST_QUORUM_LEASE;
 /// For how long a node that lost its data doesn't count. After that, all locks that it may have forgotten have ended. This is two seconds
 /// longer than the longest lease, because after a restart the time begins up to two seconds early: see `quarantine_left` in
 /// `scripts/quorum/prelude.lua`, and servers report whole seconds.
