@@ -332,6 +332,13 @@ impl Node {
         Some((supervisor.endpoint()?.awaits_credentials()?).into_error(supervisor.name()))
     }
 
+    /// The error of a node that isn't connected because it waits for the lookup of its name.
+    pub(crate) fn awaits_lookup(&self) -> Option<BackendError> {
+        let supervisor = self.backend.shared.topology.single()?;
+        let failure = supervisor.endpoint()?.awaits_lookup()?;
+        Some(failure.into_error(supervisor.name()))
+    }
+
     /// Copies the lock to this node, for a ticket that has it on a majority.
     pub(crate) async fn keep(
         &self,

@@ -175,7 +175,7 @@ impl Endpoint {
     }
 
     /// The failure of connections that wait for the lookup of this server's name, if any do.
-    pub(super) fn awaits_lookup(&self) -> Option<Failure> {
+    pub(in crate::backend::redis) fn awaits_lookup(&self) -> Option<Failure> {
         let (host, _) = self.host_name()?;
         let lookup = self.resolver.find_slow_lookup(Some(host));
         lookup.map(Failure::SlowLookup)

@@ -180,7 +180,8 @@ impl Quorum {
     }
 
     fn no_quorum(&self, tally: &Tally) -> BackendError {
-        tally.no_quorum(|node| self.name_of(node))
+        let lookup = self.nodes.iter().find_map(Node::awaits_lookup);
+        tally.no_quorum(|node| self.name_of(node), lookup.as_ref())
     }
 
     /// Releases this on one node, in the background.

@@ -128,8 +128,13 @@ impl Tally {
         left.get(majority(self.nodes) - 1).copied()
     }
 
-    /// The error if too few nodes replied, with the missing nodes and the reasons.
-    pub(super) fn no_quorum<'a>(&self, name: impl Fn(usize) -> &'a str) -> BackendError {
+    /// The error if too few nodes replied, with the missing nodes and the reasons. `slow_lookup` may
+    /// explain a node that hasn't replied.
+    pub(super) fn no_quorum<'a>(
+        &self,
+        name: impl Fn(usize) -> &'a str,
+        slow_lookup: Option<&BackendError>,
+    ) -> BackendError {
         let describe = |show: fn(&BackendError) -> String| {
             let failed = self.failed.iter();
             let mut why: Vec<_> = failed
@@ -138,6 +143,7 @@ impl Tally {
             // nodes without a result haven't replied yet
             if self.outstanding() > 0 {
                 why.push(format!("{} had not replied yet", self.outstanding()));
+                why.extend(slow_lookup.map(show));
             }
             format!(
                 "{} of {} nodes replied, but {} are required ({})",
@@ -244,7 +250,7 @@ mod tests {
         let mut tally = Tally::new(3);
         tally.yes(0);
         tally.failed(1, silent());
-        let error = tally.no_quorum(|node| ["a:1", "b:2", "c:3"][node]);
+        let error = tally.no_quorum(|node| ["a:1", "b:2", "c:3"][node], None);
         assert_eq!(error.kind(), BackendErrorKind::NoQuorum);
         assert!(!tally.is_quorate());
         assert_eq!(
