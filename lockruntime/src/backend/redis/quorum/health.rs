@@ -92,7 +92,7 @@ impl Quorum {
         for (node, server) in servers.iter_mut().enumerate() {
             let has_info = server.checks.iter().any(|check| check.topic == "version");
             if has_info && let Some(finding) = self.check_run_id(node) {
-                server.add("quorum", CheckState::Unknown, finding.to_string());
+                server.add("restarts", CheckState::Unknown, finding.to_string());
             }
         }
         let failure = self

@@ -1,18 +1,18 @@
 //! Decides what follows an attempt that hasn't got the lock. It reads no clock and sends nothing.
 //!
-//! The hard case is a *split*. Take the masters A, B and C, and two callers that ask for a free
-//! lock at the same time, while C is down:
+//! The hard case is a *split*. Take the masters A, B and C, and the callers X and Y, which ask for
+//! a free lock at the same time, while C is down:
 //!
-//! 1. Ann's request reaches A first, and Bob's reaches B first. Each has one vote of the two that
+//! 1. X's request reaches A first, and Y's reaches B first. Each has one vote of the two that
 //!    it needs, and the other master refuses it.
 //! 2. Both return their votes (rule 3 of [`quorum`](super)). If both gave up now, they would be
 //!    told that the lock is busy, although nobody holds it.
-//! 3. So each pauses for a random time, and tries again. Ann's pause ends first, and she gets A
-//!    and B. Bob then finds the lock taken.
+//! 3. So each pauses for a random time, and tries again. X's pause ends first, and it gets A
+//!    and B. Y then finds the lock taken.
 //!
-//! A split looks the same as a holder whose majority we can't see. If Bob holds the lock on B and
-//! C, and C goes down, Ann gets A and is refused by B every time. Each vote that she returns wakes
-//! another waiter, who does the same. She can tell by Bob's lease on B: a rival's second attempt
+//! A split looks the same as a holder whose majority we can't see. If Y holds the lock on B and
+//! C, and C goes down, X gets A and is refused by B every time. Each vote that it returns wakes
+//! another waiter, which does the same. X can tell by Y's lease on B: a rival's second attempt
 //! only has a short one, so an owner with a long lease in two attempts in a row is a holder.
 
 use std::time::Duration;
