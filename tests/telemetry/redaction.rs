@@ -1,8 +1,10 @@
 //! What of a key may be seen.
 
 use lockruntime::backend::InterruptedKey;
-use lockruntime::{LockError, LockManager, Redact, Resolution, distributed_lock};
-use tests::{RedisServer, logs, timing, wire};
+use lockruntime::{Event, LockError, LockManager, Redact, Resolution, distributed_lock};
+use tests::fault::Proxy;
+use tests::server::manager_builder;
+use tests::{RedisServer, calls, logs, timing, wire};
 
 #[distributed_lock(key = "tax:<number>", mode = "reject")]
 async fn file(number: &str) -> Result<(), LockError> {
@@ -107,5 +109,39 @@ async fn a_key_from_a_list_is_redacted_too() {
         let error = locks.snapshot(listed).await.unwrap_err();
         assert_eq!(error.key(), listed);
         assert_redacted(&error, redact);
+    }
+}
+
+/// A server that doesn't know a command repeats its arguments.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_renewal_or_release_hides_a_key_that_the_server_quotes() {
+    const KEY: &str = "tax:8151";
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server.address());
+    let (sender, mut failures) = tokio::sync::mpsc::unbounded_channel();
+    let builder = manager_builder(&server.url_at(&proxy.address())).redact(Redact::VALUES);
+    let builder = builder.on_event(move |event| {
+        if let Event::RenewalFailed { error, .. } = event {
+            sender.send(("renewal", format!("{error:?}"))).ok();
+        } else if let Event::ReleaseFailed { error, .. } = event {
+            sender.send(("release", format!("{error:?}"))).ok();
+        }
+    });
+    let locks = builder.direct(false).build().unwrap();
+    calls::connect(&locks).await;
+    let request = locks.lock(KEY).template("tax:<id>");
+    let mut guard = Some(request.acquire().await.unwrap());
+    // A script's first call sends its text, which would fill the server's reply.
+    proxy.refuse_requests(|request| request.is("EVALSHA"));
+    for expected in ["renewal", "release"] {
+        let error = loop {
+            let (what, error) = timing::soon("it fails", failures.recv()).await.unwrap();
+            if what == expected {
+                break error;
+            }
+        };
+        assert!(error.contains("tax:<id>"), "{error}");
+        assert!(!error.contains(KEY), "{error}");
+        drop(guard.take());
     }
 }

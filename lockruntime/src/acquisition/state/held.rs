@@ -31,7 +31,7 @@ impl Step<'_> {
             Err(error) => {
                 if renewals.failed(sent, self.now) && !stopped {
                     let left = self.acquisition.deadline().since(self.now);
-                    let error = Box::new(error);
+                    let error = Box::new(error.about(&self.acquisition.spec.key));
                     self.effects.event = Some(PendingEvent::RenewalFailed { error, left });
                 }
             }

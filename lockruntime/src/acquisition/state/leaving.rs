@@ -218,6 +218,7 @@ impl Step<'_> {
                     self.effects.changed = true;
                     self.state.release_error = Some(Box::new(error.again()));
                 }
+                let error = error.about(&self.acquisition.spec.key);
                 let once = self.acquisition.spec.once.as_ref();
                 let large =
                     (once.and_then(|once| once.result_size())).filter(|size| *size > LARGE_RESULT);
