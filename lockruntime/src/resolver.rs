@@ -3,10 +3,12 @@
 //! With a dead first name server, each lookup takes 5 s and then succeeds. By then its attempt has
 //! been given up, so its answer is *late*, and serves the next attempts:
 //!
-//! 1. Each attempt starts its own lookup, and prefers it for [`HEAD_START`]. So a fast resolver
-//!    never gets an old answer used, and one lookup that hangs holds up no other attempt.
+//! 1. Each attempt starts its own lookup, and gives it a head start. So no old answer is used while
+//!    lookups are fast, and one lookup that hangs holds up no other attempt.
 //! 2. A late answer is only kept for as long as the next attempt can take to start.
 //! 3. An answer never replaces that of a lookup which started after it.
+//! 4. A lookup that would have been in time ends the use of late answers. Otherwise, after one slow
+//!    lookup, each attempt would use the address of the one before.
 //!
 //! Each manager has its own resolvers, because a forked process must not inherit a lock or a lookup
 //! whose thread it lacks. Dropping a lookup is safe at any point, and makes its answer a late one.
@@ -15,6 +17,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,11 +28,13 @@ use crate::clock::{self, Moment};
 use crate::io_thread::{lookup_host, run_on_thread};
 use crate::mutex::lock;
 
-/// Invariant 1. A lookup that takes longer is also named as the cause of a timeout.
-const HEAD_START: Duration = Duration::from_millis(250);
+/// The shortest head start. A lookup that takes longer is also named as the cause of a timeout.
+const SLOW: Duration = Duration::from_millis(250);
 
 /// The lookups for some of one manager's servers. See the [module](self).
 pub(crate) struct Resolver {
+    /// How long the least patient attempt waits.
+    attempt_limit: Duration,
     /// Invariant 2.
     answer_life: Duration,
     names: Mutex<HashMap<String, Arc<Mutex<Name>>>>,
@@ -64,8 +69,9 @@ impl std::fmt::Display for SlowLookup {
 }
 
 impl Resolver {
-    pub(crate) fn new(answer_life: Duration) -> Self {
+    pub(crate) fn new(attempt_limit: Duration, answer_life: Duration) -> Self {
         Self {
+            attempt_limit,
             answer_life,
             names: Mutex::default(),
             late_answer: Arc::default(),
@@ -79,10 +85,12 @@ impl Resolver {
         }
         let name = self.find_or_add(host);
         lock(&name).unanswered_since.get_or_insert(clock::now());
-        let own = pin!(self.start_lookup(host, &name));
+        let was_served = Arc::new(AtomicBool::new(false));
+        let own = pin!(self.start_lookup(host, &name, Arc::clone(&was_served)));
         let late = pin!(self.await_late_answer(&name));
         let (Either::Left((found, _)) | Either::Right((found, _))) =
             future::select(own, late).await;
+        was_served.store(true, Ordering::Relaxed);
         lock(&name).unanswered_since = None;
         let with_port = |mut address: SocketAddr| {
             address.set_port(port);
@@ -95,7 +103,7 @@ impl Resolver {
     pub(crate) fn find_slow_lookup(&self, host: Option<&str>) -> Option<SlowLookup> {
         let is_slow = |name: &Mutex<Name>| {
             let since = lock(name).unanswered_since;
-            since.is_some_and(|since| clock::now().since(since) >= HEAD_START)
+            since.is_some_and(|since| clock::now().since(since) >= SLOW)
         };
         let names = lock(&self.names);
         let (host, _) = names
@@ -127,17 +135,25 @@ impl Resolver {
         &self,
         host: &str,
         name: &Arc<Mutex<Name>>,
+        was_served: Arc<AtomicBool>,
     ) -> io::Result<Vec<SocketAddr>> {
         let host = host.to_owned();
         let name = Arc::clone(name);
         let late_answer = Arc::clone(&self.late_answer);
         let started = clock::now();
+        let deadline = started + self.attempt_limit;
         // The thread can tell from this whether the attempt still waits.
         let waiter = Arc::new(());
         let awaited = Arc::downgrade(&waiter);
         let look_up = move || {
             let found = (host, 0).to_socket_addrs().map(Vec::from_iter);
-            let late = found.as_ref().ok().filter(|_| awaited.strong_count() == 0);
+            // Invariant 4.
+            let is_late = if was_served.load(Ordering::Relaxed) {
+                clock::now() >= deadline
+            } else {
+                awaited.strong_count() == 0
+            };
+            let late = found.as_ref().ok().filter(|_| is_late);
             if lock(&name).finish(started, late, clock::now()) {
                 late_answer.notify_waiters();
             }
@@ -147,7 +163,7 @@ impl Resolver {
     }
 
     async fn await_late_answer(&self, name: &Mutex<Name>) -> io::Result<Vec<SocketAddr>> {
-        clock::sleep(HEAD_START).await;
+        clock::sleep(SLOW.max(self.attempt_limit / 5)).await;
         loop {
             // Created before the check, so that an answer between the two isn't missed.
             let next = self.late_answer.notified();
@@ -200,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_late_answer_expires() {
-        let resolver = Resolver::new(Duration::from_secs(3));
+        let resolver = Resolver::new(SLOW, Duration::from_secs(3));
         let name = resolver.find_or_add("locks.test");
         lock(&name).finish(at(0), Some(&answer(1)), clock::now());
         assert_eq!(resolver.usable_answer(&name), Some(answer(1)));

@@ -1,5 +1,6 @@
 //! Each lookup takes longer than an attempt to connect may, as with a dead first name server.
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use tests::masters::redlock;
@@ -115,4 +116,31 @@ async fn a_late_answer_is_not_used_once_lookups_are_fast_again() {
     disconnect_clients(&old);
     assert!(locks_on(&locks, &new).await);
     assert_eq!(logs::panics(), [""; 0]);
+}
+
+/// The first lookup outlasts its attempt. The next ones lose the race against its late answer, but
+/// would have been in time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_slow_lookup_does_not_leave_each_attempt_with_the_address_of_the_one_before() {
+    let port = Port::claim().number();
+    // Each of these accepts connections and never answers, so an attempt takes all of its time.
+    let silent = [2, 3, 4, 5, 6].map(|host| {
+        let listener = TcpListener::bind((Ipv4Addr::new(127, 0, 0, host), port)).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        listener
+    });
+    let name = Name::new(&[2]);
+    name.delay(SLOW);
+    // Without a listener, only one connection at a time is attempted.
+    let url = postgres::url(&format!("{name}:{port}"), DATABASE) + "&listen=no";
+    let _locks = builder(&url).build().unwrap();
+    timing::until("it looks the name up", timing::timeout(), || {
+        name.lookups() > 0
+    })
+    .await;
+    name.delay(Duration::from_millis(1_500));
+    name.answer_in_turn(&[&[3], &[4], &[5], &[6]]);
+    let is_reached = || silent[2].accept().is_ok();
+    timing::until("it connects", several_lookups(), is_reached).await;
+    assert_eq!(name.lookups(), 3, "the third attempt uses the third answer");
 }

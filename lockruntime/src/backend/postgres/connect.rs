@@ -18,6 +18,7 @@ use crate::credentials::{CredentialsSource, NoCredentials, Supplied, Supplier};
 use crate::error::{BackendError, BackendErrorKind as Kind, ConfigError};
 use crate::health::Finding;
 use crate::mutex::lock;
+use crate::resolver::Resolver;
 use crate::tls::TlsSettings;
 
 const GREETING: &str = "
@@ -74,7 +75,8 @@ impl Connector {
         let hosts = location.hosts.iter().cloned();
         let other_hosts = hosts.clone().skip(1).map(|_| location.connect_timeout);
         let answer_life = LONGEST_ANSWER_LIFE.min(LATE_ANSWER_LIFE + other_hosts.sum::<Duration>());
-        let servers = hosts.map(|host| Server::new(host, mode, trust.as_ref(), answer_life));
+        let resolver = || Resolver::new(location.connect_timeout, answer_life);
+        let servers = hosts.map(|host| Server::new(host, mode, trust.as_ref(), resolver()));
         let servers: Vec<_> = servers.collect::<Result<_, _>>()?;
         Ok(Self {
             name: Vec::from_iter(servers.iter().map(Server::address)).join(","),

@@ -3,7 +3,6 @@
 use std::error::Error as _;
 use std::io;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -68,12 +67,11 @@ impl From<BackendError> for Refusal {
 }
 
 impl Server {
-    /// A late answer to a lookup of the host is used for `answer_life`.
     pub(super) fn new(
         host: Host,
         wishes: Wishes,
         trust: Option<&Trust>,
-        answer_life: Duration,
+        resolver: Resolver,
     ) -> Result<Self, ConfigError> {
         let trust = trust.filter(|_| !host.is_socket());
         let tls = trust.map(|trust| trust.server(&host.name)).transpose()?;
@@ -82,7 +80,7 @@ impl Server {
             wishes,
             tls,
             protection: Mutex::default(),
-            resolver: Resolver::new(answer_life),
+            resolver,
         })
     }
 

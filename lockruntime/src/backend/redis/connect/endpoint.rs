@@ -37,6 +37,8 @@ use crate::tls::{self, Tls, Trust};
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long one attempt may take. Over a slow network, connecting takes several round trips.
 pub(super) const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
+/// The time limit for a query to sentinels or a cluster on a fast network, including the connection.
+pub(super) const SHORTEST_ATTEMPT: Duration = Duration::from_millis(500);
 /// How long a late answer to a lookup is used. Sentinels have the longest pause between attempts,
 /// which is 2 s.
 const LATE_ANSWER_LIFE: Duration = Duration::from_secs(3);
@@ -117,7 +119,7 @@ impl Endpoint {
             min_wait: MinWait::default(),
             #[cfg(feature = "tls-no-provider")]
             tls: None,
-            resolver: Arc::new(Resolver::new(LATE_ANSWER_LIFE)),
+            resolver: Arc::new(Resolver::new(SHORTEST_ATTEMPT, LATE_ANSWER_LIFE)),
             pinned: Vec::new(),
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
+use super::endpoint::SHORTEST_ATTEMPT;
 use super::failure::Failure;
 use crate::backend::BackendErrorKind;
 use crate::backend::patience::MinWait;
@@ -13,7 +14,7 @@ use crate::clock;
 use crate::mutex::lock;
 
 /// The timeout on a fast network, and on the slowest one. It includes the time to connect.
-const SHORTEST: Duration = Duration::from_millis(500);
+const SHORTEST: Duration = SHORTEST_ATTEMPT;
 const LONGEST: Duration = Duration::from_secs(4);
 /// If servers stop replying, the timeout stays the same for this many queries, because a longer one would delay the recovery from a short
 /// outage. Then it doubles, because the servers that are left may be far away.
