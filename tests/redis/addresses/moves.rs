@@ -64,7 +64,7 @@ async fn one_redis_moves_to_its_promoted_replica_and_keeps_the_locks_that_it_has
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stale_answer_never_moves_a_manager_back() {
     let site = Site::new();
-    let _old = site.start(2);
+    let mut old = site.start(2);
     let locks = site.manager();
     calls::connect(&locks).await;
     let mut new = site.start_replica(3);
@@ -76,6 +76,10 @@ async fn a_stale_answer_never_moves_a_manager_back() {
     assert!(locks_on(&locks, &new).await, "when it reconnects");
     site.name.until_handled(1).await;
     assert!(locks_on(&locks, &new).await, "after a check");
+    old.kill();
+    old.restart();
+    disconnect_clients(&new);
+    assert!(locks_on(&locks, &new).await, "after the old one's restart");
     new.kill();
     let call = locks.lock("boleto:stale").try_acquire().await;
     assert!(
@@ -87,7 +91,7 @@ async fn a_stale_answer_never_moves_a_manager_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_can_be_undone_once_the_new_server_has_been_down_for_a_minute() {
+async fn a_move_is_undone_if_the_new_server_stays_down() {
     let site = Site::new();
     let old = site.start(2);
     let locks = site.manager();
@@ -122,9 +126,34 @@ async fn a_failover_back_to_the_old_server_is_followed() {
     new.kill();
     promote(&old);
     site.name.point(&[2]);
-    // This wait is shorter than the minute for which the old master would be refused.
-    let call = locks.lock("boleto:back").wait(timing::timeout());
-    call.run(async {}).await.unwrap();
+    assert_returns_at_once(&site, &locks).await;
+}
+
+/// Checks that the manager reaches the old master without first waiting 10 s for the new one. Those
+/// would take over ten attempts, each with its own lookup.
+async fn assert_returns_at_once(site: &Site, locks: &LockManager) {
+    let before = site.name.lookups();
+    locks.lock("boleto:back").run(async {}).await.unwrap();
+    let attempts = site.name.lookups() - before;
+    assert!(attempts <= 5, "{attempts}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_is_undone_at_once_if_the_new_server_becomes_a_replica_again() {
+    let site = Site::new();
+    let old = site.start(2);
+    let locks = site.manager();
+    calls::connect(&locks).await;
+    let new = site.start_replica(3);
+    promote(&new);
+    site.name.point(&[3]);
+    site.until_warned().await;
+    assert!(locks_on(&locks, &new).await);
+    site.name.point(&[2]);
+    new.raw()
+        .run::<()>(&["REPLICAOF", "127.0.0.2", &site.port.to_string()]);
+    assert_returns_at_once(&site, &locks).await;
+    assert!(locks_on(&locks, &old).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -219,7 +248,7 @@ async fn a_quorum_stays_with_its_master_even_if_the_name_leads_to_a_promoted_rep
 
 /// Its readiness probe would otherwise fail for good, because no call meets the refused write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_manager_follows_a_failover() {
+async fn an_idle_manager_follows_a_failover_in_silence() {
     let site = Site::new();
     let old = site.start(2);
     let locks = site.manager();
@@ -227,8 +256,9 @@ async fn an_idle_manager_follows_a_failover() {
     let _new = site.start_replica(3);
     fail_over(&old).await;
     site.name.point(&[3]);
-    site.until_warned().await;
+    site.name.until_handled(1).await;
     assert_eq!(problems(&locks).await, [""; 0]);
+    assert_eq!(site.warnings(), [""; 0]);
 }
 
 #[derive(Default)]

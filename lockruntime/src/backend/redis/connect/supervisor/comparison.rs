@@ -14,12 +14,14 @@ use crate::clock::{self, millis_up};
 const KEY_LIFE: Duration = Duration::from_secs(30);
 
 /// What a server reports about itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) struct Identity {
     run_id: String,
-    is_master: bool,
+    pub(super) is_master: bool,
     /// `master_replid`, which a replica shares with its master.
     history: Option<String>,
+    /// `master_replid2`, the history that it had before its promotion or restart.
+    former_history: Option<String>,
 }
 
 /// What the server at another address is.
@@ -49,7 +51,17 @@ impl Identity {
             run_id: read_id(text, "run_id")?,
             is_master: info::field(text, "role") == Some("master"),
             history: read_id(text, "master_replid"),
+            former_history: read_id(text, "master_replid2"),
         })
+    }
+
+    pub(super) fn is_same_process(&self, other: &Self) -> bool {
+        self.run_id == other.run_id
+    }
+
+    /// Whether this server has been another one's replica since it reported `earlier`.
+    pub(super) fn was_promoted_since(&self, earlier: &Self) -> bool {
+        ![&None, &earlier.history, &earlier.former_history].contains(&&self.former_history)
     }
 
     /// What the server with this reply to `INFO` is, as far as its ids tell.
@@ -58,10 +70,9 @@ impl Identity {
         let Some(other) = other else {
             return Relation::Harmless;
         };
-        let former = read_id(text, "master_replid2");
         // After `FAILOVER`, the own server follows the new master, and has taken its history.
         let has_handed_over = !self.is_master && other.history == self.history;
-        if self.history.is_some() && (former == self.history || has_handed_over) {
+        if self.history.is_some() && (other.former_history == self.history || has_handed_over) {
             Relation::Promoted
         } else if self.is_master {
             Relation::OtherMaster

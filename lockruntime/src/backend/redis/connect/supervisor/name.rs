@@ -8,7 +8,8 @@
 //!    warns, as it does for each master of a quorum.
 //! 2. After a move, it connects to the address that it has checked, and not to the name.
 //! 3. A cached answer can lead to the old master for a long time. The manager only accepts that
-//!    server again if the new one has been down for [`RETURN_AFTER`].
+//!    server again if it was promoted, or if the new one is a replica or has been down for
+//!    [`RETURN_AFTER`].
 //! 4. Each connection has one lookup or check at a time, and nothing waits for it.
 //!
 //! Dropping [`follow_name`](Supervisor::follow_name) is safe at any point, because a move is
@@ -42,8 +43,9 @@ const CHECK_PAUSES: Backoff = Backoff::new(LOOKUP_INTERVAL, Duration::from_secs(
 /// An address is forgotten when its check has been due for this long, because no answer had it.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// Invariant 3. The operator may have pointed the name back, because the new server has failed.
-const RETURN_AFTER: Duration = Duration::from_secs(60);
+/// Invariant 3. The operator may have pointed the name back, because the new server has failed. This
+/// outlasts a restart, and leaves time to renew a default lease.
+const RETURN_AFTER: Duration = Duration::from_secs(10);
 
 /// What a supervisor has found out about its host name.
 #[derive(Default)]
@@ -66,8 +68,22 @@ struct Move {
     addresses: Vec<SocketAddr>,
     /// No attempt has gone there yet (invariant 2).
     is_pending: bool,
-    /// The masters that the manager has left (invariant 3).
-    left: Vec<Identity>,
+    /// The masters that the manager has left (invariant 3), with their addresses.
+    left: Vec<(Identity, Vec<SocketAddr>)>,
+}
+
+impl Move {
+    /// Whether this connection has reached a master that the manager has left, even if that has
+    /// restarted since.
+    async fn is_undone_by(&self, connection: &Connection, peer: &[SocketAddr]) -> bool {
+        let Some(found) = Identity::of(connection).await else {
+            return false;
+        };
+        self.left.iter().any(|(old, addresses)| {
+            let has_address = peer.iter().any(|address| addresses.contains(address));
+            (has_address || found.is_same_process(old)) && !found.was_promoted_since(old)
+        })
+    }
 }
 
 /// The latest check of an address that isn't the open connection's.
@@ -99,7 +115,7 @@ impl Supervisor {
                 continue;
             };
             let mut answer: Vec<_> = answer.collect();
-            if answer.iter().any(|address| peer.contains(address)) {
+            if peer.iter().all(|address| answer.contains(address)) {
                 answer.clear();
             }
             let own = self
@@ -114,7 +130,7 @@ impl Supervisor {
             if let (Some(own), Some(promoted)) = (own, find(&[Relation::Promoted]))
                 && !self.is_node
             {
-                return self.move_to(promoted, own, connection);
+                return self.move_to(promoted, (own, peer.to_vec()), connection);
             }
             let other = find(&[Relation::Promoted, Relation::OtherMaster]);
             let split = other.map(|other| self.describe_split(other, peer));
@@ -162,15 +178,25 @@ impl Supervisor {
         own
     }
 
-    fn move_to(&self, address: SocketAddr, old: Identity, connection: &Connection) {
+    fn move_to(
+        &self,
+        address: SocketAddr,
+        old: (Identity, Vec<SocketAddr>),
+        connection: &Connection,
+    ) {
+        // After `FAILOVER`, nothing is lost, and the old server refuses locks by itself.
+        let has_handed_over = !old.0.is_master;
         {
             let mut moved = lock(&self.name_state.moved);
             let moved = moved.get_or_insert_default();
             moved.addresses = vec![address];
             moved.is_pending = true;
-            moved.left.push(old);
+            moved.left.extend((!has_handed_over).then_some(old));
         }
         connection.retire();
+        if has_handed_over {
+            return;
+        }
         self.warn_of_name(&Finding::other(format!(
             "the host name now leads to {address}, a promoted replica of the server that this \
              instance has used, so it moves there; locks and results that the new server lacks \
@@ -209,14 +235,22 @@ impl Supervisor {
         let Some(moved) = self.take_move() else {
             return connect(endpoint.clone()).await;
         };
-        if !moved.is_pending {
-            let connected = connect(endpoint.clone()).await?;
-            let found = Identity::of(&connected.connection).await;
-            if !found.is_some_and(|found| moved.left.contains(&found)) {
-                return Ok(connected);
-            }
+        let checked = endpoint.pinned_to(&moved.addresses);
+        if moved.is_pending {
+            return connect(checked).await;
         }
-        connect(endpoint.pinned_to(&moved.addresses)).await
+        let by_name = connect(endpoint.clone()).await?;
+        if !moved.is_undone_by(&by_name.connection, &by_name.peer).await {
+            return Ok(by_name);
+        }
+        match connect(checked).await {
+            // The operator has undone the move.
+            Err(Failure::Replica(_)) => {
+                *lock(&self.name_state.moved) = None;
+                Ok(by_name)
+            }
+            outcome => outcome,
+        }
     }
 
     /// The move that the next attempt must respect. It is only pending for one attempt.
