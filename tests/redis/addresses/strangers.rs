@@ -143,15 +143,14 @@ async fn found_sentinels_count_for_a_user_who_may_not_ask_for_ids() {
     assert_failover_is_followed(&group, &locks).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_another_cluster_grants_no_lock_and_gets_one_warning() {
+async fn assert_node_is_ignored(start_stranger: fn(&Site, u8) -> RedisServer) {
     let site = Site::new();
     let ours = site.start_cluster(2);
     let locks = builder(&site.url("redis+cluster")).build().unwrap();
     calls::connect(&locks).await;
     site.name.point(&[]);
     drop(ours);
-    let theirs = site.start_cluster(2);
+    let theirs = start_stranger(&site, 2);
     let call = locks.lock("boleto:stranger").try_acquire().await.map(drop);
     assert!(matches!(call, Err(LockError::Backend { .. })), "{call:?}");
     site.until_warned().await;
@@ -160,6 +159,16 @@ async fn a_node_of_another_cluster_grants_no_lock_and_gets_one_warning() {
     assert!(locks_on(&locks, &rebuilt).await);
     assert_eq!(theirs.raw().keys("*"), [""; 0]);
     assert_eq!(warnings_of_strangers(&site.address()).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_another_cluster_grants_no_lock_and_gets_one_warning() {
+    assert_node_is_ignored(Site::start_cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redis_without_cluster_mode_grants_no_lock_and_gets_one_warning() {
+    assert_node_is_ignored(Site::start).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

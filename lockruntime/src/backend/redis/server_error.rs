@@ -337,6 +337,12 @@ fn describe(address: &str, kind: BackendErrorKind, text: &str, quote: &str) -> S
     }
 }
 
+/// Whether the server has refused a command because it doesn't run in cluster mode.
+#[cfg(feature = "cluster")]
+pub(super) fn is_no_cluster(error: &RedisError) -> bool {
+    message(error).is_some_and(|text| text.contains(NO_CLUSTER))
+}
+
 /// The error for a `record` that can't be read as a lock.
 pub(super) fn foreign(address: &str, record: &str) -> BackendError {
     let problem = format!("Redis at {address} has a value that isn't a lock");

@@ -35,7 +35,7 @@ pub(in crate::backend::redis) enum Failure {
     Replica(Box<Health>),
     /// None of the possible masters is one. A failover may still be running.
     NoMaster,
-    /// The address of a cluster's node has gone to another cluster.
+    /// The address of a cluster's node has gone to a server outside that cluster.
     #[cfg(feature = "cluster")]
     OtherCluster,
     /// No sentinel replied. The last one's error, if there was one.
@@ -71,8 +71,8 @@ impl Failure {
             Self::OtherCluster => BackendError::new(
                 BackendErrorKind::Unreachable,
                 format!(
-                    "Redis at {address} can't be reached: a node's address belongs to another \
-                     cluster now; check that the addresses in the URL lead to running nodes"
+                    "Redis at {address} can't be reached: a node's address belongs to a server \
+                     outside the cluster now; check that the addresses in the URL lead to running nodes"
                 ),
             ),
             Self::Backlog => BackendError::new(

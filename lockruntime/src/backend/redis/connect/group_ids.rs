@@ -104,8 +104,8 @@ impl GroupIds {
         for address in due {
             let problem = format!(
                 "{address} was one of this backend's addresses, but {} has answered there, so \
-                 this instance ignores it; give each installation its own password, which keeps \
-                 their servers apart too",
+                 this instance ignores it; if it is yours, name it in the URL, and otherwise \
+                 give each installation its own password",
                 self.stranger_kind
             );
             telemetry::emit(&Event::Found {

@@ -199,7 +199,7 @@ impl Sentinels {
             sentinels: Mutex::new(sentinels.into_iter().map(Arc::new).collect()),
             sentinel,
             found: Mutex::default(),
-            ids: GroupIds::new("a sentinel of another installation"),
+            ids: GroupIds::new("an unknown sentinel with another master"),
             more: Notify::new(),
             server,
             known: watch::Sender::default(),

@@ -35,7 +35,7 @@ impl TopologyProbe {
     pub(super) fn new(seeds: Vec<Arc<str>>) -> Self {
         Self {
             seeds,
-            ids: Arc::new(GroupIds::new("a node of another cluster")),
+            ids: Arc::new(GroupIds::new("a server outside the cluster")),
             queries: Queries::default(),
             connections: Mutex::default(),
         }

@@ -181,16 +181,27 @@ impl Supervisor {
         self.refresh.is_none() && !self.source.must_be_master()
     }
 
-    /// Fails if the server should be a node of the manager's cluster, but belongs to another one.
+    /// Fails if the server should be a node of the manager's cluster, but isn't.
+    #[cfg(feature = "cluster")]
     async fn check_cluster(&self, connection: &MultiplexedConnection) -> Result<(), Failure> {
-        #[cfg(feature = "cluster")]
-        if let (Some(cluster), Some(endpoint)) = (&self.cluster_ids, self.endpoint())
-            && let Ok(map) = send(connection, redis::cmd("CLUSTER").arg("SLOTS")).await
-            && !cluster.admits(&endpoint.address, &node_ids(&map))
-        {
-            return Err(Failure::OtherCluster);
+        let (Some(cluster), Some(endpoint)) = (&self.cluster_ids, self.endpoint()) else {
+            return Ok(());
+        };
+        let ids = match send(connection, redis::cmd("CLUSTER").arg("SLOTS")).await {
+            Ok(map) => node_ids(&map),
+            // It would grant the locks of all slots. No cluster knows its address as an id.
+            Err(error) if server_error::is_no_cluster(&error) => vec![endpoint.address.to_string()],
+            Err(_) => return Ok(()),
+        };
+        if cluster.admits(&endpoint.address, &ids) {
+            Ok(())
+        } else {
+            Err(Failure::OtherCluster)
         }
-        let _ = connection;
+    }
+
+    #[cfg(not(feature = "cluster"))]
+    async fn check_cluster(&self, _: &MultiplexedConnection) -> Result<(), Failure> {
         Ok(())
     }
 
