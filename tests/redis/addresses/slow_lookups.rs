@@ -131,8 +131,7 @@ async fn one_slow_lookup_does_not_leave_each_attempt_with_the_address_of_the_one
     });
     let name = Name::new(&[2]);
     name.delay(SLOW);
-    // Without a listener, only one connection at a time is attempted.
-    let url = postgres::url(&format!("{name}:{port}"), DATABASE) + "&listen=no";
+    let url = postgres::url(&format!("{name}:{port}"), DATABASE);
     let _locks = builder(&url).build().unwrap();
     timing::until("it looks the name up", timing::timeout(), || {
         name.lookups() > 0
