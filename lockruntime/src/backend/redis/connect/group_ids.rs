@@ -42,10 +42,10 @@ impl GroupIds {
         }
     }
 
-    /// Whether the server at `address`, which has shown these ids, belongs to the group. If it or
-    /// the group shows none, there is nothing to compare, and it does.
+    /// Whether the server at `address`, which has shown these ids, belongs to the group. If the
+    /// group hides its ids, there is nothing to compare, and it does.
     pub(super) fn admits(&self, address: &Arc<str>, ids: &[String]) -> bool {
-        let can_compare = !ids.is_empty() && !lock(&self.named).is_empty();
+        let can_compare = !lock(&self.named).is_empty();
         if !can_compare || self.knows_any(ids) {
             self.admit(address);
             return true;

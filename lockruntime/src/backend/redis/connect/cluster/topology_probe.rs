@@ -87,7 +87,8 @@ impl TopologyProbe {
             .await?
             .extract_error()?;
         let ids = node_ids(&reply);
-        if !is_trusted && !self.ids.admits(address, &ids) {
+        // A node without a map shows no ids, and may be one of ours that is still starting.
+        if !is_trusted && !ids.is_empty() && !self.ids.admits(address, &ids) {
             return Err(Failure::OtherCluster);
         }
         let slots = Slots::read(&reply, address);

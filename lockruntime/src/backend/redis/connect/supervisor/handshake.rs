@@ -188,10 +188,10 @@ impl Supervisor {
             return Ok(());
         };
         let ids = match send(connection, redis::cmd("CLUSTER").arg("SLOTS")).await {
-            Ok(map) => node_ids(&map),
-            // It would grant the locks of all slots. No cluster knows its address as an id.
-            Err(error) if server_error::is_no_cluster(&error) => vec![endpoint.address.to_string()],
-            Err(_) => return Ok(()),
+            Ok(map) if !node_ids(&map).is_empty() => node_ids(&map),
+            // It would grant the locks of all slots.
+            Err(error) if server_error::is_no_cluster(&error) => Vec::new(),
+            Ok(_) | Err(_) => return Ok(()),
         };
         if cluster.admits(&endpoint.address, &ids) {
             Ok(())
