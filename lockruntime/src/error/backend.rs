@@ -184,7 +184,11 @@ impl BackendError {
 
     /// Sets the message of [`without_key`](Self::without_key). Every error whose own message names
     /// a key, or quotes a reply that may, needs one.
-    #[cfg(feature = "redis")]
+    #[allow(
+        dead_code,
+        clippy::allow_attributes,
+        reason = "only optional backends use it"
+    )]
     pub(crate) fn with_keyless_message(mut self, message: String) -> Self {
         self.0.keyless_message = Some(message);
         self

@@ -269,3 +269,10 @@ impl<'a> Event<'a> {
         }
     }
 }
+
+/// What has taken longer than `warn_after`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stuck {
+    Wait,
+    Hold,
+}

@@ -52,6 +52,7 @@ use std::sync::Arc;
 
 pub(crate) use background_event::BackgroundEvent;
 pub(crate) use cut_off::CutOff;
+pub(crate) use event::Stuck;
 pub use event::{Event, Subject};
 #[cfg(feature = "cli")]
 pub(crate) use mistakes::silence_stderr;
@@ -62,7 +63,7 @@ pub(crate) use silence::{is_silenced, silence_process};
 #[cfg(feature = "tracing")]
 pub(crate) use silence::{log_line, may_trace};
 pub(crate) use span::{CallSpan, in_current_span};
-pub(crate) use stuck::{Stuck, StuckCalls, StuckCounts};
+pub(crate) use stuck::{StuckCalls, StuckCounts};
 pub(crate) use trace::{advise, not_run, resolved, started};
 
 /// The template of a lock that was acquired without the attribute.

@@ -6,16 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use super::event::Stuck;
 use super::metrics;
 use super::observer::call_safely;
 use crate::mutex::lock;
-
-/// What has taken longer than `warn_after`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stuck {
-    Wait,
-    Hold,
-}
 
 /// The number of stuck calls for each template.
 pub(crate) type StuckCounts = BTreeMap<(&'static str, Stuck), u32>;
