@@ -11,8 +11,6 @@ use redis::{Cmd, FromRedisValue, RedisError, Value};
 
 use super::{Source, Supervisor};
 use crate::backend::Notifier;
-#[cfg(feature = "cluster")]
-use crate::backend::redis::connect::cluster::node_ids;
 use crate::backend::redis::connect::connection::Connection;
 use crate::backend::redis::connect::endpoint::{self, CONNECT_TIMEOUT, Endpoint};
 use crate::backend::redis::connect::failure::Failure;
@@ -51,6 +49,11 @@ impl Supervisor {
             })
         };
         match &self.source {
+            #[cfg(feature = "cluster")]
+            Source::Server(endpoint) if self.cluster_ids.is_some() => {
+                let connecting = connect(Endpoint::clone(endpoint));
+                Box::pin(self.connect_to_member(endpoint, connecting)).await
+            }
             Source::Server(endpoint) => Box::pin(self.connect_by_name(endpoint, connect)).await,
             #[cfg(feature = "sentinel")]
             Source::Master(sentinels) => Box::pin(sentinels.connect(connect)).await,
@@ -102,9 +105,8 @@ impl Supervisor {
             (reply, clock::now().since(sent))
         };
         let rights = future::join(by_hash, send(&inner, &script));
-        let checks = future::join5(
+        let checks = future::join4(
             rights,
-            self.check_cluster(&inner),
             self.is_master(&inner),
             Self::open_wait(endpoint),
             self.run_of(&inner, &proxy),
@@ -119,7 +121,7 @@ impl Supervisor {
                 .await),
             }
         };
-        let ((rights, cluster, is_master, wait, run), subscription) =
+        let ((rights, is_master, wait, run), subscription) =
             future::join(checks, subscribing).await;
         let received = clock::now();
         let ((by_hash, round_trip), script) = rights;
@@ -129,7 +131,6 @@ impl Supervisor {
         } else {
             round_trip
         };
-        cluster?;
         let (wait, subscription) = (wait?, subscription?);
         let mut rights = rights::evaluate(channel, by_hash, script)?;
         // not before the errors: a server that loads its data replies late, whatever the network
@@ -179,30 +180,6 @@ impl Supervisor {
     /// Whether the URL names this server, and not sentinels or a cluster.
     pub(super) fn is_in_url(&self) -> bool {
         self.refresh.is_none() && !self.source.must_be_master()
-    }
-
-    /// Fails if the server should be a node of the manager's cluster, but isn't.
-    #[cfg(feature = "cluster")]
-    async fn check_cluster(&self, connection: &MultiplexedConnection) -> Result<(), Failure> {
-        let (Some(cluster), Some(endpoint)) = (&self.cluster_ids, self.endpoint()) else {
-            return Ok(());
-        };
-        let ids = match send(connection, redis::cmd("CLUSTER").arg("SLOTS")).await {
-            Ok(map) if !node_ids(&map).is_empty() => node_ids(&map),
-            // It would grant the locks of all slots.
-            Err(error) if server_error::is_no_cluster(&error) => Vec::new(),
-            Ok(_) | Err(_) => return Ok(()),
-        };
-        if cluster.admits(&endpoint.address, &ids) {
-            Ok(())
-        } else {
-            Err(Failure::OtherCluster)
-        }
-    }
-
-    #[cfg(not(feature = "cluster"))]
-    async fn check_cluster(&self, _: &MultiplexedConnection) -> Result<(), Failure> {
-        Ok(())
     }
 
     /// Whether the server is a master, if it must be one. A user who may not call `ROLE` gets `true`; a replica then refuses writes.

@@ -29,6 +29,8 @@
 mod comparison;
 mod handshake;
 mod health;
+#[cfg(feature = "cluster")]
+mod membership;
 mod name;
 mod round_trip;
 mod source;
