@@ -112,7 +112,7 @@ async fn a_key_from_a_list_is_redacted_too() {
     }
 }
 
-/// A server that doesn't know a command repeats its arguments.
+/// The proxy makes the server's errors quote the key.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_renewal_or_release_hides_a_key_that_the_server_quotes() {
     const KEY: &str = "tax:8151";
@@ -131,7 +131,7 @@ async fn a_failed_renewal_or_release_hides_a_key_that_the_server_quotes() {
     calls::connect(&locks).await;
     let request = locks.lock(KEY).template("tax:<id>");
     let mut guard = Some(request.acquire().await.unwrap());
-    // A script's first call sends its text, which would fill the server's reply.
+    proxy.replace_in_replies("args beginning with", &format!("key {KEY} is bad"));
     proxy.refuse_requests(|request| request.is("EVALSHA"));
     for expected in ["renewal", "release"] {
         let error = loop {
