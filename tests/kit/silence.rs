@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use lockruntime::backend::{
     AcquireRequest, Acquired, Backend, Notifier, ProcessId, RenewRequest, Renewed, Replies,
 };
-use lockruntime::{BackendError, Event, LockManagerBuilder, OwnerToken};
+use lockruntime::{BackendError, Event, LockManager, LockManagerBuilder, OwnerToken};
 use tokio::sync::mpsc;
 
 use crate::fault::{Flow, Proxy};
-use crate::{calls, timing};
+use crate::timing;
 
 /// Connects to a backend without a manager, and acquires a lock. Returns a renewal of that lock
 /// that times out at once.
@@ -71,7 +71,13 @@ pub async fn report_a_late_renewal(
 }
 
 /// Stalls the network under a call until the manager reports an outage. Returns how long that took.
-pub async fn time_to_report_a_stall(builder: LockManagerBuilder, proxy: &Proxy) -> Duration {
+///
+/// `connect` must leave no request under way, because its silence would begin before the stall.
+pub async fn time_to_report_a_stall(
+    builder: LockManagerBuilder,
+    proxy: &Proxy,
+    connect: impl AsyncFnOnce(&LockManager),
+) -> Duration {
     let outages = Arc::new(Mutex::new(Vec::new()));
     let reported = Arc::clone(&outages);
     let builder = builder.on_event(move |event| {
@@ -81,7 +87,7 @@ pub async fn time_to_report_a_stall(builder: LockManagerBuilder, proxy: &Proxy) 
         }
     });
     let locks = builder.build().expect("the settings are valid");
-    calls::connect(&locks).await;
+    connect(&locks).await;
     let start = Instant::now();
     let first = || {
         let outages = outages.lock().expect("no panic");

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use lockruntime::LockManager;
 use tests::fault::{Flow, Proxy, Request, Trap};
 use tests::postgres::{DATABASE, PostgresServer, Sql, url};
 use tests::wire::Verb;
@@ -32,8 +33,14 @@ fn processes(sql: &mut Sql, name: &str, count: usize) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_stall_is_only_an_outage_after_a_spare_could_have_timed_out() {
     let proxy = Proxy::before(&SERVER.address());
-    let url = format!("{}&connect_timeout=2", url(&proxy.address(), DATABASE));
-    let took = silence::time_to_report_a_stall(builder(&url), &proxy).await;
+    // The listener sends statements of its own, and so does the sweeper after the first lock.
+    let options = "listen=no&connect_timeout=2";
+    let url = format!("{}&{options}", url(&proxy.address(), DATABASE));
+    let inspect = async |locks: &LockManager| {
+        let is_connected = || async { locks.snapshot("boleto:42").await.is_ok() };
+        timing::until_async("it has connected", is_connected).await;
+    };
+    let took = silence::time_to_report_a_stall(builder(&url), &proxy, inspect).await;
     assert!(took >= Duration::from_secs(5 + 2), "{took:?}");
 }
 

@@ -56,7 +56,7 @@ async fn a_stall_is_only_an_outage_after_five_seconds() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let builder = manager_builder(&server.url_at(&proxy.address()));
-    let took = silence::time_to_report_a_stall(patient(builder), &proxy).await;
+    let took = silence::time_to_report_a_stall(patient(builder), &proxy, connect).await;
     assert!(took >= Duration::from_secs(5), "{took:?}");
 }
 
