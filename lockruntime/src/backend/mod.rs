@@ -155,6 +155,7 @@
 
 mod caller_connection;
 mod capability;
+pub(crate) mod export;
 mod interrupted;
 mod listing;
 pub mod memory;
@@ -179,6 +180,7 @@ use std::time::Duration;
 pub use caller_connection::CallerConnections;
 pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Repeat};
 pub use capability::Capabilities;
+use export::{Export, Exported};
 pub use interrupted::{InterruptedKey, InterruptedList};
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
 pub use notifier::{Handoff, Notification, Notifier};
@@ -339,6 +341,14 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     ) -> BoxFuture<Result<Replaced, BackendError>> {
         drop((record, replacement));
         Box::pin(std::future::ready(Err(unsupported("replacing results"))))
+    }
+
+    /// Reads all results and marks, or only describes the servers if there is no `export`. This
+    /// must be read-only. Only for backends of this crate.
+    #[doc(hidden)]
+    fn export_results(&self, export: Option<Export>) -> BoxFuture<Result<Exported, BackendError>> {
+        drop(export);
+        Box::pin(std::future::ready(Err(unsupported("listing results"))))
     }
 
     /// The connections of the callers' own runtimes. Only for backends of this crate.

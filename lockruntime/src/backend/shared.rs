@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::export::{Export, Exported};
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnections,
     Capabilities, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
@@ -94,6 +95,10 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
         replacement: Option<Replacement>,
     ) -> BoxFuture<Result<Replaced, BackendError>> {
         B::replace_result(self, record, replacement)
+    }
+
+    fn export_results(&self, export: Option<Export>) -> BoxFuture<Result<Exported, BackendError>> {
+        B::export_results(self, export)
     }
 
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {

@@ -3,16 +3,19 @@
 mod advice;
 mod args;
 mod bench;
+mod copy;
 mod database;
 mod doctor;
 #[cfg(feature = "dashboard")]
 mod hosts;
 mod interrupted;
 mod locks;
+mod record;
 mod release;
 mod render;
 mod replace;
 mod resolve;
+mod restore;
 mod schema;
 mod serve;
 mod show;
@@ -64,6 +67,8 @@ pub struct Screen<'a> {
     pub redraws: bool,
     /// It shows colours.
     pub colored: bool,
+    /// Standard error is a terminal, which can show a counter.
+    pub shows_progress: bool,
     json: bool,
     advice: Advice,
 }
@@ -82,6 +87,7 @@ impl<'a> Screen<'a> {
             complaints,
             redraws: false,
             colored: false,
+            shows_progress: false,
             json: false,
             advice: Advice::default(),
         }
@@ -255,6 +261,8 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
                 expires,
                 ..
             } => resolve::resolve(&locks, &key, &answer, expires, screen).await,
+            Command::Copy(arguments) => copy::copy(&locks, &arguments, screen).await,
+            Command::Record(arguments) => record::record(&locks, &arguments, screen).await,
             Command::Doctor { .. } => doctor::doctor(&locks, database, screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await

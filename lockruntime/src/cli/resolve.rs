@@ -15,7 +15,7 @@ use crate::{clock, report};
 
 /// How far a mark's end may be from `--expires`, which lacks the fraction of its second and
 /// includes the delay of a reply.
-const EXPIRY_TOLERANCE: Duration = Duration::from_secs(2);
+pub(super) const EXPIRY_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// `lockctl resolve`.
 pub(super) async fn resolve(
@@ -163,24 +163,42 @@ fn options(answer: &Answer, expires: Option<SystemTime>) -> String {
     }
 }
 
-/// The bytes to store for the argument of `--done`. They aren't parsed and written again, because
-/// that would round long numbers.
+/// The bytes to store for the argument of `--done`.
 pub(super) fn check_value(json: &str) -> Result<Vec<u8>, Stop> {
-    let refuse = |why: String| Stop::Failed(format!("nothing was changed: {why}"), USAGE_ERROR);
+    to_stored_json(json).map_err(|invalid| {
+        let why = match invalid {
+            InvalidValue::NotJson(error) => format!(
+                "the value of --done isn't JSON ({error}). Quote it for your shell, as in --done \
+                 '{{\"receipt\":7}}', or --done '\"r-7\"' for a string"
+            ),
+            InvalidValue::TooLarge { size, limit } => format!(
+                "the value of --done has {size} bytes, and the limit is {limit}. Shorten it, \
+                 or resolve a mark with --done alone"
+            ),
+        };
+        Stop::Failed(format!("nothing was changed: {why}"), USAGE_ERROR)
+    })
+}
+
+/// Why an operator's value can't be stored.
+pub(super) enum InvalidValue {
+    NotJson(serde_json::Error),
+    TooLarge { size: usize, limit: usize },
+}
+
+/// The bytes to store for an operator's value. They aren't parsed and written again, because that
+/// would round long numbers.
+pub(super) fn to_stored_json(json: &str) -> Result<Vec<u8>, InvalidValue> {
     if let Err(error) = serde_json::from_str::<serde_json::Value>(json) {
-        return Err(refuse(format!(
-            "the value of --done isn't JSON ({error}). Quote it for your shell, as in --done \
-             '{{\"receipt\":7}}', or --done '\"r-7\"' for a string"
-        )));
+        return Err(InvalidValue::NotJson(error));
     }
     // A stored value is one line. In valid JSON, a line break can only be whitespace.
     let line = json.trim().replace(['\n', '\r'], " ");
     if line.len() > LARGEST_VALUE {
-        return Err(refuse(format!(
-            "the value of --done has {} bytes, and the limit is {LARGEST_VALUE}. Shorten it, \
-             or resolve a mark with --done alone",
-            line.len()
-        )));
+        return Err(InvalidValue::TooLarge {
+            size: line.len(),
+            limit: LARGEST_VALUE,
+        });
     }
     Ok(line.into_bytes())
 }

@@ -384,6 +384,8 @@ impl LockManagerBuilder {
         Ok(LockManager {
             inner: Arc::new(Inner {
                 has_storage,
+                #[cfg(feature = "cli")]
+                database: database.map(String::from),
                 watchdog,
                 defaults,
                 naming,

@@ -164,6 +164,12 @@ impl LockManager {
         self.inner.has_storage
     }
 
+    /// The name or number of the backend's database.
+    #[cfg(feature = "cli")]
+    pub(crate) fn database_name(&self) -> Option<&str> {
+        self.inner.database.as_deref()
+    }
+
     /// What the full names of this manager's locks begin with.
     #[cfg(feature = "cli")]
     pub(crate) fn prefix(&self) -> &str {
@@ -234,7 +240,7 @@ impl LockManager {
     }
 
     /// The addresses of the backend's servers, without credentials.
-    #[cfg(feature = "dashboard")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) async fn backend_name(&self) -> Result<String, BackendError> {
         self.watchdog()
             .call(|backend| Box::pin(std::future::ready(Ok(backend.name()))))

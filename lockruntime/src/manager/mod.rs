@@ -9,6 +9,8 @@ mod migrate;
 mod naming;
 mod once_request;
 mod resolve;
+#[cfg(feature = "cli")]
+pub(crate) mod restore;
 mod results;
 mod serve;
 mod specs;
@@ -38,8 +40,12 @@ use naming::Naming;
 pub use once_request::{Done, OnceRequest};
 pub use resolve::{Resolution, ResolveKey, Resolved};
 pub use serve::ServeStop;
+#[cfg(feature = "cli")]
+pub(crate) use specs::LONGEST as LONGEST_TTL;
 pub(crate) use specs::NamedKey;
 pub use storage::backend_from_url;
+#[cfg(feature = "cli")]
+pub(crate) use storage::read as read_url;
 #[cfg(feature = "transaction")]
 pub use within_request::{Claim, Claimed};
 
@@ -165,6 +171,9 @@ struct Inner {
     naming: Naming,
     capabilities: Capabilities,
     has_storage: bool,
+    /// The name or number of the database, without anything that may be a password.
+    #[cfg(feature = "cli")]
+    database: Option<String>,
     redact: Redact,
 }
 

@@ -25,7 +25,7 @@ use crate::stored::{LARGEST_VALUE, OnceCall, OnceOptions, StoredResult};
 use crate::telemetry::{self, CallSite, NO_TEMPLATE};
 
 /// The TTL of the call's own mark, which is the shortest possible one (invariant 3).
-const OWN_MARK_TTL: Duration = Duration::from_millis(1);
+pub(super) const OWN_MARK_TTL: Duration = Duration::from_millis(1);
 
 /// What an interrupted attempt turned out to have done. You return this to
 /// [`LockManager::resolve`].

@@ -16,7 +16,7 @@ use crate::options::{
 use crate::stored::OnceCall;
 
 /// The longest time for which a result is kept.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+pub(crate) const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// A key with the template that it was filled from.
 pub(crate) struct NamedKey {

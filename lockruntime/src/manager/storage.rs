@@ -222,7 +222,7 @@ impl Storage {
 }
 
 /// Reads a URL as people type it, and gives it the scheme that this crate uses.
-fn read(text: &str) -> Result<LockUrl, ConfigError> {
+pub(crate) fn read(text: &str) -> Result<LockUrl, ConfigError> {
     let text = lock_url::url_alone(text, &COMMANDS);
     let start = text.split("://").next().unwrap_or_default().to_lowercase();
     if let Some((_, what)) = OTHER_FORMS.iter().find(|(part, _)| start.contains(part)) {

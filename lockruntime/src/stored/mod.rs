@@ -335,6 +335,11 @@ impl StoredValue {
         nameless.value_of(text).ok()
     }
 
+    /// The whole result, as the backend stores it.
+    pub(crate) fn into_text(self) -> Arc<[u8]> {
+        self.text
+    }
+
     /// The result with another value, but the same function and fingerprint.
     pub(crate) fn with_json(&self, json: &[u8]) -> Arc<[u8]> {
         let mut text = self.text.to_vec();

@@ -81,6 +81,12 @@ pub(super) fn record_of_marks(name: &str) -> Option<&str> {
     name.strip_prefix("lib_mutex_queue:{")?.strip_suffix("}:m")
 }
 
+/// The record's key, from the key of its result or of its marks.
+pub(super) fn record_of_once(name: &str) -> Option<&str> {
+    let of_result = name.strip_prefix("lib_mutex_queue:{")?.strip_suffix("}:d");
+    of_result.or_else(|| record_of_marks(name))
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

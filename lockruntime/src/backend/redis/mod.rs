@@ -4,6 +4,7 @@ mod arguments;
 mod batches;
 mod caller_connection;
 mod connect;
+mod export;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod info;
@@ -41,6 +42,7 @@ use futures_util::future;
 use redis::{Cmd, Value};
 use tokio::sync::Semaphore;
 
+use super::export::{Export, Exported};
 use super::patience::Patience;
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture,
@@ -543,6 +545,11 @@ impl Backend for RedisBackend {
         let shared = Arc::clone(&self.shared);
         let record = record.to_owned();
         Box::pin(async move { shared.replace_result(&record, replacement).await })
+    }
+
+    fn export_results(&self, export: Option<Export>) -> BoxFuture<Result<Exported, BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.export_results(export).await })
     }
 
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {

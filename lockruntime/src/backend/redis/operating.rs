@@ -49,7 +49,7 @@ impl RedisShared {
     }
 
     /// Scans each server. One that doesn't reply is a gap, and it is an error if none replies.
-    async fn scan_all<T, F>(
+    pub(super) async fn scan_all<T, F>(
         &self,
         scan: impl Fn(Arc<Connection>) -> F,
     ) -> Result<Found<T>, BackendError>

@@ -49,7 +49,7 @@ impl<T> Found<T> {
 }
 
 /// One pass over the keys of a server. It may return a name more than once.
-struct Scan<'a> {
+pub(super) struct Scan<'a> {
     connection: &'a Connection,
     pattern: String,
     /// `None` after the last page.
@@ -57,7 +57,10 @@ struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    async fn start(connection: &'a Connection, pattern: String) -> Result<Self, BackendError> {
+    pub(super) async fn start(
+        connection: &'a Connection,
+        pattern: String,
+    ) -> Result<Self, BackendError> {
         if connection.has_strict_proxy().await == Some(true) {
             let message = format!(
                 "the proxy at {} supports only commands with a key, so it can't list locks; use the address of the server behind it",
@@ -72,7 +75,7 @@ impl<'a> Scan<'a> {
         })
     }
 
-    async fn next_page(&mut self) -> Result<Option<Vec<String>>, BackendError> {
+    pub(super) async fn next_page(&mut self) -> Result<Option<Vec<String>>, BackendError> {
         let Some(cursor) = self.cursor.take() else {
             return Ok(None);
         };
@@ -263,7 +266,7 @@ fn pattern_of_locks(listing: &Listing) -> String {
 }
 
 /// Escapes the characters that have a meaning for `SCAN`.
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for c in text.chars() {
         if matches!(c, '[' | ']' | '\\' | '^') {

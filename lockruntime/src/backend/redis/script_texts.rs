@@ -138,6 +138,7 @@ pub(crate) const RENEW_MANY: &str = parts!("renew_many");
 pub(crate) const SNAPSHOT: &str = script!("prelude", "snapshot");
 pub(crate) const LIST: &str = script!("prelude", "list");
 pub(crate) const INTERRUPTED: &str = script!("once/marks", "prelude", "once/interrupted");
+pub(crate) const EXPORT: &str = script!("once/marks", "prelude", "once/export");
 pub(crate) const GROUP: &str = concat!(
     parts!("counter"),
     "local function acquire(KEYS, ARGV)\n",

@@ -55,7 +55,7 @@ pub(super) async fn collect(connection: &Connection, listing: &Listing) -> Serve
     info
 }
 
-async fn read_info(connection: &Connection) -> Result<String, String> {
+pub(super) async fn read_info(connection: &Connection) -> Result<String, String> {
     match connection
         .within(LIMIT, connection.send(&redis::cmd("INFO")))
         .await

@@ -1,8 +1,12 @@
 //! The command line.
 
+mod restore;
+
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand};
+
+pub(super) use restore::{CopyArguments, RecordArguments};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -14,6 +18,8 @@ Examples:
   lockctl --app payments --env prod ls             the locks of this app and environment
   lockctl release boleto:42 --owner 5f0c…          take it from a dead or stuck holder
   lockctl resolve --help                           how to record an attempt's outcome
+  lockctl copy --from redis://old-host:6379        which results of another Redis are missing
+  lockctl record --help                            how to store lost results from a CSV file
   lockctl doctor                                   check the backend's configuration
   lockctl sweep --database postgres://host/shop    delete the expired rows of `within`
   lockctl ls --json | jq '.locks[] | select(.waiting > 0)'
@@ -21,12 +27,14 @@ Examples:
 Exit codes:
   0  success
   1  the backend couldn't be reached, or the output couldn't be written
-     (ls: some servers didn't reply; watch: the backend never replied)
-  2  invalid command line
+     (ls: some servers didn't reply; watch: the backend never replied;
+     copy, record: a key or a server failed, or the output was closed, so repeat the command)
+  2  invalid command line (copy, record: or a refused source, target or file)
   3  show: the lock has no holder and no waiters
      forget: there is no stored result and no mark
      resolve: the key is locked or isn't in the expected state, so nothing was changed
      release: this owner no longer holds the lock, so nothing was done
+     copy, record: a key is locked or still running, so repeat the command; or the source is empty
   4  doctor: there is a problem, or something couldn't be checked
 
 Times are measured by the backend's clock, and dates are in UTC. A mark's expiry is its remaining
@@ -176,6 +184,10 @@ Exit code 3: there is no stored result, and no mark of an interrupted attempt.")
         #[command(flatten)]
         database: DatabaseArguments,
     },
+    /// Copy the results and marks of `once` that this backend lacks from a Redis
+    Copy(CopyArguments),
+    /// Store a result or a mark of `once` for each row of a CSV file, when no server has them any more
+    Record(RecordArguments),
     /// Print the SQL that `within`, `transaction` and postgres:// need
     #[command(after_help = "\
 Without a number, the SQL skips the migrations that are already applied, so it is safe to repeat.
@@ -241,6 +253,8 @@ impl Command {
                 interrupted: true,
                 ..
             } | Self::Resolve { .. }
+                | Self::Copy(_)
+                | Self::Record(_)
         )
     }
 
@@ -262,6 +276,8 @@ impl Command {
             }
             Self::Release { .. }
             | Self::Resolve { .. }
+            | Self::Copy(_)
+            | Self::Record(_)
             | Self::Schema { .. }
             | Self::Bench { .. }
             | Self::Serve(_)
@@ -338,7 +354,7 @@ fn expiry(text: &str) -> Result<SystemTime, String> {
     })
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let mut units = text.split(|c: char| !c.is_alphabetic());
     if let Some(unit) = units
         .find(|unit| ["M", "month", "months", "y", "yr", "yrs", "year", "years"].contains(unit))
@@ -347,7 +363,11 @@ fn duration(text: &str) -> Result<Duration, String> {
             "the unit {unit} is ambiguous; use m for minutes, or d for days"
         ));
     }
-    let every = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    humantime::parse_duration(text).map_err(|error| error.to_string())
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let every = parse_duration(text)?;
     if every < Duration::from_millis(50) {
         return Err("the interval must be at least 50ms".to_owned());
     }

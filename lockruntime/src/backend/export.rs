@@ -1,0 +1,109 @@
+//! The request behind `lockctl copy`. These types can't be named outside the crate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc::Sender;
+
+use super::Listing;
+use crate::clock::{self, Moment};
+use crate::health::Finding;
+
+/// A request for all results and marks of one `app` and `env`.
+#[derive(Debug)]
+pub struct Export {
+    /// Selects the keys.
+    pub listing: Listing,
+    /// Gets the entries. No key is twice in one page, but a later page may repeat it.
+    pub pages: Sender<Vec<Entry>>,
+}
+
+/// What one key has stored.
+#[derive(Debug)]
+pub struct Entry {
+    /// The key without its prefix, escaped and shortened as the backend stores it.
+    pub key: String,
+    /// The key's result, or else its mark.
+    pub content: Content,
+    /// The holder of the key has an attempt that hasn't finished.
+    pub is_running: bool,
+    pub(crate) ends: Moment,
+}
+
+impl Entry {
+    /// The time until the content expires.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.ends.since(clock::now())
+    }
+}
+
+/// The content of an [`Entry`].
+#[derive(Debug)]
+pub enum Content {
+    /// A result, with its function's name and its fingerprint.
+    Result(Arc<[u8]>),
+    /// The mark that ends last.
+    Mark,
+    /// Data that no lock has written: another type, or a result without a TTL.
+    Foreign,
+}
+
+/// What an export has learned, apart from its entries.
+#[derive(Debug, Default)]
+pub struct Exported {
+    /// The servers that store results.
+    pub servers: Vec<Server>,
+    /// Why entries may be missing, with one sentence for each reason.
+    pub gaps: Vec<String>,
+}
+
+/// One server that an export has read.
+#[derive(Debug)]
+pub struct Server {
+    /// The address that led to the server.
+    pub address: String,
+    /// Identifies the server under any address, if it tells that.
+    pub run_id: Option<String>,
+    /// Says that the server evicts keys, or that this couldn't be checked.
+    pub eviction: Option<Finding>,
+}
+
+/// Splits items into batches that may be in flight at once. A larger item gets its own batch.
+///
+/// Redis closes a connection whose replies pile up, or that sends a value above its
+/// `proto-max-bulk-len`. That is at least 1 MiB, so a refused value fails no other request.
+#[cfg(feature = "redis")]
+pub(crate) fn split_by_size<T>(
+    items: impl IntoIterator<Item = T>,
+    size_of: impl Fn(&T) -> usize,
+) -> impl Iterator<Item = Vec<T>> {
+    const MAX_BYTES: usize = 1_024 * 1_024;
+    const MAX_ITEMS: usize = 2_048;
+
+    let mut items = items.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let first = items.next()?;
+        let mut bytes = size_of(&first);
+        let mut batch = vec![first];
+        while batch.len() < MAX_ITEMS
+            && let Some(item) = items.next_if(|item| bytes + size_of(item) <= MAX_BYTES)
+        {
+            bytes += size_of(&item);
+            batch.push(item);
+        }
+        Some(batch)
+    })
+}
+
+#[cfg(all(test, feature = "redis"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_at_most_one_mebibyte_or_a_single_item() {
+        let kibibytes = [600, 424, 1, 4_096, 0, 1_024];
+        let batches: Vec<_> = split_by_size(kibibytes, |size| size * 1_024).collect();
+        assert_eq!(batches, [&[600, 424][..], &[1], &[4_096], &[0, 1_024]]);
+    }
+}

@@ -1,0 +1,206 @@
+//! Reads all results and marks for `lockctl copy`, and never writes.
+//!
+//! It only reads ahead as far as its receiver has room, so its memory doesn't grow with the number
+//! of results. A large result is first only measured, and then read in a batch that fits.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use redis::{Cmd, Value};
+
+use super::connect::Connection;
+use super::scan::{self, Found, Scan};
+use super::script::Script;
+use super::{CONNECT_LIMIT, RedisShared, info, keys, reply, script_texts, server_info};
+use crate::backend::export::{Content, Entry, Export, Exported, Server, split_by_size};
+use crate::backend::{BackendError, Listing};
+use crate::clock;
+use crate::health::Finding;
+use crate::stored::LARGE_RESULT;
+
+/// How many keys are collected before they are read.
+const PAGE_SIZE: usize = 1_000;
+/// How many keys are read at the same time.
+const CONCURRENT_READS: usize = 128;
+
+/// The reply of `export.lua`.
+enum Read {
+    /// `has_two_names`: the key has a result and marks, so a scan finds it twice.
+    Entry {
+        entry: Entry,
+        has_two_names: bool,
+    },
+    TooLarge {
+        record: String,
+        size: usize,
+    },
+    Gone,
+}
+
+impl RedisShared {
+    /// Without an `export`, this only describes the servers.
+    pub(super) async fn export_results(
+        &self,
+        export: Option<Export>,
+    ) -> Result<Exported, BackendError> {
+        let mut exported = Exported::default();
+        let Some(export) = &export else {
+            for (address, connection) in self.topology.connections(CONNECT_LIMIT).await? {
+                let text = match connection {
+                    Ok(connection) => read_info(&connection).await,
+                    Err(error) => Err(error.to_string()),
+                };
+                exported.servers.push(describe(&address, text));
+            }
+            return Ok(exported);
+        };
+        // Only `lockctl` needs this script, so managers don't hash it when they start.
+        let script = &Script::new(script_texts::EXPORT);
+        let scan = |connection: Arc<Connection>| async move {
+            self.export_server(&connection, script, export).await?;
+            Ok(Found::<()>::new())
+        };
+        exported.gaps = self.scan_all(scan).await?.gaps;
+        // No scan fails for slots that have no master.
+        match self.topology.health().await {
+            Ok(health) => {
+                let findings = health.findings.iter();
+                let uncovered = findings.filter(|it| matches!(it, Finding::Uncovered { .. }));
+                exported.gaps.extend(uncovered.map(Finding::to_string));
+            }
+            Err(error) if exported.gaps.is_empty() => return Err(error),
+            Err(_) => {}
+        }
+        Ok(exported)
+    }
+
+    async fn export_server(
+        &self,
+        connection: &Connection,
+        script: &Script,
+        export: &Export,
+    ) -> Result<(), BackendError> {
+        let prefix = scan::escaped(&export.listing.prefix);
+        let pattern = format!("lib_mutex_queue:{{{prefix}*}}:[dm]");
+        let mut scan = Scan::start(connection, pattern).await?;
+        let mut sent_once = HashSet::new();
+        while !export.pages.is_closed() {
+            let mut records = BTreeSet::new();
+            while records.len() < PAGE_SIZE
+                && let Some(names) = scan.next_page().await?
+            {
+                let found = names.iter().filter_map(|name| keys::record_of_once(name));
+                records.extend(found.map(str::to_owned));
+            }
+            if records.is_empty() {
+                break;
+            }
+            let records = records.into_iter().map(|record| (record, LARGE_RESULT));
+            let mut batches = vec![records.collect::<Vec<_>>()];
+            while let Some(batch) = batches.pop() {
+                let reads = stream::iter(batch)
+                    .map(|(record, room)| self.read_entry(script, &export.listing, record, room));
+                let reads: Vec<_> = reads.buffered(CONCURRENT_READS).try_collect().await?;
+                let mut page = Vec::new();
+                let mut large = Vec::new();
+                for read in reads {
+                    match read {
+                        Read::Entry {
+                            entry,
+                            has_two_names,
+                        } => {
+                            if !has_two_names || sent_once.insert(entry.key.clone()) {
+                                page.push(entry);
+                            }
+                        }
+                        Read::TooLarge { record, size } => large.push((record, size)),
+                        Read::Gone => {}
+                    }
+                }
+                if export.pages.send(page).await.is_err() {
+                    return Ok(());
+                }
+                batches.extend(split_by_size(large, |(_, size)| *size));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads one key, and its result only if that has at most `room` bytes.
+    async fn read_entry(
+        &self,
+        script: &Script,
+        listing: &Listing,
+        record: String,
+        room: usize,
+    ) -> Result<Read, BackendError> {
+        let mut route = self.query_route(&record);
+        route.large_result = room as u64;
+        let write = |_: &Connection, command: &mut Cmd| {
+            keys::write_with(&record, keys::ALONE, true, command);
+            command.arg(room);
+        };
+        let called = self.call(&mut route, script, keys::ALONE + keys::ONCE, write);
+        let (connection, value) = called.await.map_err(|no| no.error)?;
+        let read = parse_reply(listing, &record, &value);
+        read.ok_or_else(|| connection.unreadable_reply())
+    }
+}
+
+fn parse_reply(listing: &Listing, record: &str, value: &Value) -> Option<Read> {
+    let (word, rest) = reply::sequence(value)?.split_first()?;
+    let (content, left, attempts) = match (reply::text(word)?, rest) {
+        ("RESULT", [left, attempts, Value::BulkString(text)]) => {
+            (Content::Result(text.as_slice().into()), left, attempts)
+        }
+        ("MARK", [left, attempts]) => (Content::Mark, left, attempts),
+        ("FOREIGN", []) => (Content::Foreign, &Value::Int(0), &Value::Int(0)),
+        ("LARGE", [size]) => {
+            let record = record.to_owned();
+            let size = usize::try_from(reply::number(size)?).ok()?;
+            return Some(Read::TooLarge { record, size });
+        }
+        ("NONE", []) => return Some(Read::Gone),
+        _ => return None,
+    };
+    let attempts = reply::number(attempts)?;
+    Some(Read::Entry {
+        has_two_names: attempts > 0 && matches!(content, Content::Result(_)),
+        entry: Entry {
+            key: record.strip_prefix(&*listing.prefix)?.to_owned(),
+            content,
+            is_running: attempts == 2,
+            ends: clock::now() + Duration::from_millis(reply::number(left)?),
+        },
+    })
+}
+
+async fn read_info(connection: &Connection) -> Result<String, String> {
+    // Such a proxy closes the connection at a command without a key.
+    if connection.has_strict_proxy().await != Some(false) {
+        return Err("a second connection got no reply to INFO".to_owned());
+    }
+    server_info::read_info(connection).await
+}
+
+/// Describes a server by its reply to `INFO`, or by the reason why there is none.
+fn describe(address: &str, text: Result<String, String>) -> Server {
+    let is_about_eviction = |finding: &Finding| {
+        matches!(finding, Finding::Evicts { .. })
+            || matches!(finding, Finding::NotChecked { what, .. } if what == info::MEMORY)
+    };
+    let (run_id, eviction) = match text {
+        Ok(text) => (
+            info::field(&text, "run_id").map(str::to_owned),
+            (info::read(&text).findings.into_iter()).find(is_about_eviction),
+        ),
+        Err(reason) => (None, Some(Finding::not_checked(info::MEMORY, reason))),
+    };
+    Server {
+        address: address.to_owned(),
+        run_id: run_id.filter(|id| !id.is_empty()),
+        eviction,
+    }
+}

@@ -1,0 +1,91 @@
+//! `copy`: gives the target the results and marks of a Redis.
+//!
+//! The source is only read. Everything that could aim the copy at the wrong place is checked before
+//! the first write, because a result can't be told from the target's own afterwards.
+
+use futures_util::future::join;
+use tokio::sync::mpsc;
+
+use super::args::CopyArguments;
+use super::restore::{Described, Header, Origin, Restore, refuse};
+use super::{MIN_WAIT, Outcome, Screen, Stop};
+use crate::manager::{LockManager, read_url};
+
+/// `lockctl copy`.
+pub(super) async fn copy(
+    target: &LockManager,
+    arguments: &CopyArguments,
+    screen: &mut Screen<'_>,
+) -> Outcome {
+    Described::check_kind(target, "the target")?;
+    let source = open_source(target, arguments)?;
+    Described::check_kind(&source, "the source")?;
+    let to = Described::read(target, "the target").await?;
+    let from = Described::read(&source, "the source").await?;
+    let mut warnings = Vec::new();
+    match from.is_same_as(&to) {
+        Some(true) => {
+            return Err(refuse(
+                "--from leads to the target itself: the same server, database, app and env. If a \
+                 host name has moved, give the source's own address",
+            ));
+        }
+        Some(false) => {}
+        None => warnings.push(
+            "a server doesn't tell its run_id, so make sure that --from doesn't lead to the target \
+             itself, where a copy finds nothing to write"
+                .to_owned(),
+        ),
+    }
+    let header = Header {
+        origin: Origin::Server,
+        writes: arguments.write,
+        target: &to,
+        lines: vec![("from", from.to_line())],
+        source: from.to_json(),
+        warnings,
+    };
+    let mut restore = Restore::start(target, header, screen)?;
+
+    let (sender, mut pages) = mpsc::channel(1);
+    let write_all = async {
+        while let Some(page) = pages.recv().await {
+            if !restore.handle_all(page).await {
+                break;
+            }
+        }
+        // This ends the scan after an early stop.
+        drop(pages);
+    };
+    let (exported, ()) = join(source.export_results(Some(sender)), write_all).await;
+    let gaps = exported.map_or_else(|error| vec![error.to_string()], |exported| exported.gaps);
+    restore.finish(&gaps)
+}
+
+fn open_source(target: &LockManager, arguments: &CopyArguments) -> Result<LockManager, Stop> {
+    let url = read_url(&arguments.from).map_err(|error| refuse(format!("--from: {error}")))?;
+    if url.is_of_postgres() {
+        return Err(refuse(
+            "PostgreSQL doesn't keep the names of its results' keys, so it can't be the source. \
+             List the keys from your own records, and store them with `lockctl record`",
+        ));
+    }
+    let (app, environment) = target.system();
+    // Setting both keeps LOCK_APP and LOCK_ENV from applying to the source alone.
+    let source = LockManager::builder()
+        .url_of("--from", &arguments.from)
+        .app(url.app.as_deref().unwrap_or(app))
+        .environment(url.environment.as_deref().unwrap_or(environment))
+        .min_wait(MIN_WAIT)
+        .build()?;
+    let (source_app, source_environment) = source.system();
+    if source.system() != target.system() && !arguments.across_names {
+        return Err(refuse(format!(
+            "the source has app {source_app} and env {source_environment}, but the target has app \
+             {app} and env {environment}. Another deployment's results would suppress real \
+             payments with the same keys. Only if the service that you are restoring has stored \
+             all of them, add --across-names"
+        )));
+    }
+    Ok(source)
+}

@@ -1,0 +1,169 @@
+//! What `copy` and `record` share: they give a backend the results and marks that it lacks.
+//!
+//! Each key is handled alone, by a call that never replaces a result and never waits. So a run can
+//! stop anywhere, and its repeat does the rest.
+
+mod backend;
+mod report;
+mod rules;
+
+use std::cell::Cell;
+use std::future::ready;
+use std::sync::Arc;
+
+use futures_util::stream::{self, StreamExt};
+
+use super::{Outcome, Screen, Stop, USAGE_ERROR};
+use crate::backend::export::{Content, Entry, split_by_size};
+use crate::clock;
+use crate::error::LockError;
+use crate::key::LockKey;
+use crate::manager::LockManager;
+use crate::manager::restore::Found;
+use crate::stored::LARGE_RESULT;
+pub(super) use backend::Described;
+use backend::cause_of;
+pub(super) use report::Header;
+use report::Report;
+pub(super) use rules::Origin;
+use rules::{Concern, Handled, Verdict};
+
+/// How many keys are handled at the same time.
+const CONCURRENT_KEYS: usize = 256;
+/// A few keys that always fail must not hold up the others, but a backend that is down or full
+/// ends the run.
+const MAX_FAILURES: u64 = 100;
+
+/// The error for a command that stops before its first write.
+pub(super) fn refuse(why: impl std::fmt::Display) -> Stop {
+    Stop::Failed(format!("nothing was changed: {why}"), USAGE_ERROR)
+}
+
+/// One run of `copy` or `record`.
+pub(super) struct Restore<'a, 'screen> {
+    target: &'a LockManager,
+    origin: Origin,
+    writes: bool,
+    report: Report<'a, 'screen>,
+}
+
+impl<'a, 'screen> Restore<'a, 'screen> {
+    /// Prints the header, so an output that is closed stops the run before its first write.
+    pub(super) fn start(
+        target: &'a LockManager,
+        header: Header<'_>,
+        screen: &'a mut Screen<'screen>,
+    ) -> Result<Self, Stop> {
+        // The report lists every key that fails.
+        crate::telemetry::silence_stderr();
+        Ok(Self {
+            target,
+            origin: header.origin,
+            writes: header.writes,
+            report: Report::start(header, screen)?,
+        })
+    }
+
+    /// Handles entries with distinct keys. Returns `false` if the run must end.
+    pub(super) async fn handle_all(&mut self, entries: impl IntoIterator<Item = Entry>) -> bool {
+        let size_of = |entry: &Entry| text_of(entry).map_or(0, |text| text.len());
+        let goes_on = Cell::new(true);
+        for batch in split_by_size(entries, size_of) {
+            // Calls that have started are always awaited, so that they leave no key locked.
+            let mut verdicts = stream::iter(&batch)
+                .take_while(|_| ready(goes_on.get()))
+                .map(|entry| handle(self.target, entry, self.origin, self.writes))
+                .buffer_unordered(CONCURRENT_KEYS);
+            while let Some((key, verdict)) = verdicts.next().await {
+                self.report.add(key, &verdict);
+                if self.report.has_lost_output() || self.report.failures() >= MAX_FAILURES {
+                    goes_on.set(false);
+                }
+            }
+            if !goes_on.get() {
+                self.report.note_early_stop();
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Ends the report. `gaps` says why entries may have been missing.
+    pub(super) fn finish(self, gaps: &[String]) -> Outcome {
+        self.report.finish(gaps)
+    }
+}
+
+fn text_of(entry: &Entry) -> Option<&Arc<[u8]>> {
+    match &entry.content {
+        Content::Result(text) => Some(text),
+        Content::Mark | Content::Foreign => None,
+    }
+}
+
+async fn handle<'e>(
+    target: &LockManager,
+    entry: &'e Entry,
+    origin: Origin,
+    writes: bool,
+) -> (&'e str, Verdict) {
+    let mut verdict = match (LockKey::as_listed(&entry.key), &entry.content) {
+        (None, _) | (_, Content::Foreign) => Verdict::failed(Concern::Foreign),
+        (Some(key), Content::Result(_) | Content::Mark) => {
+            let handled = try_handle(target, &key, entry, origin, writes).await;
+            handled.unwrap_or_else(|error| Verdict::failed(Concern::Failed(cause_of(&error))))
+        }
+    };
+    if entry.is_running {
+        verdict.concerns.push(Concern::Running);
+    }
+    (&entry.key, verdict)
+}
+
+async fn try_handle(
+    target: &LockManager,
+    key: &LockKey,
+    entry: &Entry,
+    origin: Origin,
+    writes: bool,
+) -> Result<Verdict, LockError> {
+    let text = text_of(entry);
+    // The call that writes a result also finds what the key has. But one that writes a mark would
+    // add it to the marks that are there, so it needs a look first.
+    let mut planned = None;
+    if !writes || text.is_none() {
+        let compare = origin == Origin::Server && text.is_some();
+        let verdict = rules::judge(entry, target.find_stored(key, compare).await?, origin);
+        if !writes || verdict.handled != Handled::Mark {
+            return Ok(verdict);
+        }
+        planned = Some(verdict);
+    }
+    let ttl = entry.remaining();
+    if ttl.as_millis() == 0 {
+        return Ok(Verdict::new(Handled::Expired));
+    }
+    let found = target.restore(key, text, ttl).await?;
+    let mut verdict = match (planned, found) {
+        (Some(planned), Found::Nothing | Found::Mark(_)) => planned,
+        (_, found) => rules::judge(entry, found, origin),
+    };
+    // A release that the backend keeps refusing goes without its large value, and then succeeds.
+    if let Some(text) = text
+        && text.len() > LARGE_RESULT
+        && verdict.handled == Handled::Result
+    {
+        match target.find_stored(key, true).await? {
+            Found::Result(Some(stored)) if stored == *text => {}
+            Found::Nothing if entry.ends <= clock::now() => {}
+            Found::Result(Some(stored)) if rules::lacks_value(&stored) => {
+                verdict.fail(Concern::ValueDropped);
+            }
+            Found::Nothing | Found::Mark(_) | Found::Result(_) | Found::Locked => {
+                let why = "the result was written, but couldn't be read back".to_owned();
+                verdict.fail(Concern::Failed(why));
+            }
+        }
+    }
+    Ok(verdict)
+}

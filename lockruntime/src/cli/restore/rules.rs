@@ -1,0 +1,118 @@
+//! Decides what happens to a key, given what the target has.
+
+use std::sync::Arc;
+
+use crate::backend::export::{Content, Entry};
+use crate::cli::resolve::EXPIRY_TOLERANCE;
+use crate::manager::restore::Found;
+use crate::stored::StoredValue;
+
+/// Where the entries come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cli) enum Origin {
+    /// Attempts have stored them, so one that differs from the target's is a sign of a second run.
+    Server,
+    /// An operator has listed them, so they say nothing about a key that has an entry of its own.
+    File,
+}
+
+/// What was done with a key, or would be. Each key has one of these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Handled {
+    Result,
+    Mark,
+    HadResult,
+    HadMark,
+    Expired,
+    Locked,
+    Failed,
+}
+
+/// Why a key needs a person.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Concern {
+    ResultsDiffer,
+    TargetLacksValue,
+    MarkOnTarget,
+    MarkOnSource,
+    MarksDiffer,
+    HadMark,
+    Running,
+    Locked,
+    Foreign,
+    ValueDropped,
+    Failed(String),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Verdict {
+    pub(super) handled: Handled,
+    pub(super) concerns: Vec<Concern>,
+}
+
+impl Verdict {
+    pub(super) fn new(handled: Handled) -> Self {
+        let concerns = Vec::new();
+        Self { handled, concerns }
+    }
+
+    pub(super) fn failed(concern: Concern) -> Self {
+        Self::new(Handled::Failed).with(concern)
+    }
+
+    /// Keeps the other concerns, because a repeat can't find them again.
+    pub(super) fn fail(&mut self, concern: Concern) {
+        self.handled = Handled::Failed;
+        self.concerns.push(concern);
+    }
+
+    fn with(mut self, concern: Concern) -> Self {
+        self.concerns.push(concern);
+        self
+    }
+}
+
+pub(super) fn judge(entry: &Entry, found: Found, origin: Origin) -> Verdict {
+    let is_copy = origin == Origin::Server;
+    match (&entry.content, found) {
+        (Content::Foreign, _) => Verdict::failed(Concern::Foreign),
+        (_, Found::Locked) => Verdict::new(Handled::Locked).with(Concern::Locked),
+
+        (Content::Result(_), Found::Nothing) => Verdict::new(Handled::Result),
+        (Content::Result(_), Found::Mark(_)) if is_copy => {
+            Verdict::new(Handled::Result).with(Concern::MarkOnTarget)
+        }
+        (Content::Result(_), Found::Mark(_)) => {
+            Verdict::new(Handled::Result).with(Concern::HadMark)
+        }
+        (Content::Result(ours), Found::Result(Some(theirs))) if is_copy && *ours != theirs => {
+            let concern = if lacks_value(&theirs) && !lacks_value(ours) {
+                Concern::TargetLacksValue
+            } else {
+                Concern::ResultsDiffer
+            };
+            Verdict::new(Handled::HadResult).with(concern)
+        }
+        (Content::Mark, Found::Result(_)) if is_copy => {
+            Verdict::new(Handled::HadResult).with(Concern::MarkOnSource)
+        }
+        (_, Found::Result(_)) => Verdict::new(Handled::HadResult),
+
+        (Content::Mark, Found::Nothing) => Verdict::new(Handled::Mark),
+        (Content::Mark, Found::Mark(Some(ends))) if is_copy => {
+            if entry.ends > ends + EXPIRY_TOLERANCE {
+                Verdict::new(Handled::Mark).with(Concern::MarksDiffer)
+            } else if ends > entry.ends + EXPIRY_TOLERANCE {
+                Verdict::new(Handled::HadMark).with(Concern::MarksDiffer)
+            } else {
+                Verdict::new(Handled::HadMark)
+            }
+        }
+        (Content::Mark, Found::Mark(_)) => Verdict::new(Handled::HadMark),
+    }
+}
+
+/// Whether a result only says that its function has succeeded.
+pub(super) fn lacks_value(text: &Arc<[u8]>) -> bool {
+    StoredValue::parse(Arc::clone(text)).is_some_and(|value| value.json().is_none())
+}
