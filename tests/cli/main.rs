@@ -6,12 +6,16 @@
 )]
 
 mod advice;
+mod copying;
+mod copying_faults;
 mod expiry;
 mod inspecting;
 mod interrupted;
 mod lists;
 mod patience;
 mod program;
+mod recording;
+mod recording_files;
 mod releasing;
 mod replacing;
 mod resolving;

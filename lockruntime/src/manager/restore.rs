@@ -22,9 +22,10 @@ use crate::backend::{Listing, Replaced};
 use crate::call::{nesting, run};
 use crate::clock::{self, Moment};
 use crate::error::{BackendError, LockError};
+use crate::guard::KeyHold;
 use crate::key::LockKey;
 use crate::options::{AcquireOptions, Mode};
-use crate::stored::{OnceCall, OnceOptions, StoredResult};
+use crate::stored::{LARGE_RESULT, OnceCall, OnceOptions, StoredResult};
 use crate::telemetry::NO_TEMPLATE;
 
 /// For how long a command that is killed keeps its keys locked. It outlasts the stall that
@@ -66,6 +67,8 @@ impl LockManager {
     }
 
     /// Stores a result, or a mark if there is no `text`, unless the key has a result or is locked.
+    ///
+    /// A backend that keeps refusing a large result gets it without its value, so read that back.
     pub(crate) async fn restore(
         &self,
         key: &LockKey,
@@ -116,9 +119,7 @@ impl LockManager {
 
         // Other calls ignore a failed release, but here the release is all that the caller wants.
         if let Some(lock) = written_under {
-            let hold = lock.first();
-            let released = hold.acquisition.outcome();
-            hold.released(released.unwrap_or(ReleaseOutcome::Unconfirmed), None)?;
+            await_release(lock.first(), text.map_or(0, |text| text.len())).await?;
         }
         match outcome.flatten() {
             Ok(Some(found)) => Ok(found),
@@ -145,4 +146,19 @@ impl LockManager {
             .call(move |backend| backend.export_results(export))
             .await
     }
+}
+
+/// Fails unless the backend has confirmed the release of a result with `size` bytes.
+async fn await_release(hold: &KeyHold, size: usize) -> Result<(), LockError> {
+    let acquisition = &hold.acquisition;
+    let outcome = acquisition.outcome().unwrap_or(ReleaseOutcome::Unconfirmed);
+    // Each refusal of a large value closes the connection, until the watchdog leaves the value
+    // out. That would fail the next keys, and the caller couldn't tell what was stored.
+    if outcome == ReleaseOutcome::Unconfirmed && size > LARGE_RESULT {
+        let has_left = acquisition.changed(|| (!acquisition.is_leaving()).then_some(()));
+        if clock::within(RESTORE_LEASE, has_left).await.is_some() {
+            return Ok(());
+        }
+    }
+    hold.released(outcome, None)
 }

@@ -13,8 +13,6 @@ const SEPARATORS: [u8; 3] = *b",;\t";
 pub(super) struct Table<'a> {
     text: &'a [u8],
     header: Header,
-    /// With a single column, the header doesn't show the separator, so no row may contain one.
-    is_single_column: bool,
 }
 
 struct Header {
@@ -32,11 +30,7 @@ impl<'a> Table<'a> {
         let headers = headers.into_iter().flatten();
         let first = headers.min_by_key(|it| (it.offset, usize::MAX - it.cells.len()));
         let header = first.ok_or_else(|| explain_missing_header(text, columns))?;
-        let table = Self {
-            text,
-            is_single_column: header.cells.len() == 1,
-            header,
-        };
+        let table = Self { text, header };
         for column in columns {
             let names = table.header.cells.iter();
             if names.filter(|name| cells::is_name(name, column)).count() > 1 {
@@ -96,17 +90,19 @@ impl<'a> Table<'a> {
         let expected = self.header.cells.len();
         if row.len() != expected {
             return Err(format!(
-                "the header on line {} has {expected} columns, but this row has {}. Put a cell \
+                "the header on line {} and this row differ in their number of cells ({expected} and {}). Put a cell \
                  that contains the separator in double quotes, and delete lines that aren't rows",
                 self.header_line(),
                 row.len()
             ));
         }
-        let raw = raw.trim_ascii();
-        if self.is_single_column
-            && !(raw.starts_with(b"\"") && raw.ends_with(b"\""))
-            && raw.iter().any(|byte| SEPARATORS.contains(byte))
-        {
+        // A header with one column doesn't show the separator, so a row may only quote one.
+        let mut unquoted = raw
+            .trim_ascii()
+            .split(|byte| *byte == b'"')
+            .step_by(2)
+            .flatten();
+        if expected == 1 && unquoted.any(|byte| SEPARATORS.contains(byte)) {
             return Err(format!(
                 "the header on line {} has one column, but this row has a semicolon or a tab. Name \
                  all columns in the header, or put the cell in double quotes",

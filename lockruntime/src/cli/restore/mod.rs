@@ -15,8 +15,7 @@ use futures_util::stream::{self, StreamExt};
 
 use super::{Outcome, Screen, Stop, USAGE_ERROR};
 use crate::backend::export::{Content, Entry, split_by_size};
-use crate::clock;
-use crate::error::LockError;
+use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::manager::restore::Found;
@@ -30,9 +29,6 @@ use rules::{Concern, Handled, Verdict};
 
 /// How many keys are handled at the same time.
 const CONCURRENT_KEYS: usize = 256;
-/// A few keys that always fail must not hold up the others, but a backend that is down or full
-/// ends the run.
-const MAX_FAILURES: u64 = 100;
 
 /// The error for a command that stops before its first write.
 pub(super) fn refuse(why: impl std::fmt::Display) -> Stop {
@@ -76,7 +72,7 @@ impl<'a, 'screen> Restore<'a, 'screen> {
                 .buffer_unordered(CONCURRENT_KEYS);
             while let Some((key, verdict)) = verdicts.next().await {
                 self.report.add(key, &verdict);
-                if self.report.has_lost_output() || self.report.failures() >= MAX_FAILURES {
+                if self.report.has_lost_output() || verdict.is_backend_failure() {
                     goes_on.set(false);
                 }
             }
@@ -108,10 +104,10 @@ async fn handle<'e>(
     writes: bool,
 ) -> (&'e str, Verdict) {
     let mut verdict = match (LockKey::as_listed(&entry.key), &entry.content) {
-        (None, _) | (_, Content::Foreign) => Verdict::failed(Concern::Foreign),
+        (None, _) | (_, Content::Foreign) => Verdict::failed(Concern::ForeignOnSource),
         (Some(key), Content::Result(_) | Content::Mark) => {
             let handled = try_handle(target, &key, entry, origin, writes).await;
-            handled.unwrap_or_else(|error| Verdict::failed(Concern::Failed(cause_of(&error))))
+            handled.unwrap_or_else(|error| Verdict::failed(explain(&error)))
         }
     };
     if entry.is_running {
@@ -148,22 +144,40 @@ async fn try_handle(
         (Some(planned), Found::Nothing | Found::Mark(_)) => planned,
         (_, found) => rules::judge(entry, found, origin),
     };
-    // A release that the backend keeps refusing goes without its large value, and then succeeds.
     if let Some(text) = text
         && text.len() > LARGE_RESULT
         && verdict.handled == Handled::Result
+        && let Some(concern) = read_back(target, key, text, entry).await
     {
-        match target.find_stored(key, true).await? {
-            Found::Result(Some(stored)) if stored == *text => {}
-            Found::Nothing if entry.ends <= clock::now() => {}
-            Found::Result(Some(stored)) if rules::lacks_value(&stored) => {
-                verdict.fail(Concern::ValueDropped);
-            }
-            Found::Nothing | Found::Mark(_) | Found::Result(_) | Found::Locked => {
-                let why = "the result was written, but couldn't be read back".to_owned();
-                verdict.fail(Concern::Failed(why));
-            }
-        }
+        verdict.fail(concern);
     }
     Ok(verdict)
+}
+
+/// Checks that the target has the whole of a large result.
+async fn read_back(
+    target: &LockManager,
+    key: &LockKey,
+    text: &Arc<[u8]>,
+    entry: &Entry,
+) -> Option<Concern> {
+    match target.find_stored(key, true).await {
+        Ok(Found::Result(Some(stored))) if stored == *text => None,
+        Ok(Found::Result(Some(stored))) if rules::lacks_value(&stored) => {
+            Some(Concern::ValueDropped)
+        }
+        Ok(Found::Nothing) if entry.remaining().is_zero() => None,
+        Ok(Found::Nothing | Found::Mark(_) | Found::Result(_) | Found::Locked) => {
+            let why = "the result was written, but couldn't be read back";
+            Some(Concern::BackendFailed(why.to_owned()))
+        }
+        Err(error) => Some(explain(&error)),
+    }
+}
+
+fn explain(error: &LockError) -> Concern {
+    match error.backend_failure().map(BackendError::kind) {
+        Some(BackendErrorKind::Foreign) => Concern::ForeignOnTarget,
+        _ => Concern::BackendFailed(cause_of(error)),
+    }
 }

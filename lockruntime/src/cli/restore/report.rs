@@ -164,7 +164,7 @@ impl<'a, 'screen> Report<'a, 'screen> {
     }
 
     /// How many keys have failed, apart from those that have a result without its value.
-    pub(super) fn failures(&self) -> u64 {
+    fn failures(&self) -> u64 {
         self.count(Handled::Failed) - self.dropped_values
     }
 
@@ -207,7 +207,7 @@ impl<'a, 'screen> Report<'a, 'screen> {
         }
         if self.failures() > 0 {
             let rest = if self.has_stopped_early {
-                ", and the remaining keys weren't tried"
+                ", and any remaining keys weren't tried"
             } else {
                 ""
             };
@@ -346,16 +346,20 @@ fn describe(concern: &Concern) -> (Kind, &str) {
             "an attempt holds its lock on the source",
         ),
         Concern::Locked => (("locked", "locked"), "somebody holds it on the target"),
-        Concern::Foreign => (
+        Concern::ForeignOnSource => (
             FAILED,
             "the source has foreign data or a result without a TTL there; find out what wrote it, \
              and then delete it manually",
+        ),
+        Concern::ForeignOnTarget => (
+            FAILED,
+            "the target has foreign data there; find out what wrote it, and then delete it manually",
         ),
         Concern::ValueDropped => (
             ("valueDropped", "lost its value"),
             "the target has refused it, and only stores that the function succeeded",
         ),
-        Concern::Failed(error) => (FAILED, error),
+        Concern::BackendFailed(error) => (FAILED, error),
     }
 }
 

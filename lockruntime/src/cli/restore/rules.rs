@@ -39,9 +39,10 @@ pub(super) enum Concern {
     HadMark,
     Running,
     Locked,
-    Foreign,
+    ForeignOnSource,
+    ForeignOnTarget,
     ValueDropped,
-    Failed(String),
+    BackendFailed(String),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -66,6 +67,12 @@ impl Verdict {
         self.concerns.push(concern);
     }
 
+    /// Whether the next keys would probably fail too. A key that always fails must not hold them up.
+    pub(super) fn is_backend_failure(&self) -> bool {
+        let mut concerns = self.concerns.iter();
+        concerns.any(|concern| matches!(concern, Concern::BackendFailed(_)))
+    }
+
     fn with(mut self, concern: Concern) -> Self {
         self.concerns.push(concern);
         self
@@ -75,7 +82,7 @@ impl Verdict {
 pub(super) fn judge(entry: &Entry, found: Found, origin: Origin) -> Verdict {
     let is_copy = origin == Origin::Server;
     match (&entry.content, found) {
-        (Content::Foreign, _) => Verdict::failed(Concern::Foreign),
+        (Content::Foreign, _) => Verdict::failed(Concern::ForeignOnSource),
         (_, Found::Locked) => Verdict::new(Handled::Locked).with(Concern::Locked),
 
         (Content::Result(_), Found::Nothing) => Verdict::new(Handled::Result),

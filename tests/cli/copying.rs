@@ -1,0 +1,429 @@
+//! `copy`: what it writes, what it lists, and what it refuses.
+
+use std::time::Duration;
+
+use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
+use lockruntime::{LockError, LockManager, distributed_lock};
+use serde_json::{Value, json};
+use tests::lockctl::{Output, lockctl};
+use tests::server::{Raw, Settings, documented_rights};
+use tests::topology::{Cluster, Sentinel, Topology};
+use tests::{RedisServer, timing, wire};
+
+use crate::{DAY, interrupt, interrupt_with_ttl, on_each_backend};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+#[distributed_lock(key = "boleto:<id>", once = "1h", fingerprint = "<cents>")]
+async fn pay(id: &str, cents: u64, receipt: u64) -> Result<u64, LockError> {
+    Ok(receipt)
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "1h")]
+async fn refund(id: &str) -> Result<u64, LockError> {
+    Ok(0)
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "1h", on_interrupted = "refuse")]
+async fn pay_unless_marked(id: &str) -> Result<u64, LockError> {
+    Ok(0)
+}
+
+/// Returns the stored value, or else stores this one.
+pub(crate) async fn store(locks: &LockManager, key: &str, value: u64) -> u64 {
+    let call = locks.lock(key).once(DAY).run(async { Ok::<_, ()>(value) });
+    call.await.unwrap().unwrap().value
+}
+
+pub(crate) fn result_key(key: &str) -> String {
+    format!("{}:d", wire::queue(key))
+}
+
+/// A source's URL without `app` and `env`, so that it gets the target's.
+pub(crate) fn bare(server: &RedisServer) -> String {
+    format!("redis://{}", server.address())
+}
+
+/// A manager of the source that has the names of the target's URL.
+pub(crate) fn manager_beside(source: &RedisServer, target_url: &str) -> LockManager {
+    let names = target_url.split_once("?app=").map(|(_, names)| names);
+    let query = names.map_or(String::new(), |names| format!("?app={names}"));
+    let builder = tests::server::manager_builder(&format!("{}{query}", bare(source)));
+    builder.lease(timing::long_lease()).build().unwrap()
+}
+
+pub(crate) fn copy(target: &str, source: &str, options: &[&str]) -> Output {
+    lockctl(target, &[&["copy", "--from", source], options].concat())
+}
+
+/// The counts that aren't zero.
+pub(crate) fn counts(output: &Output) -> Value {
+    let mut counts = output.json()["counts"].as_object().unwrap().clone();
+    counts.retain(|_, count| *count != 0);
+    counts.into()
+}
+
+/// Each listed key with its problem, sorted.
+pub(crate) fn listed(output: &Output) -> Vec<String> {
+    let json = output.json();
+    let describe = |entry: &Value| {
+        let [key, problem] = ["key", "problem"].map(|name| entry[name].as_str().unwrap());
+        format!("{key} {problem}")
+    };
+    let mut keys: Vec<_> = json["keys"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(describe)
+        .collect();
+    keys.sort();
+    keys
+}
+
+pub(crate) fn count_writes(raw: &Raw) -> String {
+    let info: String = raw.run(&["INFO", "persistence"]);
+    let line = info.lines().find(|line| line.starts_with("rdb_changes"));
+    line.unwrap().to_owned()
+}
+
+/// Whether a TTL that started as `ttl` has only lost the time that a test can take.
+pub(crate) fn is_about(left: Option<Duration>, ttl: Duration) -> bool {
+    left.is_some_and(|left| left <= ttl + Duration::from_secs(5) && left > ttl - HOUR / 4)
+}
+
+#[tokio::test]
+async fn a_copy_keeps_values_functions_fingerprints_marks_and_ttls() {
+    on_each_backend(async |url, target| {
+        let server = RedisServer::start();
+        let source = manager_beside(&server, url);
+        let long = "x".repeat(600);
+        for (id, receipt) in [("1", 11), ("a:{b}%\n", 12), (&*long, 13)] {
+            source.scope(pay(id, 990, receipt)).await.unwrap();
+        }
+        store(&source, "job:report", 14).await;
+        interrupt_with_ttl(&source, "boleto:2", 2 * HOUR).await;
+
+        let output = copy(url, &bare(&server), &["--write", "--json"]);
+        assert_eq!(output.code, SUCCESS, "{url}: {output:?}");
+        assert_eq!(counts(&output), json!({ "results": 4, "marks": 1 }));
+        assert_eq!(listed(&output), [""; 0]);
+
+        for (id, receipt) in [("1", 11), ("a:{b}%\n", 12), (&*long, 13)] {
+            assert_eq!(target.scope(pay(id, 990, 0)).await.unwrap(), receipt);
+        }
+        let other_amount = target.scope(pay("1", 5, 0)).await;
+        assert!(matches!(other_amount, Err(LockError::OtherRequest { .. })));
+        let other_function = target.scope(refund("1")).await;
+        assert!(matches!(other_function, Err(LockError::NoResult { .. })));
+        assert!(is_about(
+            target.stored_result("boleto:1").await.unwrap(),
+            HOUR
+        ));
+        assert!(is_about(
+            target.stored_result("job:report").await.unwrap(),
+            DAY
+        ));
+        assert!(is_about(
+            target.interrupted("boleto:2").await.unwrap(),
+            2 * HOUR
+        ));
+        assert_eq!(target.interrupted("boleto:1").await.unwrap(), None);
+        let retry = target.scope(pay_unless_marked("2")).await;
+        assert!(
+            matches!(retry, Err(LockError::Interrupted { .. })),
+            "{retry:?}"
+        );
+
+        for options in [&["--json"][..], &["--json", "--write"]] {
+            let repeat = copy(url, &bare(&server), options);
+            assert_eq!(counts(&repeat), json!({ "hadResult": 4, "hadMark": 1 }));
+            assert_eq!((repeat.code, listed(&repeat).len()), (SUCCESS, 0));
+        }
+        assert!(
+            copy(url, &bare(&server), &[])
+                .out
+                .ends_with("\nnothing to write\n")
+        );
+        let resolved = lockctl(url, &["resolve", "boleto:2", "--done", "7"]);
+        assert_eq!(resolved.code, SUCCESS, "{resolved:?}");
+    })
+    .await;
+}
+
+/// Gives both sides every pair of a result and a mark.
+async fn diverge(source: &LockManager, target: &LockManager) {
+    for key in ["new", "same", "differs", "result-on-mark"] {
+        store(source, key, 424_242).await;
+    }
+    for key in ["new-mark", "mark-on-result", "later", "earlier"] {
+        interrupt(source, key).await;
+    }
+    store(target, "same", 424_242).await;
+    store(target, "differs", 535_353).await;
+    store(target, "mark-on-result", 535_353).await;
+    interrupt(target, "result-on-mark").await;
+    interrupt_with_ttl(target, "later", HOUR).await;
+    interrupt_with_ttl(target, "earlier", 2 * DAY).await;
+}
+
+const CONFLICTS: [&str; 5] = [
+    "differs mayHaveRunTwice",
+    "earlier mayHaveRunTwice",
+    "later mayHaveRunTwice",
+    "mark-on-result mayHaveRunTwice",
+    "result-on-mark mayHaveRunTwice",
+];
+
+#[tokio::test]
+async fn a_result_stays_a_mark_gives_way_and_conflicts_are_listed() {
+    on_each_backend(async |url, target| {
+        let server = RedisServer::start();
+        diverge(&manager_beside(&server, url), target).await;
+        let text = copy(url, &bare(&server), &[]);
+        assert!(text.out.contains("5 keys may have run twice"), "{text:?}");
+        assert!(
+            text.out
+                .ends_with("4 to write: repeat this command with --write\n")
+        );
+
+        for options in [&["--json"][..], &["--json", "--write"]] {
+            let output = copy(url, &bare(&server), options);
+            assert_eq!(output.code, SUCCESS, "{url}: {output:?}");
+            assert_eq!(listed(&output), CONFLICTS, "{url} {options:?}");
+            let expected = json!({ "results": 2, "marks": 2, "hadResult": 3, "hadMark": 1 });
+            assert_eq!(counts(&output), expected);
+            let all = format!("{output:?}{text:?}");
+            assert!(!all.contains("424242") && !all.contains("535353"), "{all}");
+        }
+        assert_eq!(store(target, "differs", 0).await, 535_353);
+        assert_eq!(store(target, "mark-on-result", 0).await, 535_353);
+        assert_eq!(store(target, "result-on-mark", 0).await, 424_242);
+        let marks = target.list_interrupted("*").await.unwrap().keys;
+        let keys: Vec<_> = marks.iter().map(|mark| &mark.key).collect();
+        assert_eq!(keys, ["earlier", "later", "new-mark"]);
+        assert!(is_about(target.interrupted("later").await.unwrap(), DAY));
+        assert!(is_about(
+            target.interrupted("earlier").await.unwrap(),
+            2 * DAY
+        ));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_dry_run_writes_nothing() {
+    let [source, target] = [(); 2].map(|()| RedisServer::start());
+    diverge(&source.manager(), &target.manager()).await;
+    let before = count_writes(&target.raw());
+    let output = copy(&target.url(), &bare(&source), &["--json"]);
+    assert_eq!(counts(&output)["results"], 2, "{output:?}");
+    assert_eq!(count_writes(&target.raw()), before);
+}
+
+#[tokio::test]
+async fn the_source_is_only_read_so_it_may_refuse_writes() {
+    let source = RedisServer::start();
+    let raw = source.raw();
+    store(&source.manager(), "boleto:1", 7).await;
+    interrupt(&source.manager(), "boleto:2").await;
+    let before = count_writes(&raw);
+    for (name, value) in [
+        ("maxmemory", "0"),
+        ("min-replicas-to-write", "1"),
+        ("maxmemory", "1"),
+    ] {
+        raw.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+        raw.run::<()>(&["CONFIG", "SET", name, value]);
+        let target = RedisServer::start();
+        let output = copy(&target.url(), &bare(&source), &["--write", "--json"]);
+        assert_eq!(output.code, SUCCESS, "{name}: {output:?}");
+        assert_eq!(counts(&output), json!({ "results": 1, "marks": 1 }));
+    }
+    assert_eq!(count_writes(&raw), before);
+}
+
+#[tokio::test]
+async fn sentinel_and_every_master_of_a_cluster_can_be_the_source() {
+    let sentinel = Sentinel::start();
+    let cluster = Cluster::start();
+    for (place, locks) in [
+        (sentinel.place(), sentinel.manager()),
+        (cluster.place(), cluster.manager()),
+    ] {
+        for id in 1..=40 {
+            store(&locks, &format!("boleto:{id}"), id).await;
+        }
+        let target = RedisServer::start();
+        let output = copy(&target.url(), &place, &["--write", "--json"]);
+        assert_eq!(counts(&output), json!({ "results": 40 }), "{output:?}");
+        assert_eq!(store(&target.manager(), "boleto:40", 0).await, 40);
+    }
+    // The master's own address and its sentinels lead to the same server.
+    let master = sentinel.servers().get(sentinel.master()).unwrap();
+    for (target, source) in [
+        (master.url(), sentinel.place()),
+        (cluster.url_in(wire::ENVIRONMENT), cluster.place()),
+    ] {
+        let output = copy(&target, &source, &["--write"]);
+        assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+        assert!(output.complaints.contains("the target itself"));
+    }
+}
+
+#[tokio::test]
+async fn a_locked_key_and_a_running_attempt_give_3_until_a_repeat_has_them() {
+    on_each_backend(async |url, target| {
+        let server = RedisServer::start();
+        let source = manager_beside(&server, url);
+        store(&source, "locked", 1).await;
+        store(&source, "free", 2).await;
+        let guard = target.lock("locked").acquire().await.unwrap();
+        for options in [&["--json"][..], &["--json", "--write"]] {
+            let output = copy(url, &bare(&server), options);
+            assert_eq!(output.code, NOT_HELD, "{url}: {output:?}");
+            assert_eq!(listed(&output), ["locked locked"]);
+            assert_eq!(counts(&output), json!({ "results": 1, "locked": 1 }));
+            assert!(output.complaints.contains("repeat this command"));
+        }
+        assert!(
+            !copy(url, &bare(&server), &[])
+                .out
+                .contains("nothing to write")
+        );
+        guard.release().await.unwrap();
+
+        let attempt = source.lock("running").once(DAY).run(async {
+            let output = copy(url, &bare(&server), &["--json", "--write"]);
+            assert_eq!(output.code, NOT_HELD, "{url}: {output:?}");
+            assert_eq!(listed(&output), ["running running"]);
+            assert!(is_about(target.interrupted("running").await.unwrap(), DAY));
+            Ok::<_, ()>(3)
+        });
+        attempt.await.unwrap().unwrap();
+        assert_eq!(copy(url, &bare(&server), &["--write"]).code, SUCCESS);
+        assert_eq!(store(target, "locked", 0).await, 1);
+        assert_eq!(store(target, "running", 0).await, 3);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn other_names_need_across_names() {
+    let server = RedisServer::start();
+    let staging = format!("{}?app={}&env=staging", bare(&server), wire::APP);
+    store(&LockManager::from_url(&staging).unwrap(), "boleto:1", 7).await;
+    for source in [staging, format!("{}?env=staging", bare(&server))] {
+        let output = copy(&server.url(), &source, &["--write"]);
+        assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+        assert!(output.complaints.contains("--across-names"));
+    }
+    assert!(!server.raw().has(&result_key("boleto:1")));
+
+    let source = format!("{}?env=staging", bare(&server));
+    let output = copy(&server.url(), &source, &["--write", "--across-names"]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
+    for names in ["app tests, env staging\n", "app tests, env kit\n"] {
+        assert!(output.out.contains(names), "{output:?}");
+    }
+    assert_eq!(store(&server.manager(), "boleto:1", 0).await, 7);
+}
+
+#[tokio::test]
+async fn the_target_itself_is_refused_under_any_address_but_another_database_is_not() {
+    let server = RedisServer::start();
+    store(&server.manager(), "boleto:1", 7).await;
+    let proxy = tests::fault::Proxy::before(&server.address());
+    for source in [server.url(), format!("redis://{}/0", proxy.address())] {
+        let output = copy(&server.url(), &source, &[]);
+        assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+        assert!(output.complaints.contains("the target itself"));
+    }
+    let other_database = server.url().replace('?', "/1?");
+    let output = copy(&other_database, &bare(&server), &["--write", "--json"]);
+    assert_eq!(counts(&output), json!({ "results": 1 }), "{output:?}");
+}
+
+#[tokio::test]
+async fn the_documented_permissions_and_scan_are_enough_and_no_password_is_printed() {
+    let [source, target] = [(); 2].map(|()| RedisServer::start());
+    store(&source.manager(), "boleto:1", 7).await;
+    interrupt(&source.manager(), "boleto:2").await;
+    let rights = documented_rights(wire::APP, wire::ENVIRONMENT);
+    let [from, to] = [&source, &target].map(|server| {
+        let mut command = vec!["ACL", "SETUSER", "locks", "on", ">s3cret"];
+        command.extend(rights.iter().map(String::as_str));
+        server.raw().run::<()>(&command);
+        tests::server::lock_url("locks:s3cret@", &server.address())
+    });
+    let denied = copy(&to, &from, &["--write"]);
+    assert_eq!(denied.code, lockruntime::cli::NO_REPLY, "{denied:?}");
+    source
+        .raw()
+        .run::<()>(&["ACL", "SETUSER", "locks", "+scan"]);
+    let output = copy(&to, &from, &["--write"]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
+    assert_eq!(store(&target.manager(), "boleto:1", 0).await, 7);
+    // Without INFO, neither check is possible, but the same address still shows the target.
+    for unchecked in ["run_id", "may evict keys"] {
+        assert!(output.complaints.contains(unchecked), "{output:?}");
+    }
+    let itself = copy(&to, &to, &[]);
+    assert_eq!(itself.code, USAGE_ERROR, "{itself:?}");
+    let mistyped = copy(&to, &from.replace("s3cret", "s3cret#s3cret"), &[]);
+    let json = copy(&to, &from, &["--json"]);
+    let all = format!("{denied:?}{output:?}{itself:?}{mistyped:?}{json:?}");
+    assert!(!all.contains("s3cret"), "{all}");
+}
+
+#[tokio::test]
+async fn an_empty_source_gives_3_and_names_the_likely_causes() {
+    let [source, target] = [(); 2].map(|()| RedisServer::start());
+    let elsewhere = LockManager::from_url(&format!("{}?app=other", bare(&source))).unwrap();
+    store(&elsewhere, "boleto:1", 7).await;
+    source.manager().lock("plain").run(async {}).await.unwrap();
+    for options in [&[][..], &["--write"]] {
+        let output = copy(&target.url(), &bare(&source), options);
+        assert_eq!(output.code, NOT_HELD, "{output:?}");
+        assert!(!output.out.contains("nothing to write"), "{output:?}");
+        for cause in ["database number", "appendonly", "Only go on"] {
+            assert!(output.complaints.contains(cause), "{output:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_target_that_evicts_keys_gets_a_warning() {
+    let source = RedisServer::start();
+    store(&source.manager(), "boleto:1", 7).await;
+    let limit = Settings::default().line("maxmemory 100mb");
+    for (policy, warnings) in [("volatile-lru", 1), ("noeviction", 0)] {
+        let target = RedisServer::with(limit.clone().line(&format!("maxmemory-policy {policy}")));
+        let output = copy(&target.url(), &bare(&source), &["--json"]);
+        assert_eq!(output.code, SUCCESS, "{output:?}");
+        assert_eq!(output.complaints.matches("evicts keys").count(), warnings);
+        assert_eq!(
+            output.json()["warnings"].as_array().unwrap().len(),
+            warnings
+        );
+    }
+}
+
+#[test]
+fn a_backend_that_cannot_take_part_is_refused_with_the_reason() {
+    let server = RedisServer::start();
+    let redis = &*server.url();
+    let quorum = "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3";
+    for (target, source, reason) in [
+        (redis, "postgres://me@127.0.0.1:1/db", "lockctl record"),
+        (redis, quorum, "the source keeps no results"),
+        (redis, "memory://", "the source keeps no results"),
+        (redis, "", "--from"),
+        (quorum, redis, "the target keeps no results"),
+        ("memory://", redis, "the target keeps no results"),
+        ("none://?app=a&env=b", redis, "no marks or results"),
+    ] {
+        let output = copy(target, source, &["--write"]);
+        assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+        assert!(output.complaints.contains(reason), "{output:?}");
+    }
+}

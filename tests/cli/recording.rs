@@ -1,0 +1,256 @@
+//! `record`: what it stores, and that its keys are those of the attribute.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
+use lockruntime::{LockError, LockManager, distributed_lock, key};
+use serde_json::json;
+use tests::RedisServer;
+use tests::lockctl::{Output, lockctl};
+use tests::server::{Folder, Settings};
+
+use crate::copying::{count_writes, counts, is_about, listed, store};
+use crate::{DAY, interrupt, interrupt_with_ttl, on_each_backend};
+
+/// A call that returns 0 has run the function.
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "24h",
+    fingerprint = "<cents>",
+    on_interrupted = "refuse"
+)]
+async fn pay(id: u64, cents: u64) -> Result<u64, LockError> {
+    Ok(0)
+}
+
+/// Runs `record --ttl 24h` on a file with these bytes.
+pub(crate) fn record(
+    url: &str,
+    template: &str,
+    bytes: impl AsRef<[u8]>,
+    options: &[&str],
+) -> Output {
+    let folder = Folder::new("record");
+    let path = folder.path().join("rows.csv");
+    std::fs::write(&path, bytes).unwrap();
+    let words = ["record", template, path.to_str().unwrap(), "--ttl", "24h"];
+    lockctl(url, &[&words, options].concat())
+}
+
+#[tokio::test]
+async fn retries_get_the_recorded_value_and_a_stored_result_stays() {
+    on_each_backend(async |url, locks| {
+        interrupt(locks, "boleto:2").await;
+        store(locks, "boleto:3", 5).await;
+        let file = "id,receipt\n1,707070702\n2,707070703\n3,707070704\n1,707070702\n";
+        for options in [&["--json"][..], &["--json", "--write"]] {
+            let options = [options, &["--value", "receipt"]].concat();
+            let output = record(url, "boleto:<id>", file, &options);
+            assert_eq!(output.code, SUCCESS, "{url}: {output:?}");
+            assert_eq!(counts(&output), json!({ "results": 2, "hadResult": 1 }));
+            assert_eq!(listed(&output), ["boleto:2 hadMark"]);
+            assert!(!format!("{output:?}").contains("70707070"), "{output:?}");
+        }
+        for (id, receipt) in [(1, 707_070_702), (2, 707_070_703), (3, 5)] {
+            assert_eq!(locks.scope(pay(id, 990)).await.unwrap(), receipt);
+        }
+        assert!(is_about(
+            locks.stored_result("boleto:1").await.unwrap(),
+            DAY
+        ));
+        assert_eq!(locks.interrupted("boleto:2").await.unwrap(), None);
+        let repeat = record(url, "boleto:<id>", file, &["--value", "receipt"]);
+        assert!(repeat.out.ends_with("\nnothing to write\n"), "{repeat:?}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn without_a_value_retries_do_not_run_and_the_report_says_what_they_get() {
+    let server = RedisServer::start();
+    let output = record(&server.url(), "boleto:<id>", "id\n1\n", &["--write"]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
+    for words in ["\"Already done\"", "boleto:1\n", "app tests, env kit"] {
+        assert!(output.out.contains(words), "{output:?}");
+    }
+    let retry = server.manager().scope(pay(1, 990)).await;
+    assert!(
+        matches!(retry, Err(LockError::NoResult { .. })),
+        "{retry:?}"
+    );
+}
+
+#[tokio::test]
+async fn recorded_marks_refuse_retries_until_they_are_resolved() {
+    on_each_backend(async |url, locks| {
+        interrupt_with_ttl(locks, "boleto:2", DAY / 2).await;
+        store(locks, "boleto:3", 5).await;
+        let options = ["--interrupted", "--write", "--json"];
+        let output = record(url, "boleto:<id>", "id\n1\n2\n3\n", &options);
+        assert_eq!(output.code, SUCCESS, "{url}: {output:?}");
+        let expected = json!({ "marks": 1, "hadMark": 1, "hadResult": 1 });
+        assert_eq!(counts(&output), expected);
+        let repeat = record(url, "boleto:<id>", "id\n1\n2\n3\n", &options);
+        assert_eq!(counts(&repeat), json!({ "hadMark": 2, "hadResult": 1 }));
+        assert!(is_about(locks.interrupted("boleto:1").await.unwrap(), DAY));
+        assert!(is_about(
+            locks.interrupted("boleto:2").await.unwrap(),
+            DAY / 2
+        ));
+
+        let retry = locks.scope(pay(1, 990)).await;
+        assert!(
+            matches!(retry, Err(LockError::Interrupted { .. })),
+            "{retry:?}"
+        );
+        let list = lockctl(url, &["ls", "boleto:1", "--interrupted", "--json"]).json();
+        let expires = list["keys"][0]["expiresAt"].as_str().unwrap();
+        let resolved = lockctl(
+            url,
+            &["resolve", "boleto:1", "--not-done", "--expires", expires],
+        );
+        assert_eq!(resolved.code, SUCCESS, "{resolved:?}");
+        assert_eq!(locks.scope(pay(1, 990)).await.unwrap(), 0);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_dry_run_of_record_writes_nothing() {
+    let server = RedisServer::start();
+    interrupt(&server.manager(), "boleto:2").await;
+    let before = count_writes(&server.raw());
+    for options in [&[][..], &["--interrupted"], &["--value", "id"]] {
+        let output = record(&server.url(), "boleto:<id>", "id\n1\n2\n", options);
+        assert!(output.out.ends_with("with --write\n"), "{output:?}");
+    }
+    assert_eq!(count_writes(&server.raw()), before);
+}
+
+#[tokio::test]
+async fn a_locked_key_gives_3_and_the_others_are_recorded() {
+    let server = RedisServer::start();
+    let locks = server.manager_builder().lease(DAY).build().unwrap();
+    let _guard = locks.lock("boleto:1").acquire().await.unwrap();
+    for (kind, count) in [("--interrupted", "marks"), ("--value=id", "results")] {
+        let options = [kind, "--write", "--json"];
+        let output = record(&server.url(), "boleto:<id>", "id\n1\n2\n", &options);
+        assert_eq!(output.code, NOT_HELD, "{output:?}");
+        assert_eq!(counts(&output), json!({ count: 1, "locked": 1 }));
+    }
+}
+
+#[test]
+fn record_warns_of_evictions_and_refuses_a_backend_without_results() {
+    let limit = Settings::default().line("maxmemory 100mb");
+    let server = RedisServer::with(limit.line("maxmemory-policy allkeys-lru"));
+    let output = record(&server.url(), "boleto:<id>", "id\n1\n", &[]);
+    assert!(output.complaints.contains("evicts keys"), "{output:?}");
+    for url in ["memory://", "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"] {
+        let output = record(url, "boleto:<id>", "id\n1\n", &["--write"]);
+        assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+        assert!(output.complaints.contains("keeps no results"), "{output:?}");
+    }
+}
+
+struct Order<'a> {
+    id: &'a str,
+    r#type: &'a str,
+}
+
+/// Pairs each template with what `key!` makes of it.
+macro_rules! filled {
+    ($($template:literal $(with $name:ident = $value:expr)*),* $(,)?) => {
+        [$(($template, key!($template $(, $name = $value)*))),*]
+    };
+}
+
+#[tokio::test]
+async fn a_template_gives_the_keys_of_the_macro() {
+    let server = RedisServer::start();
+    let memory = LockManager::memory();
+    let long = "é:%".repeat(200);
+    for id in ["42", "a:b", "{x}<y>", "100%", "a \"b\",;\tc", "ação", &long] {
+        let order = Order { id, r#type: "pix" };
+        let cell = format!("\"{}\"", id.replace('"', "\"\""));
+        let file = format!("id,order.id,order.type,id.trim()\n{cell},{cell},pix,{cell}\n");
+        for (template, key) in filled![
+            "boleto:<id>" with id = id,
+            "boleto:{id}" with id = id,
+            "<id>" with id = id,
+            "<id>:{id}/again" with id = id,
+            "<<<id>>>" with id = id,
+            "{{tag}}:{{{id}}} 5%" with id = id,
+            "a<<b>>:<id.trim()>" with id = id,
+            "ordem-é:<order.r#type>:<order.id>" with order = &order,
+        ] {
+            let guard = memory.lock(&key).acquire().await.unwrap();
+            let output = record(&server.url(), template, &file, &["--json"]);
+            let expected = json!([guard.key().as_str()]);
+            assert_eq!(output.json()["source"]["firstKeys"], expected, "{template}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_template_or_option_is_refused() {
+    let server = RedisServer::start();
+    for (template, options, reason) in [
+        ("boleto:42", &[][..], "no placeholder"),
+        ("boleto:{{id}}", &[], "no placeholder"),
+        ("boleto:<id", &[], "unmatched <"),
+        ("boleto:<id}", &[], "unmatched <"),
+        ("boleto:<id>>", &[], "unmatched >"),
+        ("boleto:<>", &[], "empty placeholder"),
+        ("<id>-<id>", &[], "needs a :"),
+        ("\"boleto:<id>\"", &[], "around it"),
+        ("key = \"boleto:<id>\"", &[], "around it"),
+        ("lib_lock:app:prod:boleto:<id>", &[], "prefix"),
+        ("boleto:<number>", &[], "no column is called number"),
+        (
+            "boleto:<id>",
+            &["--value", "recipt"],
+            "no column is called recipt",
+        ),
+        (
+            "boleto:<id>",
+            &["--value", "id", "--interrupted"],
+            "cannot be used with",
+        ),
+    ] {
+        let output = record(&server.url(), template, "id\n1\n", options);
+        assert_eq!(output.code, USAGE_ERROR, "{template}: {output:?}");
+        assert!(output.complaints.contains(reason), "{template}: {output:?}");
+    }
+    for ttl in ["24", "0s", "1M", "400d"] {
+        let output = lockctl(&server.url(), &["record", "<id>", "-", "--ttl", ttl]);
+        assert_eq!(output.code, USAGE_ERROR, "{ttl}: {output:?}");
+        assert!(output.complaints.contains("--ttl"), "{output:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_dash_reads_standard_input() {
+    let server = RedisServer::start();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_lockctl_program"));
+    command.env("LOCK_URL", server.url());
+    command.args([
+        "record",
+        "boleto:<id>",
+        "-",
+        "--ttl=1h",
+        "--value=receipt",
+        "--write",
+    ]);
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut input = child.stdin.take().unwrap();
+    input.write_all(b"id,receipt\n1,7").unwrap();
+    drop(input);
+    assert!(child.wait().unwrap().success());
+    assert_eq!(store(&server.manager(), "boleto:1", 0).await, 7);
+}

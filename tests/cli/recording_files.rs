@@ -1,0 +1,147 @@
+//! `record` with files as people save them.
+
+use lockruntime::cli::{SUCCESS, USAGE_ERROR};
+use serde_json::json;
+use tests::RedisServer;
+
+use crate::copying::{count_writes, result_key};
+use crate::recording::record;
+
+const PLAIN: &str = "name,id,receipt\nAna,007,1\n\"Lu, Bo\",é-2,\"{\"\"a\"\":\"\"b;\"\"}\"\n";
+
+fn to_utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    let units = std::iter::once(0xfeff).chain(text.encode_utf16());
+    units.flat_map(to_bytes).collect()
+}
+
+#[test]
+fn every_way_to_save_a_table_gives_the_same_keys_and_values() {
+    let server = RedisServer::start();
+    let raw = server.raw();
+    let separated = |by: &str| PLAIN.replace(',', by);
+    let texts = [
+        PLAIN.to_owned(),
+        separated(";"),
+        separated("\t"),
+        format!("\u{feff}{PLAIN}"),
+        PLAIN.replace('\n', "\r\n"),
+        PLAIN.replace('\n', "\r"),
+        PLAIN.trim_end().to_owned(),
+        PLAIN
+            .replace("007,1", " 007\u{a0}, 1 ")
+            .replace(",id,", ", id ,"),
+        PLAIN.replace("007", " \"007\" "),
+        PLAIN.replace("name,id,receipt", "Name,ID,\"Receipt\""),
+        format!("Charges by id; receipt\nid,,\n\n{PLAIN}"),
+        format!("sep=;\n{}", separated(";")),
+        PLAIN.replace('\n', "\n\n,,\n  \n"),
+        PLAIN.replace("Ana", "\"A \"\"b\"\"\r\nc\""),
+        PLAIN.replace("Ana", "5\" disk"),
+        format!("{PLAIN}\u{feff}{PLAIN}"),
+    ];
+    let mut files = texts.map(String::into_bytes).to_vec();
+    files.push(to_utf16(&separated("\t"), u16::to_le_bytes));
+    files.push(to_utf16(PLAIN, u16::to_be_bytes));
+    files.push(
+        [
+            b"Endere\xe7o",
+            &PLAIN.as_bytes()[4..16],
+            b"Jo\xe3o",
+            &PLAIN.as_bytes()[19..],
+        ]
+        .concat(),
+    );
+    for file in files {
+        raw.run::<()>(&["FLUSHALL"]);
+        let options = ["--value", "receipt", "--write"];
+        let output = record(&server.url(), "boleto:<id>", &file, &options);
+        let shown = String::from_utf8_lossy(&file);
+        assert_eq!(output.code, SUCCESS, "{shown:?}: {output:?}");
+        assert_eq!(raw.keys(&result_key("*")).len(), 2, "{shown:?}");
+        for (key, stored) in [("boleto:007", " \n1"), ("boleto:é-2", " \n{\"a\":\"b;\"}")] {
+            let found: Option<String> = raw.run(&["GET", &result_key(key)]);
+            assert_eq!(found.as_deref(), Some(stored), "{shown:?}");
+        }
+    }
+}
+
+#[test]
+fn a_mistake_names_its_line_and_cause_and_nothing_is_written() {
+    let server = RedisServer::start();
+    let large = format!("2,\"\"\"{}\"\"\",", "x".repeat(256 * 1_024));
+    let rows: [(&[u8], &str); 16] = [
+        (b"2.37909E+46,1,", "spreadsheet has rounded"),
+        (b"\"2,37909E+46\",1,", "spreadsheet has rounded"),
+        (b"1e+21,1,", "spreadsheet has rounded"),
+        (b"2,2.37909E+46,", "spreadsheet has rounded"),
+        (b"#N/A,1,", "instead of an id"),
+        (b"'002,1,", "marks text"),
+        (b" ,1,", "the column id is empty"),
+        (b"Jo\xe3o,1,", "UTF-8"),
+        (b"1,424242,", "another value on line 2"),
+        (b"2,,", "the value is empty"),
+        (b"2,r-424242,", "isn't JSON"),
+        (large.as_bytes(), "the limit is 262144"),
+        (b"2,1", "cells (3 and 2)"),
+        (b"2,1,Lu, Bo", "cells (3 and 4)"),
+        (b"2,1,\"Lu", "isn't closed"),
+        (b"2,1,\"Lu\n3,1,\"Bo", "isn't closed"),
+    ];
+    let before = count_writes(&server.raw());
+    for (row, cause) in rows {
+        for end in ["\n", "\r\n", "\r"] {
+            let lines: [&[u8]; 6] = [b"id,receipt,note", b"1,7,", b"", row, b"9,7,", b""];
+            let file = lines.join(end.as_bytes());
+            let options = ["--value", "receipt", "--write"];
+            let output = record(&server.url(), "boleto:<id>", file, &options);
+            assert_eq!(output.code, USAGE_ERROR, "{cause}: {output:?}");
+            let message = output.complaints;
+            assert!(
+                message.contains("line 4: ") && message.contains(cause),
+                "{cause}: {message}"
+            );
+            assert!(!message.contains("424242"), "{message}");
+        }
+    }
+    assert_eq!(count_writes(&server.raw()), before);
+}
+
+#[test]
+fn a_file_without_a_clear_table_is_refused() {
+    let server = RedisServer::start();
+    let cut_off = to_utf16("id\n12", u16::to_le_bytes);
+    let files: [(&[u8], &str); 10] = [
+        (b"", "is empty"),
+        (b"id\n\n", "no rows"),
+        (b"1\n2\n", "no column is called id"),
+        (b"id|name\n1|a\n", "no column is called id"),
+        (b"id,ID\n1,2\n", "two columns are called id"),
+        (b"id\n1,234\n", "cells (1 and 2)"),
+        (b"id\n1;paid\n", "a semicolon or a tab"),
+        (b"id\n\"1\";\"paid\"\n", "a semicolon or a tab"),
+        (b"PK\x03\x04\0\0", "workbook"),
+        (cut_off.split_last().unwrap().1, "cut off"),
+    ];
+    for (file, cause) in files {
+        let output = record(&server.url(), "boleto:<id>", file, &["--write"]);
+        assert_eq!(output.code, USAGE_ERROR, "{cause}: {output:?}");
+        assert!(output.complaints.contains(cause), "{cause}: {output:?}");
+    }
+}
+
+#[test]
+fn an_id_that_may_be_real_is_kept_and_a_doubtful_one_gets_a_warning() {
+    let server = RedisServer::start();
+    for (id, warnings) in [
+        ("12e46", 0),
+        ("550e8400-e29b", 0),
+        ("23790123456000000012345678901234567890000015000", 0),
+        ("42.0", 1),
+        ("1.234.567", 1),
+        ("1234567890123450000", 1),
+    ] {
+        let json = record(&server.url(), "<id>", format!("id\n{id}\n"), &["--json"]).json();
+        assert_eq!(json["source"]["firstKeys"], json!([id]));
+        assert_eq!(json["warnings"].as_array().unwrap().len(), warnings, "{id}");
+    }
+}
