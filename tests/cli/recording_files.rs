@@ -69,11 +69,12 @@ fn every_way_to_save_a_table_gives_the_same_keys_and_values() {
 fn a_mistake_names_its_line_and_cause_and_nothing_is_written() {
     let server = RedisServer::start();
     let large = format!("2,\"\"\"{}\"\"\",", "x".repeat(256 * 1_024));
-    let rows: [(&[u8], &str); 16] = [
+    let rows: [(&[u8], &str); 17] = [
         (b"2.37909E+46,1,", "spreadsheet has rounded"),
         (b"\"2,37909E+46\",1,", "spreadsheet has rounded"),
         (b"1e+21,1,", "spreadsheet has rounded"),
         (b"2,2.37909E+46,", "spreadsheet has rounded"),
+        (b"42.0,1,", "for a float"),
         (b"#N/A,1,", "instead of an id"),
         (b"'002,1,", "marks text"),
         (b" ,1,", "the column id is empty"),
@@ -136,7 +137,7 @@ fn an_id_that_may_be_real_is_kept_and_a_doubtful_one_gets_a_warning() {
         ("12e46", 0),
         ("550e8400-e29b", 0),
         ("23790123456000000012345678901234567890000015000", 0),
-        ("42.0", 1),
+        ("42.00", 1),
         ("1.234.567", 1),
         ("1234567890123450000", 1),
     ] {

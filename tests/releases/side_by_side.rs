@@ -5,6 +5,7 @@ use std::time::Duration;
 use lockruntime::Resolution;
 use serde_json::json;
 use tests::lockctl::lockctl;
+use tests::server::Folder;
 
 use crate::process::{BOTH_DIRECTIONS, Peer};
 use crate::storage::Storage;
@@ -261,6 +262,36 @@ async fn the_release_refuses_a_key_that_an_effect_has_marked_until_today_resolve
             resolves.await.unwrap().unwrap();
             assert_eq!(released.ask(&retry), retried);
         }
+    }
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn the_release_replays_what_copy_and_record_have_written() {
+    let [start_redis, _] = Storage::BOTH;
+    let source = start_redis();
+    let retry = "once function copied 100";
+    let first = Peer::released(&source).ask(retry);
+    let folder = Folder::new("record");
+    let file = folder.path().join("rows.csv");
+    let value = first["value"].to_string().replace('"', "\"\"");
+    std::fs::write(&file, format!("id,value\nrecorded,\"{value}\"\n")).unwrap();
+    let record = [
+        "record",
+        "order:<id>",
+        file.to_str().unwrap(),
+        "--ttl=1h",
+        "--value=value",
+    ];
+    for start in Storage::BOTH {
+        let target = start();
+        for words in [&["copy", "--from", &source.url()][..], &record] {
+            let output = lockctl(&target.url(), &[words, &["--write"]].concat());
+            assert_eq!(output.code, 0, "{output:?}");
+        }
+        let mut released = Peer::released(&target);
+        released.assert_replays(retry, &first);
+        released.assert_replays("once function recorded 100", &first);
     }
 }
 

@@ -47,6 +47,16 @@ pub(super) fn read_id(cell: &[u8]) -> Result<&str, String> {
              save it from a spreadsheet unless that column is text"
         ));
     }
+    // Rust's `Display` writes a whole float without a fraction, so this isn't the service's id.
+    if id
+        .strip_suffix(".0")
+        .or(id.strip_suffix(",0"))
+        .is_some_and(is_digits)
+    {
+        return Err(format!(
+            "has {id}, because the export has taken the id for a float; export it as text"
+        ));
+    }
     let is_overflow = id.len() > 2 && id.bytes().all(|byte| byte == b'#');
     if MISSING_IDS.contains(&id) || is_overflow {
         return Err(format!(
@@ -108,7 +118,7 @@ fn is_scientific(text: &str) -> bool {
     }
 }
 
-/// Whether a spreadsheet may have made this from another number, as with `42.0`, `1,234` or
+/// Whether a spreadsheet may have made this from another number, as with `42.00`, `1,234` or
 /// `1234567890123450000`. A real id can look like that too, so it is no error.
 pub(super) fn may_be_reformatted(id: &str) -> bool {
     if is_digits(id) {
