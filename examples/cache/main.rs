@@ -54,7 +54,7 @@ async fn main() -> Result<(), Failure> {
     let origin_calls = Arc::new(AtomicUsize::new(0));
     let mut instances = Vec::new();
     for _ in 0..2 {
-        // Like two processes, they each have their own manager and their own `SingleFlight`.
+        // Like two processes, they each have their own manager and their own `SingleFlight`s.
         let locks = match env::var_os("LOCK_URL") {
             Some(_) => LockManager::from_env()?,
             None => LockManager::builder().backend(memory.clone()).build()?,
@@ -62,6 +62,7 @@ async fn main() -> Result<(), Failure> {
         let state = AppState {
             locks,
             products: SingleFlight::new(),
+            stale_products: SingleFlight::new(),
             cache: cache.clone(),
             origin_calls: Arc::clone(&origin_calls),
         };
@@ -122,7 +123,8 @@ async fn send_requests(instances: &[Instance], path: &str) -> Result<String, Fai
     while let Some(response) = requests.join_next().await {
         *counts.entry(response??.status().as_u16()).or_default() += 1;
     }
-    while instances.iter().any(|it| it.state.products.running() > 0) {
+    let is_refreshing = |instance: &Instance| instance.state.stale_products.running() > 0;
+    while instances.iter().any(is_refreshing) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let describe = |(status, count)| format!("{count} with status {status}");

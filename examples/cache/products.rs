@@ -39,8 +39,8 @@ pub(crate) async fn product(state: &AppState, id: u64) -> Outcome {
 }
 
 async fn fill(state: AppState, id: u64) -> Outcome {
-    let key = lockruntime::key!("product:<id>");
-    let lock = state.locks.lock(&key).template("product:<id>");
+    let key = lockruntime::key!("cache:product:<id>");
+    let lock = state.locks.lock(&key).template("cache:product:<id>");
     let lock = lock.lease(Duration::from_secs(5));
     // The lock only saves work, so go on after any error. Trying first notices an outage sooner.
     let _guard = match lock.clone().try_acquire().await {
@@ -95,8 +95,10 @@ pub(crate) async fn product_or_stale(state: &AppState, id: u64) -> Outcome {
         return product(state, id).await;
     };
     // Nobody waits for a refresh, so without a limit, one crawler could start thousands.
-    if state.products.running() < 32 {
-        drop(state.products.run(id, fill(state.clone(), id)));
+    if state.stale_products.running() < 32 {
+        let owned = state.clone();
+        let refresh = async move { product(&owned, id).await };
+        drop(state.stale_products.run(id, refresh));
     }
     stale
 }

@@ -17,6 +17,7 @@ const COPY_TTL: Duration = Duration::from_secs(600);
 pub(crate) struct AppState {
     pub(crate) locks: LockManager,
     pub(crate) products: SingleFlight<u64, Outcome>,
+    pub(crate) stale_products: SingleFlight<u64, Outcome>,
     pub(crate) cache: Storage,
     pub(crate) origin_calls: Arc<AtomicUsize>,
 }

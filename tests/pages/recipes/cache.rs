@@ -221,7 +221,7 @@ async fn a_cache_that_hangs_fails_no_request_and_keeps_no_lock() {
     let state = AppState::new(locks.manager().clone(), &world);
     let answer = timing::soon("the request ends", product_or_stale(state)).await;
     assert_eq!(answer.unwrap(), "product 1");
-    let lock = locks.manager().lock("product:1");
+    let lock = locks.manager().lock("cache:product:1");
     drop(lock.try_acquire().await.unwrap());
 }
 
@@ -416,4 +416,56 @@ async fn a_crawler_of_stale_values_starts_a_limited_number_of_refreshes() {
         assert_eq!(describe(outcome).unwrap(), "old");
     }
     assert_eq!(world.get().calls, 32);
+}
+
+#[tokio::test(start_paused = true)]
+async fn loads_of_uncached_products_do_not_use_up_the_limit_on_refreshes() {
+    let locks = TestLocks::new();
+    let world = Shared::default();
+    let state = AppState::new(locks.manager().clone(), &world);
+    world.hold_replies();
+    for id in 100..200 {
+        let state = state.clone();
+        tokio::spawn(async move { products::product_or_stale(&state, id).await });
+    }
+    world.until_calls(100).await;
+    keep_old_copy(&world, 1);
+    assert_eq!(product_or_stale(state.clone()).await.unwrap(), "old");
+    timing::pass(Duration::from_secs(1)).await;
+    assert_eq!(world.get().calls, 101);
+    world.send_replies();
+    timing::pass(Duration::from_secs(1)).await;
+    assert_eq!(product_or_stale(state).await.unwrap(), "product 1");
+}
+
+#[tokio::test]
+async fn a_refresh_and_a_request_share_one_load_in_an_outage() {
+    let (_redis, service) = Service::in_outage(RedisServer::kill).await;
+    let state = &service.instances[0];
+    keep_old_copy(&service.world, 1);
+    service.world.hold_replies();
+    assert_eq!(product_or_stale(state.clone()).await.unwrap(), "old");
+    service.world.until_calls(1).await;
+    let reads = service.world.get().reads;
+    let request = service.start(1, product);
+    service.world.until("a miss", |it| it.reads > reads).await;
+    assert_eq!(state.products.running(), 1);
+    service.world.send_replies();
+    assert_all(&finish(request).await, Ok("product 1"));
+    assert_eq!(service.world.get().calls, 1);
+}
+
+#[lockruntime::distributed_lock(key = "product:<id>")]
+async fn reserve(state: &AppState, id: u64) -> Result<String, Failure> {
+    describe(products::product(state, id).await)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_function_that_locks_its_product_reads_the_cache_without_waiting_for_itself() {
+    let locks = TestLocks::new();
+    let state = AppState::new(locks.manager().clone(), &Shared::default());
+    let reserved = state.locks.scope(reserve(&state, 1));
+    // This is virtual time, and half of the recipe's `wait`.
+    let reserved = tokio::time::timeout(Duration::from_secs(5), reserved).await;
+    assert_eq!(reserved.unwrap().unwrap(), "product 1");
 }

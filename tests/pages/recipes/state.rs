@@ -16,6 +16,7 @@ use super::products::{Outcome, Product, ProductError};
 pub(super) struct AppState {
     pub(super) locks: LockManager,
     pub(super) products: SingleFlight<u64, Outcome>,
+    pub(super) stale_products: SingleFlight<u64, Outcome>,
     pub(super) refreshes: Refreshes,
     pub(super) world: Shared,
     /// The number of migration steps in this instance's release.
@@ -154,6 +155,7 @@ impl AppState {
         Self {
             locks,
             products: SingleFlight::new(),
+            stale_products: SingleFlight::new(),
             refreshes: SingleFlight::new(),
             world: world.clone(),
             steps: 3,
