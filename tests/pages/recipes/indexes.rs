@@ -2,61 +2,55 @@
 
 use futures_util::future::join_all;
 use lockruntime::distributed_lock;
-use sqlx::SqlSafeStr;
-use sqlx_core::migrate::{Migration, MigrationType};
+use sqlx::{AssertSqlSafe, PgPool, SqlSafeStr};
+use sqlx_core::migrate::{Migration, MigrationType, Migrator};
 use tests::joined::Joined;
 use tests::postgres::{self, DATABASE, PostgresServer, Sql};
 use tests::timing;
+use tokio::task::JoinSet;
 
 use super::code::Failure;
 use super::{find_code, patient};
 
-// Begin recipes.md
-use sqlx::PgPool;
-// On the page: use sqlx::migrate::{Migrate, Migrator};
-use sqlx_core::migrate::{Migrate, Migrator};
-
-async fn run_migrator(db: &PgPool, migrator: &Migrator) -> Result<(), Failure> {
-    // After an error, dropping this connection closes it, which releases sqlx's lock.
-    let mut connection = db.acquire().await?.detach();
-    // Wait for a crashed instance's build, which still holds sqlx's lock.
-    connection.lock().await?;
-    let find_invalid = sqlx::query(
-        "SELECT FROM pg_index WHERE indexrelid = to_regclass('orders_by_user') AND NOT indisvalid",
-    );
-    let invalid = find_invalid.fetch_optional(&mut connection).await?;
-    if invalid.is_some() {
-        let drop_index = sqlx::query("DROP INDEX CONCURRENTLY orders_by_user");
-        drop_index.execute(&mut connection).await?;
-    }
-    migrator.run(&mut connection).await?;
-    Ok(connection.unlock().await?)
-}
-// End recipes.md
-
 const BUILD: &str =
     "FROM pg_stat_activity WHERE query LIKE 'CREATE INDEX%' AND wait_event_type = 'Lock'";
 
-/// The page's `migrate`, with the page's step.
-#[distributed_lock(key = "migrations", wait = "1h", endless = true)]
-async fn migrate(db: &PgPool) -> Result<(), Failure> {
-    let sql = find_code("CREATE INDEX CONCURRENTLY IF").into_sql_str();
-    let has_no_transaction = true;
-    let step = Migration::new(
-        1,
-        "index".into(),
-        MigrationType::Simple,
-        sql,
-        has_no_transaction,
-    );
-    run_migrator(db, &Migrator::with_migrations(vec![step])).await
+/// The page's index, and a second one that a later release adds in the same way.
+const INDEXES: [&str; 2] = ["orders_by_user", "orders_by_day"];
+
+/// Returns the page's inline code, for the last index of a release that has `count` of them.
+fn find_code_for(count: usize, start: &str) -> String {
+    find_code(start).replace(INDEXES[0], INDEXES[count - 1])
 }
 
-async fn start_up(server: &PostgresServer, joined: &Joined) -> Result<(), Failure> {
+/// The page's `migrate`, with the page's steps.
+#[distributed_lock(key = "migrations", wait = "1h", endless = true)]
+async fn migrate(pool: &PgPool, count: usize) -> Result<(), Failure> {
+    let step = |number: usize| {
+        let sql = AssertSqlSafe(find_code_for(number, "CREATE INDEX CONCURRENTLY "));
+        let has_no_transaction = true;
+        Migration::new(
+            number.try_into().unwrap(),
+            "index".into(),
+            MigrationType::Simple,
+            sql.into_sql_str(),
+            has_no_transaction,
+        )
+    };
+    let migrator = Migrator::with_migrations((1..=count).map(step).collect());
+    Ok(migrator.run(pool).await?)
+}
+
+/// Starts an instance whose release has `count` indexes. An exit is imitated by dropping its pool.
+async fn start_up(server: &PostgresServer, joined: &Joined, count: usize) -> Result<(), Failure> {
     let address = server.address();
     let locks = joined.watch(patient(&postgres::url(&address, DATABASE)));
-    let db = PgPool::connect(&format!("postgres://postgres@{address}/{DATABASE}")).await?;
-    locks.build()?.scope(migrate(&db)).await
+    let locks = locks.build()?;
+    let pool = PgPool::connect(&format!("postgres://postgres@{address}/{DATABASE}")).await?;
+    // The migration must be `Send`. Dropping this set aborts it.
+    let mut task = JoinSet::new();
+    task.spawn(async move { locks.scope(migrate(&pool, count)).await });
+    task.join_next().await.unwrap()?
 }
 
 /// Creates the table, and returns a session whose open transaction holds the build back.
@@ -73,9 +67,33 @@ async fn until_found(server: &PostgresServer, rows: &str) {
     timing::until(rows, timing::timeout(), is_found).await;
 }
 
-fn is_index_valid(server: &PostgresServer) -> bool {
-    let query = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'orders_by_user'::regclass";
-    server.sql(DATABASE).run(query) == ["t"]
+fn is_index_valid(server: &PostgresServer, count: usize) -> bool {
+    let name = INDEXES[count - 1];
+    let query = format!("SELECT indisvalid FROM pg_index WHERE indexrelid = '{name}'::regclass");
+    server.sql(DATABASE).run(&query) == ["t"]
+}
+
+fn count_recorded(server: &PostgresServer) -> usize {
+    let mut sql = server.sql(DATABASE);
+    sql.value("SELECT count(*) FROM _sqlx_migrations")
+}
+
+/// Checks that every start fails with the page's error, until the page's step has been taken.
+async fn check_recovery(server: &PostgresServer, count: usize) {
+    let joined = Joined::default();
+    let start_three = || join_all((0..3).map(|_| start_up(server, &joined, count)));
+    for start in timing::soon("all fail", start_three()).await {
+        let error = start.unwrap_err().to_string();
+        let expected = find_code_for(count, "relation ");
+        assert!(error.contains(&expected), "{error}");
+    }
+    assert_eq!(count_recorded(server), count - 1);
+
+    server.sql(DATABASE).run(&find_code_for(count, "DROP "));
+    let starts = timing::soon("all start", start_three()).await;
+    assert!(starts.iter().all(Result::is_ok), "{starts:?}");
+    assert!(is_index_valid(server, count));
+    assert_eq!(count_recorded(server), count);
 }
 
 #[tokio::test]
@@ -83,7 +101,7 @@ async fn all_instances_start_although_they_wait_during_the_build() {
     let server = PostgresServer::start(&[]);
     let mut writer = start_writer(&server);
     let joined = Joined::default();
-    let instances = join_all((0..3).map(|_| start_up(&server, &joined)));
+    let instances = join_all((0..3).map(|_| start_up(&server, &joined, 1)));
     let commit = async {
         until_found(&server, BUILD).await;
         joined.until(2).await;
@@ -91,40 +109,54 @@ async fn all_instances_start_although_they_wait_during_the_build() {
     };
     let (starts, ()) = timing::soon("all start", async { tokio::join!(instances, commit) }).await;
     assert!(starts.iter().all(Result::is_ok), "{starts:?}");
-    assert!(is_index_valid(&server));
+    assert!(is_index_valid(&server, 1));
 }
 
 #[tokio::test]
-async fn the_next_instances_rebuild_an_index_whose_build_was_cut_off() {
+async fn no_index_whose_build_was_cut_off_is_recorded_until_it_is_dropped_and_built_again() {
     let server = PostgresServer::start(&[]);
     let mut writer = start_writer(&server);
     let joined = Joined::default();
-    let cut_off = async {
-        until_found(&server, BUILD).await;
-        let terminate = format!("SELECT pg_terminate_backend(pid) {BUILD}");
-        server.sql(DATABASE).run(&terminate);
-    };
-    let (first, ()) = tokio::join!(start_up(&server, &joined), cut_off);
-    first.unwrap_err();
-    writer.run("COMMIT");
-    assert!(!is_index_valid(&server));
-
-    let instances = join_all((0..3).map(|_| start_up(&server, &joined)));
-    let starts = timing::soon("all start", instances).await;
-    assert!(starts.iter().all(Result::is_ok), "{starts:?}");
-    assert!(is_index_valid(&server));
+    for (count, end) in [(1, "pg_terminate_backend"), (2, "pg_cancel_backend")] {
+        let cut_off = async {
+            until_found(&server, BUILD).await;
+            let mut sql = server.sql(DATABASE);
+            sql.run(&format!("SELECT {end}(pid) {BUILD}"));
+        };
+        let (first, ()) = tokio::join!(start_up(&server, &joined, count), cut_off);
+        first.unwrap_err();
+        writer.run("COMMIT");
+        assert!(!is_index_valid(&server, count));
+        check_recovery(&server, count).await;
+        writer.run("BEGIN; INSERT INTO orders VALUES (1)");
+    }
 }
 
 /// A crash is imitated: the instance is dropped, which closes its connection.
 #[tokio::test]
-async fn the_index_is_valid_although_a_crashed_instances_build_starts_late() {
+async fn a_valid_index_of_a_crashed_instance_fails_each_start_until_it_is_dropped() {
+    let server = PostgresServer::start(&[]);
+    let mut writer = start_writer(&server);
+    let joined = Joined::default();
+    tokio::select! {
+        early = start_up(&server, &joined, 1) => panic!("it didn't wait: {early:?}"),
+        () = until_found(&server, BUILD) => {}
+    }
+    writer.run("COMMIT");
+    let is_built = || is_index_valid(&server, 1);
+    timing::until("the server finishes the build", timing::timeout(), is_built).await;
+    check_recovery(&server, 1).await;
+}
+
+#[tokio::test]
+async fn a_crashed_instances_build_that_deadlocks_with_the_next_start_is_not_recorded() {
     let server = PostgresServer::start(&[]);
     let mut writer = start_writer(&server);
     // As during a `VACUUM`, the build waits before it has created anything.
     writer.run("LOCK orders IN SHARE UPDATE EXCLUSIVE MODE");
     let joined = Joined::default();
     tokio::select! {
-        early = start_up(&server, &joined) => panic!("it didn't wait: {early:?}"),
+        early = start_up(&server, &joined, 1) => panic!("it didn't wait: {early:?}"),
         () = until_found(&server, BUILD) => {}
     }
     // Only the old session detects the deadlock, so its build fails and leaves an invalid index.
@@ -138,9 +170,10 @@ async fn the_index_is_valid_although_a_crashed_instances_build_starts_late() {
         .await;
         writer.run("COMMIT");
     };
-    let next = async { tokio::join!(start_up(&server, &joined), commit).0 };
-    timing::soon("the next instance starts", next)
+    let next = async { tokio::join!(start_up(&server, &joined, 1), commit).0 };
+    timing::soon("the next start fails", next)
         .await
-        .unwrap();
-    assert!(is_index_valid(&server));
+        .unwrap_err();
+    assert!(!is_index_valid(&server, 1));
+    check_recovery(&server, 1).await;
 }

@@ -221,6 +221,5 @@ fn the_code_of_the_recipes_is_tested() {
     Page::read("lockruntime/src/docs/guide/recipes.md")
         .file("examples/cache/products.rs")
         .file("tests/pages/recipes/code.rs")
-        .file("tests/pages/recipes/indexes.rs")
         .assert_same();
 }
