@@ -8,20 +8,21 @@ use std::time::Duration;
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockManager, distributed_lock};
 use tests::page::Page;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 // Begin questions.md
-// Call this after each edit has committed.
-fn schedule_reindex(state: &AppState, id: u64) {
-    // A handler that waits in the queue is dropped if its client disconnects, but a task isn't.
-    let rebuild = state.locks.scope(reindex(state.clone(), id));
-    tokio::spawn(async move {
-        if let Err(error) = rebuild.await {
-            eprintln!("reindexing {id}: {error}");
-        }
-    });
+async fn edit(state: AppState, id: u64, text: String) -> Result<(), Failure> {
+    // A disconnect drops a handler, even while its edit commits, but not a task.
+    let task = tokio::spawn(state.locks.clone().scope(async move {
+        state.save_edit(id, text).await?;
+        let log = move |error| eprintln!("reindexing {id}: {error}");
+        let rebuild = state.locks.scope(reindex(state.clone(), id));
+        tokio::spawn(async move { rebuild.await.map_err(log) });
+        Ok(())
+    }));
+    task.await?
 }
 
 #[distributed_lock(key = "search:<id>")]
@@ -61,6 +62,13 @@ struct Row {
 }
 
 impl AppState {
+    /// The database commits before it replies.
+    async fn save_edit(&self, _: u64, _: String) -> Result<(), Failure> {
+        self.world.version.fetch_add(1, SeqCst);
+        sleep(Duration::from_millis(20)).await;
+        Ok(())
+    }
+
     async fn read_row(&self, _: u64) -> Result<Row, Failure> {
         Ok(Row {
             version: self.world.version.load(SeqCst),
@@ -83,17 +91,16 @@ impl AppState {
 
 /// Edits once, and then ten times during the rebuild, on two instances. Returns the version of the
 /// document, and the number of rebuilds.
-async fn edit_during_a_rebuild(after_edit: fn(&AppState, u64)) -> (u64, u64) {
+async fn edit_during_a_rebuild(edit: impl AsyncFn(AppState)) -> (u64, u64) {
     let first = TestLocks::new();
     let instances = [first.another_process(), first];
     let world = Arc::new(World::default());
     for instance in instances.iter().cycle().take(11) {
-        world.version.fetch_add(1, SeqCst);
         let state = AppState {
             locks: instance.manager().clone(),
             world: Arc::clone(&world),
         };
-        after_edit(&state, 1);
+        edit(state).await;
         sleep(Duration::from_millis(50)).await;
     }
     sleep(Duration::from_secs(60)).await;
@@ -102,15 +109,27 @@ async fn edit_during_a_rebuild(after_edit: fn(&AppState, u64)) -> (u64, u64) {
 
 #[tokio::test(start_paused = true)]
 async fn one_further_rebuild_indexes_ten_edits() {
-    assert_eq!(edit_during_a_rebuild(schedule_reindex).await, (11, 2));
+    let connected = async |state| edit(state, 1, String::new()).await.unwrap();
+    assert_eq!(edit_during_a_rebuild(connected).await, (11, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn edits_are_indexed_although_their_clients_disconnect_during_the_commit() {
+    let disconnecting = async |state| {
+        let handler = edit(state, 1, String::new());
+        let reply = timeout(Duration::from_millis(10), handler).await;
+        reply.unwrap_err();
+    };
+    assert_eq!(edit_during_a_rebuild(disconnecting).await, (11, 2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn skip_mode_loses_those_edits() {
-    let schedule = |state: &AppState, id| {
-        tokio::spawn(state.locks.scope(reindex_or_skip(state.clone(), id)));
+    let skipping = async |state: AppState| {
+        state.save_edit(1, String::new()).await.unwrap();
+        tokio::spawn(state.locks.scope(reindex_or_skip(state.clone(), 1)));
     };
-    assert_eq!(edit_during_a_rebuild(schedule).await, (1, 1));
+    assert_eq!(edit_during_a_rebuild(skipping).await, (1, 1));
 }
 
 #[test]
