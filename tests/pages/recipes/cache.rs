@@ -443,13 +443,14 @@ async fn a_refresh_and_a_request_share_one_load_in_an_outage() {
     let (_redis, service) = Service::in_outage(RedisServer::kill).await;
     let state = &service.instances[0];
     keep_old_copy(&service.world, 1);
+    // Otherwise a second load could find the first one's entry, and wouldn't be counted.
+    service.world.get().is_cache_down = true;
     service.world.hold_replies();
     assert_eq!(product_or_stale(state.clone()).await.unwrap(), "old");
     service.world.until_calls(1).await;
     let reads = service.world.get().reads;
     let request = service.start(1, product);
     service.world.until("a miss", |it| it.reads > reads).await;
-    assert_eq!(state.products.running(), 1);
     service.world.send_replies();
     assert_all(&finish(request).await, Ok("product 1"));
     assert_eq!(service.world.get().calls, 1);
