@@ -15,12 +15,17 @@ use super::{find_code, patient};
 const BUILD: &str =
     "FROM pg_stat_activity WHERE query LIKE 'CREATE INDEX%' AND wait_event_type = 'Lock'";
 
-/// The page's index, and a second one that a later release adds in the same way.
-const INDEXES: [&str; 2] = ["orders_by_user", "orders_by_day"];
+/// Returns the name of the page's index, or of a second one that a later release adds.
+fn index_name(number: usize) -> &'static str {
+    match number {
+        1 => "orders_by_user",
+        _ => "orders_by_day",
+    }
+}
 
 /// Returns the page's inline code, for the last index of a release that has `count` of them.
 fn find_code_for(count: usize, start: &str) -> String {
-    find_code(start).replace(INDEXES[0], INDEXES[count - 1])
+    find_code(start).replace(index_name(1), index_name(count))
 }
 
 /// The page's `migrate`, with the page's steps.
@@ -68,7 +73,7 @@ async fn until_found(server: &PostgresServer, rows: &str) {
 }
 
 fn is_index_valid(server: &PostgresServer, count: usize) -> bool {
-    let name = INDEXES[count - 1];
+    let name = index_name(count);
     let query = format!("SELECT indisvalid FROM pg_index WHERE indexrelid = '{name}'::regclass");
     server.sql(DATABASE).run(&query) == ["t"]
 }
