@@ -371,7 +371,12 @@ async fn the_documented_permissions_and_scan_are_enough_and_no_password_is_print
     assert_eq!(itself.code, USAGE_ERROR, "{itself:?}");
     let mistyped = copy(&to, &from.replace("s3cret", "s3cret#s3cret"), &[]);
     let json = copy(&to, &from, &["--json"]);
-    let all = format!("{denied:?}{output:?}{itself:?}{mistyped:?}{json:?}");
+    let misplaced = [
+        lockctl(&to, &["copy", &from]),
+        lockctl(&to, &["record", "<id>", &from, "--ttl=1h"]),
+    ];
+    assert!(misplaced.iter().all(|output| output.code == USAGE_ERROR));
+    let all = format!("{denied:?}{output:?}{itself:?}{mistyped:?}{json:?}{misplaced:?}");
     assert!(!all.contains("s3cret"), "{all}");
 }
 

@@ -156,11 +156,17 @@ pub fn run(args: impl IntoIterator<Item = OsString>, mut screen: Screen<'_>) -> 
             };
             // A space in an unquoted URL makes its password an argument, which clap quotes.
             for line in error.render().to_string().lines() {
+                // The help has examples of URLs, which stay whole.
+                let line = if code == SUCCESS {
+                    line.to_owned()
+                } else {
+                    render::hide_login(line)
+                };
                 // the output may have been closed
                 drop(writeln!(
                     to,
                     "{}",
-                    crate::lock_url::slipped::hide_password(line)
+                    crate::lock_url::slipped::hide_password(&line)
                 ));
             }
             return code;

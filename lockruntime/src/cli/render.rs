@@ -65,6 +65,15 @@ pub(super) fn clean(text: &str) -> String {
     text.replace(is_deceptive, "\u{fffd}")
 }
 
+/// Hides the user and password of a URL that was typed in the place of another argument.
+pub(super) fn hide_login(text: &str) -> String {
+    let parts = text.split_once("://").and_then(|(scheme, rest)| {
+        let (_, behind) = rest.rsplit_once('@')?;
+        Some(format!("{scheme}://<login>@{behind}"))
+    });
+    parts.unwrap_or_else(|| text.to_owned())
+}
+
 /// JSON in which those characters are escaped.
 pub(super) fn json(value: &serde_json::Value) -> String {
     escape_deceptive(&value.to_string()).into_owned()

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use crate::cli::render::hide_login;
+
 /// The largest file, which is about ten million rows of a bank's statement.
 const MAX_BYTES: u64 = 1 << 30;
 
@@ -15,7 +17,7 @@ pub(super) fn name_of(path: &Path) -> String {
     if is_stdin(path) {
         "standard input".to_owned()
     } else {
-        path.display().to_string()
+        hide_login(&path.to_string_lossy())
     }
 }
 
