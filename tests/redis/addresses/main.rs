@@ -12,6 +12,7 @@
 
 mod moves;
 mod quiet;
+mod recovery;
 mod resolver;
 mod runbook;
 mod slow_lookups;

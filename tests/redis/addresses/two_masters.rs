@@ -1,55 +1,28 @@
 //! Follows `two_masters.md` in the order of its headings, with clients that retry at once.
 
-use std::collections::BTreeSet;
-use std::future::pending;
-use std::sync::{Arc, Mutex};
-
-use lockruntime::{LockError, LockManager, distributed_lock};
+use tests::RedisServer;
 use tests::wire::{APP, ENVIRONMENT};
-use tests::{RedisServer, calls, timing};
-use tokio::task::JoinSet;
 
+use super::recovery::{
+    self, Bank, COPY, FINISHED, HUNG, Harm, Incident, LAST, RECORD, RESOLVE, START, STOP, pay,
+    postpone,
+};
 use super::{Site, builder};
 
 const PAGE: &str = include_str!("../../../lockruntime/src/docs/two_masters.md");
-const HOLD_BACK: &str = "Hold back payments and their retries";
-const RESTART: &str = "Restart all your instances";
-const PROTECT: &str = "Protect the payments that ran on `DROP`";
-const LET_IN: &str = "Let payments in again";
 
-/// The invoices whose first attempt hangs after its charge, so that a restart interrupts it.
-const INTERRUPTED: [u64; 3] = [1, 2, 3];
-/// This one is paid before the first step, but its client has missed the response.
-const FINISHED: u64 = 4;
-/// This one first arrives while payments are held back.
-const LATE: u64 = 5;
-
-#[derive(Default)]
-struct Bank {
-    charges: Mutex<Vec<u64>>,
-}
-
-impl Bank {
-    fn count(&self, id: u64) -> usize {
-        let charges = self.charges.lock().unwrap();
-        charges.iter().filter(|charge| **charge == id).count()
-    }
-}
-
-#[distributed_lock(key = "invoice:<id>", once = "1h", on_interrupted = "refuse", manager = locks)]
-async fn pay(locks: &LockManager, bank: &Bank, id: u64) -> Result<(), LockError> {
-    bank.charges.lock().unwrap().push(id);
-    if INTERRUPTED.contains(&id) && bank.count(id) == 1 {
-        pending::<()>().await;
-    }
-    Ok(())
-}
-
-/// Returns the titles of the page's steps.
+/// Returns the titles of the page's steps, with the runbook's in place of the one that leads there.
 fn read_steps() -> Vec<&'static str> {
-    let headings = PAGE.lines().filter_map(|line| line.strip_prefix("## "));
-    let titles = headings.map(|heading| heading.split_once(". ").unwrap().1);
-    titles.collect()
+    let mut steps = Vec::new();
+    for section in PAGE.split("\n## ").skip(1) {
+        if section.contains("Follow [Bringing results back]") {
+            steps.extend(recovery::read_steps());
+        } else {
+            let heading = section.lines().next().unwrap();
+            steps.push(heading.split_once(". ").unwrap().1);
+        }
+    }
+    steps
 }
 
 /// Returns the pattern that follows these words on the page, with the tests' `app` and `env`.
@@ -68,144 +41,47 @@ fn list_keys(server: &RedisServer) -> Vec<String> {
     server.raw().keys(&read_pattern("--scan --pattern"))
 }
 
-fn list_payments(server: &RedisServer) -> BTreeSet<String> {
-    let pattern = read_pattern("payments() { redis-cli -u \"$1\"");
-    server.raw().keys(&pattern).into_iter().collect()
-}
-
-/// The name was wrong for a while, so one instance has started on another server, and pays there.
-struct Incident {
-    site: Site,
-    kept: RedisServer,
-    dropped: RedisServer,
-    /// The gateway sends every request to the first one.
-    instances: Vec<LockManager>,
-    bank: Arc<Bank>,
-    running: JoinSet<u64>,
-    /// The invoices whose clients have no answer, and no attempt under way.
-    unanswered: Vec<u64>,
-    is_holding_back: bool,
-    refused_keys: Vec<String>,
-}
-
-impl Incident {
-    async fn start() -> Self {
-        let site = Site::new();
-        let kept = site.start(2);
-        let dropped = site.start(3);
-        let settled = site.manager();
-        calls::connect(&settled).await;
-        site.name.point(&[3]);
-        let stray = site.manager();
-        let bank = Arc::new(Bank::default());
-        pay(&stray, &bank, FINISHED).await.unwrap();
-        site.name.point(&[2]);
-        let mut running = JoinSet::new();
-        for id in INTERRUPTED {
-            let locks = stray.clone();
-            let bank = Arc::clone(&bank);
-            running.spawn(async move {
-                pay(&locks, &bank, id).await.unwrap_err();
-                id
-            });
-        }
-        let have_charged = || INTERRUPTED.iter().all(|id| bank.count(*id) == 1);
-        timing::until("they have charged", timing::timeout(), have_charged).await;
-        Self {
-            site,
-            kept,
-            dropped,
-            instances: vec![settled, stray],
-            bank,
-            running,
-            unanswered: Vec::new(),
-            is_holding_back: false,
-            refused_keys: Vec::new(),
-        }
-    }
-
-    async fn follow(&mut self, step: &str) {
+async fn recover(steps: Vec<&str>) -> Vec<Harm> {
+    let mut incident = Incident::with_two_masters().await;
+    for step in steps {
+        let dropped = incident.source.as_ref().unwrap();
         match step {
-            "Pause deploys and scaling" => {}
+            "Pause deploys and scaling" | "Choose the server that you keep" => {}
             "Inspect both servers" => {
-                assert_eq!(list_channels(&self.kept).len(), 1);
-                assert_eq!(list_channels(&self.dropped).len(), 1);
+                assert_eq!(list_channels(&incident.kept).len(), 1);
+                assert!(!list_channels(dropped).is_empty());
             }
             "If nobody has used `NEW`, correct the name" => {
-                assert!(!list_keys(&self.kept).is_empty());
+                assert!(!list_keys(dropped).is_empty());
             }
-            HOLD_BACK => {
-                self.is_holding_back = true;
-                self.unanswered.extend([FINISHED, LATE]);
-            }
-            "Point the name at the server that you keep" => self.site.name.point(&[2]),
-            RESTART => {
-                for instance in &mut self.instances {
-                    instance.shutdown(timing::lease()).await;
-                    *instance = self.site.manager();
-                }
-                let running = std::mem::take(&mut self.running);
-                let failed = timing::soon("the payments fail", running.join_all()).await;
-                self.unanswered.extend(failed);
-            }
-            PROTECT => {
-                let missing = &list_payments(&self.dropped) - &list_payments(&self.kept);
-                self.refused_keys.extend(missing);
-            }
-            "Retire a second master" => self.site.replicate(&self.dropped, 2),
-            LET_IN => self.is_holding_back = false,
-            _ => panic!("the page has a new step: {step}"),
+            "Retire a second master" => incident.site.replicate(dropped, 2),
+            _ => incident.follow(step).await,
         }
     }
-
-    async fn let_clients_retry(&mut self) {
-        if self.is_holding_back {
-            return;
-        }
-        for id in self.unanswered.drain(..) {
-            let key = format!(":invoice:{id}}}");
-            if !self.refused_keys.iter().any(|it| it.contains(&key)) {
-                pay(&self.instances[0], &self.bank, id).await.unwrap();
-            }
-        }
-    }
-}
-
-/// Follows the steps, with a retry after each one, and returns the invoices that were paid twice.
-async fn find_double_payments(steps: &[&str]) -> Vec<u64> {
-    let mut incident = Incident::start().await;
-    for step in steps {
-        incident.follow(step).await;
-        incident.let_clients_retry().await;
-    }
-    assert_eq!(incident.bank.count(LATE), 1, "payments work again");
-    (1..=LATE)
-        .filter(|id| incident.bank.count(*id) > 1)
-        .collect()
-}
-
-fn swap_steps(titles: [&str; 2]) -> Vec<&'static str> {
-    let mut steps = read_steps();
-    let [first, second] = titles.map(|title| steps.iter().position(|it| *it == title).unwrap());
-    steps.swap(first, second);
-    steps
+    incident.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_pages_order_pays_nothing_twice() {
-    assert_eq!(find_double_payments(&read_steps()).await, [0; 0]);
+    assert_eq!(recover(read_steps()).await, []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_before_holding_back_pays_each_interrupted_payment_twice() {
-    let steps = swap_steps([HOLD_BACK, RESTART]);
-    assert_eq!(find_double_payments(&steps).await, INTERRUPTED);
+async fn copying_before_the_stop_fails_the_check_and_misses_the_last_payment() {
+    let harms = recover(postpone(read_steps(), STOP, COPY)).await;
+    assert_eq!(harms, [Harm::CheckFailed, Harm::PaidTwice(LAST)]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn letting_payments_in_before_protecting_them_also_repeats_a_finished_one() {
-    let steps = swap_steps([PROTECT, LET_IN]);
-    assert_eq!(find_double_payments(&steps).await, [1, 2, 3, FINISHED]);
+async fn recording_before_copying_hides_the_real_receipt() {
+    let harms = recover(postpone(read_steps(), COPY, RECORD)).await;
+    assert_eq!(harms, [Harm::LostReceipt(FINISHED)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn starting_before_resolving_a_copied_mark_repeats_a_payment_without_refuse() {
+    let harms = recover(postpone(read_steps(), RESOLVE, START)).await;
+    assert_eq!(harms, [Harm::PaidTwice(HUNG)]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
