@@ -7,6 +7,7 @@ mod plain;
 mod results;
 mod routes;
 mod rows;
+mod short_stop;
 mod startup;
 
 use std::time::Duration;
