@@ -58,7 +58,12 @@ pub(crate) fn copy(target: &str, source: &str, options: &[&str]) -> Output {
 
 /// The counts that aren't zero.
 pub(crate) fn counts(output: &Output) -> Value {
-    let mut counts = output.json()["counts"].as_object().unwrap().clone();
+    let mut counts = output
+        .json()
+        .get("counts")
+        .and_then(Value::as_object)
+        .unwrap()
+        .clone();
     counts.retain(|_, count| *count != 0);
     counts.into()
 }
@@ -70,8 +75,9 @@ pub(crate) fn listed(output: &Output) -> Vec<String> {
         let [key, problem] = ["key", "problem"].map(|name| entry[name].as_str().unwrap());
         format!("{key} {problem}")
     };
-    let mut keys: Vec<_> = json["keys"]
-        .as_array()
+    let mut keys: Vec<_> = json
+        .get("keys")
+        .and_then(Value::as_array)
         .unwrap()
         .iter()
         .map(describe)

@@ -55,10 +55,10 @@ fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()
     }
     writeln!(
         screen.out,
-        "{} interrupted; each attempt started at its expiry less the TTL of `once`. Wait until its \
-         request can't arrive any more, ask your bank what it did (an empty lookup is no proof), \
-         and then record that: {} with --done JSON, or with --not-done --expires TIME from this \
-         list",
+        "{} interrupted; each attempt started at its expiry less the TTL of `once`, unless \
+         `record` made its mark. Wait until its request can't arrive any more, ask your bank what \
+         it did (an empty lookup is no proof), and then record that: {} with --done JSON, or with \
+         --not-done --expires TIME from this list",
         keys.len(),
         screen.advice.command("resolve", "KEY", "")
     )

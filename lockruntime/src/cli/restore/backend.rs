@@ -91,12 +91,14 @@ impl Described {
     pub(super) fn eviction_warnings(&self) -> impl Iterator<Item = String> {
         self.servers.iter().filter_map(|server| {
             let address = &server.address;
-            let risk = match server.eviction.as_ref()? {
-                Finding::Evicts { policy } => format!(
+            let finding = server.eviction.as_ref()?;
+            let risk = if let Finding::Evicts { policy } = finding {
+                format!(
                     "the target at {address} evicts keys when its memory is full \
                      (maxmemory-policy {policy}), so what is written there can vanish at once"
-                ),
-                unchecked => format!("the target at {address} may evict keys, as {unchecked}"),
+                )
+            } else {
+                format!("the target at {address} may evict keys, as {finding}")
             };
             Some(format!(
                 "{risk}. It needs the policy noeviction. To see whether it has kept everything, \

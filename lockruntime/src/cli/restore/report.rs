@@ -104,7 +104,7 @@ impl<'a, 'screen> Report<'a, 'screen> {
         }
         screen.out.flush()?;
         for warning in &header.warnings {
-            writeln!(screen.complaints, "lockctl: warning: {}", clean(warning))?;
+            complain(screen, &format!("warning: {warning}"))?;
         }
         Ok(())
     }
@@ -190,8 +190,7 @@ impl<'a, 'screen> Report<'a, 'screen> {
         let flushed = written.and_then(|()| self.screen.out.flush());
         flushed.map_err(explain_lost_output)?;
         for (_, obstacle) in &obstacles {
-            let line = writeln!(self.screen.complaints, "lockctl: {}", clean(obstacle));
-            line.map_err(explain_lost_output)?;
+            complain(self.screen, obstacle).map_err(explain_lost_output)?;
         }
         Ok(obstacles.first().map_or(SUCCESS, |(code, _)| *code))
     }
@@ -290,8 +289,9 @@ impl<'a, 'screen> Report<'a, 'screen> {
         if self.ran_twice > 0 {
             writeln!(
                 out,
-                "{} may have run twice, so ask your bank. Save this list, because a repeat may not \
-                 show them again",
+                "{} may have run twice, which only your bank can confirm: a replica's copy of a \
+                 mark is listed too, and equal values aren't. Save this list, because a repeat may \
+                 not show it again",
                 count_keys(self.ran_twice)
             )?;
         }
@@ -361,6 +361,12 @@ fn describe(concern: &Concern) -> (Kind, &str) {
         ),
         Concern::BackendFailed(error) => (FAILED, error),
     }
+}
+
+/// Writes the line in one piece, or `tee` could print the report into its middle.
+fn complain(screen: &mut Screen<'_>, message: &str) -> io::Result<()> {
+    let line = format!("lockctl: {}\n", clean(message));
+    screen.complaints.write_all(line.as_bytes())
 }
 
 fn count_keys(count: u64) -> String {
