@@ -61,7 +61,7 @@ pub enum Sharing {
     /// Exclusive. This is the default without `permits` or `access`.
     #[default]
     Alone,
-    /// Exclusive, like `Alone`: `access = "write"`.
+    /// Exclusive, like `Alone`: `access = "write"`. Unlike `Alone`, a quorum refuses it.
     Write,
     /// Any number of readers: `access = "read"`.
     Read,
@@ -111,8 +111,10 @@ impl fmt::Display for Sharing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnLost {
-    /// The function is dropped at its next `.await`, usually before another caller gets the lock,
-    /// and the call returns [`LockError::Lost`](crate::LockError::Lost).
+    /// Once the process notices the loss, the function is dropped at its next `.await`, and the
+    /// call returns [`LockError::Lost`](crate::LockError::Lost). If the lease expires, that is
+    /// usually before another caller gets the lock. If the backend loses the lock, noticing can
+    /// take [a third of the lease](crate::guide::guarantees#what-is-not-guaranteed).
     #[default]
     Cancel,
     /// The function keeps running without the lock, and the call returns the function's value.

@@ -67,7 +67,7 @@ use crate::watchdog::Watchdog;
 /// [`release`]: Self::release
 /// [`remaining`]: Self::remaining
 /// [`transaction_in`]: #method.transaction_in
-#[must_use = "dropping the guard releases the lock immediately"]
+#[must_use = "dropping the guard releases the lock in the background"]
 pub struct LockGuard {
     lock: HeldLock,
     watchdog: Watchdog,

@@ -111,7 +111,7 @@ impl LockManager {
     ///
     /// A key is listed if it has a mark, but no result and no running attempt. An attempt whose
     /// process has died counts as running until its lease expires. **A mark ends with its TTL, and
-    /// then a retry runs the function again**, so [`resolve`](Self::resolve) each key before that.
+    /// then a retry runs the function again**, even if you have [resolved](Self::resolve) the key.
     /// [`guide::outcomes`](crate::guide::outcomes#a-reconciling-job) has a job for this.
     ///
     /// `pattern`, permissions and [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).

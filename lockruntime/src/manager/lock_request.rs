@@ -338,9 +338,10 @@ impl<'a> LockRequest<'a> {
 
     /// Waits for the lock, runs `body`, and releases the lock.
     ///
-    /// If the lock is lost, `body` is cancelled at its next `.await`. The call waits up to the
-    /// manager's `release_timeout` for the backend to confirm the release, and returns the output
-    /// of `body` even if the release fails.
+    /// Once the process [notices](crate::guide::guarantees#what-is-not-guaranteed) that the lock is
+    /// lost, `body` is cancelled at its next `.await`. The call waits up to the manager's
+    /// `release_timeout` for the backend to confirm the release, and returns the output of `body`
+    /// even if the release fails.
     ///
     /// If the calling function already holds the lock, `body` shares it, and the outer call's
     /// `lease` and `max_hold` apply.

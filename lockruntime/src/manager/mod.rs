@@ -228,6 +228,24 @@ impl LockManager {
 
     /// Makes this manager the process-wide default.
     ///
+    /// ```
+    /// use lockruntime::{LockError, LockManager, distributed_lock};
+    ///
+    /// #[distributed_lock(key = "import")]
+    /// async fn import() -> Result<(), LockError> {
+    ///     Ok(())
+    /// }
+    ///
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let locks = LockManager::memory();
+    /// // Creating a manager doesn't give it to locked functions.
+    /// assert!(matches!(import().await, Err(LockError::NotConfigured { .. })));
+    ///
+    /// locks.install()?;
+    /// import().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// Tests share their process, so a [fixture](crate::guide::service#5-test-it) should ignore the
     /// error: `LockManager::memory().install().ok();`. All tests then share the first manager's
     /// keys and stored results.

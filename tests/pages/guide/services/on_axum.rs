@@ -33,7 +33,7 @@ pub(crate) async fn run<T: 'static>(routes: Routes, pay: impl Handler<T, ()>) ->
     let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
     // Not on the page:
     crate::background::spawn_recipe(&locks);
-    // How long a shutdown may take. Docker only allows 10 s, unless you raise --stop-timeout.
+    // How long a shutdown may take. In Docker, allow for it with --stop-timeout 30.
     let budget = seconds(20);
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     locks.serve(signal, budget, server).await?;

@@ -21,7 +21,7 @@ pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
     let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
-    // How long a shutdown may take. Docker only allows 10 s, unless you raise --stop-timeout.
+    // How long a shutdown may take. In Docker, allow for it with --stop-timeout 30.
     let budget = std::time::Duration::from_secs(20);
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     locks.serve(signal, budget, server).await?;
