@@ -21,7 +21,7 @@ async fn quote(shop: &str, reader: &str) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "prices:<shop>", access = "write")]
+#[distributed_lock(key = "prices:<shop>", access = "write", wait = "10s")]
 async fn update(shop: &str) -> Result<(), LockError> {
     say("the writer is alone");
     sleep(Duration::from_millis(50)).await;
@@ -29,7 +29,7 @@ async fn update(shop: &str) -> Result<(), LockError> {
     quote(shop, "the writer").await
 }
 
-/// A writer inside a reader would wait for itself, so it gets an error.
+/// A nested writer would wait for its own caller, so it gets an error. Under a guard, it waits.
 #[distributed_lock(key = "prices:<shop>", access = "read")]
 async fn correct_while_reading(shop: &str) -> Result<(), LockError> {
     update(shop).await

@@ -227,19 +227,77 @@ impl<'a> LockRequest<'a> {
     ///
     /// If you call more than one of `permits`, [`read`](Self::read) and [`write`](Self::write),
     /// only the last one applies.
+    ///
+    /// A call takes exactly one permit, and nested calls share it. Jobs that take two guards each
+    /// can deadlock, unless they
+    /// [collect them under a plain lock](crate::guide::patterns#take-several-permits-for-one-job).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), lockruntime::LockError> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let export = locks.lock("export").permits(2);
+    /// let first = export.clone().acquire().await?;
+    /// let _second = export.clone().acquire().await?;
+    /// assert!(export.clone().try_acquire().await.unwrap_err().is_busy());
+    ///
+    /// // A third caller gets the permit that the first one frees.
+    /// drop(first);
+    /// let _third = export.wait(std::time::Duration::from_secs(20)).acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn permits(mut self, permits: u32) -> Self {
         self.options.sharing = Sharing::Permits(permits);
         self
     }
 
-    /// Shares the lock with other readers. If the holders use [`permits`](Self::permits), the call returns [`LockError::PermitsDiffer`]. On
-    /// a quorum, the call returns [`LockError::Unsupported`].
+    /// Shares the lock with other readers. If the holders use [`permits`](Self::permits), the call
+    /// returns [`LockError::PermitsDiffer`]. On a quorum, it returns [`LockError::Unsupported`].
+    ///
+    /// A reader waits behind a queued writer, and a guard isn't reentrant. So **reading again while
+    /// you hold a read guard deadlocks** if a writer has queued in between, until one of them
+    /// reaches its [`wait`](Self::wait). See
+    /// [what to do instead](crate::guide::patterns#read-two-files-that-a-writer-replaces).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), lockruntime::LockError> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let catalog = locks.lock("catalog");
+    /// let _reader = catalog.clone().read().acquire().await?;
+    ///
+    /// // Other callers can read, but not write.
+    /// assert!(catalog.clone().read().try_acquire().await.is_ok());
+    /// assert!(catalog.write().try_acquire().await.unwrap_err().is_busy());
+    /// # Ok(()) }
+    /// ```
     pub fn read(mut self) -> Self {
         self.options.sharing = Sharing::Read;
         self
     }
 
-    /// Makes the lock exclusive, which is also the default without `read` or `permits`.
+    /// Makes the lock exclusive, as it is without `read` or `permits`. But on a quorum, which has
+    /// no read-write locks, a call with `write` returns [`LockError::Unsupported`].
+    ///
+    /// **Writing while you hold a read guard deadlocks**, and keeps other readers out, so give the
+    /// writer a [`wait`](Self::wait). To upgrade, release the guard, lock for writing, and read
+    /// again, because another writer may have come first.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), lockruntime::LockError> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let catalog = locks.lock("catalog").wait(std::time::Duration::from_secs(10));
+    /// let reader = catalog.clone().read().acquire().await?;
+    ///
+    /// drop(reader); // Otherwise the writer would wait for this guard.
+    /// let _writer = catalog.clone().write().acquire().await?;
+    /// assert!(catalog.read().try_acquire().await.unwrap_err().is_busy());
+    /// # Ok(()) }
+    /// ```
     pub fn write(mut self) -> Self {
         self.options.sharing = Sharing::Write;
         self
