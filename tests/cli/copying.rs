@@ -438,3 +438,33 @@ fn a_backend_that_cannot_take_part_is_refused_with_the_reason() {
         assert!(output.complaints.contains(reason), "{output:?}");
     }
 }
+
+#[tokio::test]
+async fn one_node_of_a_cluster_is_not_taken_for_the_whole_source() {
+    let cluster = Cluster::start();
+    store(&cluster.manager(), "boleto:1", 7).await;
+    let node = cluster
+        .servers()
+        .get(cluster.master_of("boleto:1"))
+        .unwrap();
+    let target = RedisServer::start();
+    let output = copy(&target.url(), &bare(node), &["--write", "--json"]);
+    assert_eq!(output.code, lockruntime::cli::NO_REPLY, "{output:?}");
+    assert!(output.complaints.contains("redis+cluster://"), "{output:?}");
+    assert_eq!(counts(&output), json!({}));
+}
+
+#[tokio::test]
+async fn a_source_that_has_evicted_keys_gets_a_warning() {
+    let source = RedisServer::with(Settings::default().line("maxmemory-policy allkeys-lru"));
+    let target = RedisServer::start();
+    store(&source.manager(), "boleto:1", 7).await;
+    let warnings = || copy(&target.url(), &bare(&source), &[]).complaints;
+    assert_eq!(warnings(), "");
+    let raw = source.raw();
+    raw.run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    let is_evicted = || !raw.has(&result_key("boleto:1"));
+    timing::until("it evicts", timing::timeout(), is_evicted).await;
+    raw.run::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
+    assert!(warnings().contains("has evicted keys"));
+}

@@ -260,20 +260,22 @@ impl Write for ClosesAfter {
     }
 }
 
-/// Runs `copy --write`, and returns its exit code and its standard error.
 fn copy_to(
     out: &mut (dyn Write + Send),
     [source, target]: &[RedisServer; 2],
     shows_progress: bool,
 ) -> (u8, String) {
+    copy_between(out, &[bare(source), target.url()], shows_progress)
+}
+
+/// Runs `copy --write`, and returns its exit code and its standard error.
+fn copy_between(
+    out: &mut (dyn Write + Send),
+    [source, target]: &[String; 2],
+    shows_progress: bool,
+) -> (u8, String) {
     let line = [
-        "lockctl",
-        "--url",
-        &target.url(),
-        "copy",
-        "--write",
-        "--from",
-        &bare(source),
+        "lockctl", "--url", target, "copy", "--write", "--from", source,
     ];
     let run = || {
         let mut errors = Vec::new();
@@ -302,6 +304,43 @@ async fn an_output_that_closes_early_gives_1_and_leaves_no_lock() {
         assert!(errors.contains("Repeat this command"), "{errors}");
         assert_eq!(target.raw().keys(&wire::record("*")), [""; 0]);
     }
+}
+
+/// An output that calls a function once, when the header has been printed.
+struct AfterHeader<F>(Option<F>);
+
+impl<F: FnOnce()> Write for AfterHeader<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if let Some(function) = self.0.take() {
+            function();
+        }
+        Ok(())
+    }
+}
+
+/// Neither fails a request, although both can lose what was or wasn't copied yet.
+#[tokio::test]
+async fn a_source_that_becomes_a_replica_or_a_target_that_restarts_gives_1() {
+    let [source, mut target] = [(); 2].map(|()| RedisServer::start());
+    fill_boletos(&source, 3, 1);
+    let urls = [bare(&source), target.url()];
+    let restart = || {
+        target.kill();
+        target.restart();
+    };
+    let (code, errors) = copy_between(&mut AfterHeader(Some(restart)), &urls, false);
+    assert_eq!(code, NO_REPLY, "{errors}");
+    assert!(errors.contains("during the run"), "{errors}");
+
+    let port = target.port().to_string();
+    let demote = || source.raw().run::<()>(&["REPLICAOF", "127.0.0.1", &port]);
+    let (code, errors) = copy_between(&mut AfterHeader(Some(demote)), &urls, false);
+    assert_eq!(code, NO_REPLY, "{errors}");
+    assert!(errors.contains("the source"), "{errors}");
 }
 
 #[tokio::test]

@@ -206,6 +206,7 @@ fn a_wrong_template_or_option_is_refused() {
         ("<id>-<id>", &[], "needs a :"),
         ("\"boleto:<id>\"", &[], "around it"),
         ("key = \"boleto:<id>\"", &[], "around it"),
+        ("[\"a:<id>\", \"b:<id>\"]", &[], "around it"),
         ("lib_lock:app:prod:boleto:<id>", &[], "prefix"),
         ("boleto:<number>", &[], "no column is called number"),
         (

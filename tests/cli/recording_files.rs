@@ -33,6 +33,8 @@ fn every_way_to_save_a_table_gives_the_same_keys_and_values() {
         PLAIN.replace("007", " \"007\" "),
         PLAIN.replace("name,id,receipt", "Name,ID,\"Receipt\""),
         format!("Charges by id; receipt\nid,,\n\n{PLAIN}"),
+        format!("Exported,2027-01-04,by Ana\n{PLAIN}"),
+        PLAIN.replace("Ana", "ID"),
         format!("sep=;\n{}", separated(";")),
         PLAIN.replace('\n', "\n\n,,\n  \n"),
         PLAIN.replace("Ana", "\"A \"\"b\"\"\r\nc\""),
@@ -111,7 +113,7 @@ fn a_mistake_names_its_line_and_cause_and_nothing_is_written() {
 fn a_file_without_a_clear_table_is_refused() {
     let server = RedisServer::start();
     let cut_off = to_utf16("id\n12", u16::to_le_bytes);
-    let files: [(&[u8], &str); 10] = [
+    let files: [(&[u8], &str); 15] = [
         (b"", "is empty"),
         (b"id\n\n", "no rows"),
         (b"1\n2\n", "no column is called id"),
@@ -120,6 +122,20 @@ fn a_file_without_a_clear_table_is_refused() {
         (b"id\n1,234\n", "cells (1 and 2)"),
         (b"id\n1;paid\n", "a semicolon or a tab"),
         (b"id\n\"1\";\"paid\"\n", "a semicolon or a tab"),
+        (b"1\n20\nid\n3\n", "line 1: this looks like a row"),
+        (
+            b"ref,cents\nr-1,5\nid,cents\nr-2,7\n",
+            "line 2: this looks like a row",
+        ),
+        (
+            b"id,cents\n1,5\ncents,id\n7,2\n",
+            "line 3: this is a second header",
+        ),
+        (
+            b"id,cents\n1,5\namount,ID\n7,2\n",
+            "line 3: this is a second header",
+        ),
+        (b"name,id\na,\"12", "isn't closed"),
         (b"PK\x03\x04\0\0", "workbook"),
         (cut_off.split_last().unwrap().1, "cut off"),
     ];

@@ -65,6 +65,10 @@ pub struct Server {
     pub address: String,
     /// Identifies the server under any address, if it tells that.
     pub run_id: Option<String>,
+    /// The server follows another one, and so may have dropped its own data.
+    pub is_replica: bool,
+    /// The server has evicted keys since it started.
+    pub has_evicted: bool,
     /// Says that the server evicts keys, or that this couldn't be checked.
     pub eviction: Option<Finding>,
 }

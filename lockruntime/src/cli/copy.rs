@@ -22,7 +22,7 @@ pub(super) async fn copy(
     Described::check_kind(&source, "the source")?;
     let to = Described::read(target, "the target").await?;
     let from = Described::read(&source, "the source").await?;
-    let mut warnings = Vec::new();
+    let mut warnings: Vec<_> = from.loss_warnings().collect();
     match from.is_same_as(&to) {
         Some(true) => {
             return Err(refuse(
@@ -58,8 +58,13 @@ pub(super) async fn copy(
         drop(pages);
     };
     let (exported, ()) = join(source.export_results(Some(sender)), write_all).await;
-    let gaps = exported.map_or_else(|error| vec![error.to_string()], |exported| exported.gaps);
-    restore.finish(&gaps)
+    let errors = exported.map_or_else(|error| vec![error.to_string()], |exported| exported.gaps);
+    let explain = |error| format!("the source wasn't read completely: {error}");
+    let mut gaps: Vec<_> = errors.iter().map(explain).collect();
+    if gaps.is_empty() {
+        gaps.extend(from.find_change(&source, "the source").await);
+    }
+    restore.finish(gaps).await
 }
 
 fn open_source(target: &LockManager, arguments: &CopyArguments) -> Result<LockManager, Stop> {

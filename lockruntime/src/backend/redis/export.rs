@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use redis::{Cmd, Value};
 
@@ -24,6 +25,8 @@ use crate::stored::LARGE_RESULT;
 const PAGE_SIZE: usize = 1_000;
 /// How many keys are read at the same time.
 const CONCURRENT_READS: usize = 128;
+/// How many unused keys a single server must accept.
+const SLOT_PROBES: usize = 128;
 
 /// The reply of `export.lua`.
 enum Read {
@@ -58,6 +61,9 @@ impl RedisShared {
         };
         // Only `lockctl` needs this script, so managers don't hash it when they start.
         let script = &Script::new(script_texts::EXPORT);
+        if self.topology.single().is_some() {
+            self.probe_slots(script, &export.listing).await?;
+        }
         let scan = |connection: Arc<Connection>| async move {
             self.export_server(&connection, script, export).await?;
             Ok(Found::<()>::new())
@@ -74,6 +80,16 @@ impl RedisShared {
             Err(_) => {}
         }
         Ok(exported)
+    }
+
+    /// Fails on one node of a cluster, whose scan would succeed with only a part of the results.
+    /// Such a node redirects other keys, and that shows without the permission for `INFO`.
+    async fn probe_slots(&self, script: &Script, listing: &Listing) -> Result<(), BackendError> {
+        let probes = (0..SLOT_PROBES).map(|number| {
+            let record = format!("{}lockctl-probe:{number}", listing.prefix);
+            self.read_entry(script, listing, record, 0)
+        });
+        try_join_all(probes).await.map(drop)
     }
 
     async fn export_server(
@@ -191,16 +207,20 @@ fn describe(address: &str, text: Result<String, String>) -> Server {
         matches!(finding, Finding::Evicts { .. })
             || matches!(finding, Finding::NotChecked { what, .. } if what == info::MEMORY)
     };
-    let (run_id, eviction) = match text {
-        Ok(text) => (
-            info::field(&text, "run_id").map(str::to_owned),
-            (info::read(&text).findings.into_iter()).find(is_about_eviction),
-        ),
-        Err(reason) => (None, Some(Finding::not_checked(info::MEMORY, reason))),
+    let eviction = match &text {
+        Ok(text) => {
+            let mut findings = info::read(text).findings.into_iter();
+            findings.find(is_about_eviction)
+        }
+        Err(reason) => Some(Finding::not_checked(info::MEMORY, reason)),
     };
+    let text = text.unwrap_or_default();
+    let field = |name| info::field(&text, name).filter(|value| !value.is_empty());
     Server {
         address: address.to_owned(),
-        run_id: run_id.filter(|id| !id.is_empty()),
+        run_id: field("run_id").map(str::to_owned),
+        is_replica: field("role").is_some_and(|role| role != "master"),
+        has_evicted: field("evicted_keys").is_some_and(|count| count != "0"),
         eviction,
     }
 }

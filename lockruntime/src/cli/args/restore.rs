@@ -22,7 +22,7 @@ suppress your real payments with the same keys.
 
 Keys that both sides know differently are listed as \"may have run twice\". Save that list, because
 a repeat may not show them again. It is no proof either way: equal values hide a second run, and a
-replica's copy of a mark shows a false one.
+mark from a replica or a backup shows a false one.
 
 Exit code 0: every key was handled. 1: a key or a server failed, or the output was closed. 3: a key
 is locked on the target, an attempt is still running on the source, or the source is empty. After 1
@@ -33,9 +33,10 @@ Examples:
   lockctl copy --from redis://10.0.0.2:6379 --write";
 
 const RECORD_HELP: &str = "\
-Without --write, this changes nothing, and prints what it would do. Compare the first keys that it
-prints with your service's log, because a key that differs in one character protects nothing. Stop
-your service first, and run `copy` before this, because a result is never replaced.
+Without --write, this changes nothing, and prints what it would do. Compare the first keys, the app
+and the env that it prints with your service's, because a key that differs in one character protects
+nothing. Stop your service first, and run `copy` before this. A result is never replaced, so a
+repeat corrects neither its value nor its TTL.
 
 The file needs a header that names each placeholder, in any case. Cells may be separated by commas,
 semicolons or tabs, and the text may be UTF-8, or UTF-16 with a BOM. It may have up to 1 GiB, and

@@ -32,6 +32,13 @@ pub(super) fn is_name(cell: &[u8], name: &str) -> bool {
     str::from_utf8(cell).is_ok_and(|cell| lower(trim(cell)).eq(lower(name)))
 }
 
+/// Whether two cells could be ids of one kind: both numbers, or codes of one length with a digit.
+pub(super) fn are_alike(one: &[u8], other: &[u8]) -> bool {
+    let [one, other] = [one, other].map(|cell| trim(str::from_utf8(cell).unwrap_or_default()));
+    let is_code = |id: &str| id.contains(|c: char| c.is_ascii_digit()) && !id.contains(' ');
+    is_digits(one) && is_digits(other) || one.len() == other.len() && is_code(one) && is_code(other)
+}
+
 /// Reads the value of a placeholder.
 pub(super) fn read_id(cell: &[u8]) -> Result<&str, String> {
     let id = trim(read_text(cell)?);

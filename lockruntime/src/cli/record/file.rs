@@ -49,6 +49,8 @@ fn decode(mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
         [0xfe, 0xff, rest @ ..] => bytes = decode_utf16(rest, u16::from_be_bytes)?,
         _ => {}
     }
+    // This puts a line break into a cell that was cut off inside its quotes, which is then refused.
+    bytes.push(b'\n');
     Ok(bytes)
 }
 

@@ -33,6 +33,8 @@ struct Rows {
     distinct: Vec<Row>,
     repeated: usize,
     header_line: usize,
+    /// The rows above the header that aren't empty.
+    title_rows: usize,
     /// About the first cell that a spreadsheet may have changed.
     warning: Option<String>,
 }
@@ -72,7 +74,7 @@ pub(super) async fn record(
         ends: clock::now() + arguments.ttl,
     });
     restore.handle_all(entries).await;
-    restore.finish(&[])
+    restore.finish(Vec::new()).await
 }
 
 fn read_rows(
@@ -90,7 +92,7 @@ fn read_rows(
         ..Rows::default()
     };
     let mut places = HashMap::new();
-    table.for_each_row(|offset, cells| {
+    let title_rows = table.for_each_row(|offset, cells| {
         let (ids, value) = cells.split_at(key_columns);
         let mut values = Vec::new();
         for (cell, column) in ids.iter().zip(&columns) {
@@ -126,6 +128,7 @@ fn read_rows(
         }
         Ok(())
     })?;
+    rows.title_rows = title_rows;
     if rows.distinct.is_empty() {
         return Err(format!(
             "there are no rows below the header on line {}; check the export that made this file",
@@ -155,12 +158,17 @@ fn describe<'a>(
         )
     };
     let ttl = humantime::format_duration(arguments.ttl);
-    let file = format!(
-        "{name}, header on line {}, distinct keys: {}, repeated rows: {}",
-        rows.header_line,
+    let mut file = format!(
+        "{name}, distinct keys: {}, repeated rows: {}",
         rows.distinct.len(),
         rows.repeated
     );
+    if rows.title_rows > 0 {
+        file += &format!(
+            ", rows skipped as a title above line {}: {}",
+            rows.header_line, rows.title_rows
+        );
+    }
     Header {
         origin: Origin::File,
         writes: arguments.write,
@@ -170,7 +178,7 @@ fn describe<'a>(
             ("first keys", shown.join("  ")),
             (
                 "",
-                "these must be exactly as in your service's log".to_owned(),
+                "these, and the app and env below, must be exactly your service's".to_owned(),
             ),
             ("stores", effect.to_owned()),
             ("TTL", format!("{ttl} from now")),
@@ -178,6 +186,7 @@ fn describe<'a>(
         source: json!({
             "file": name,
             "headerLine": rows.header_line,
+            "titleRows": rows.title_rows,
             "distinctKeys": rows.distinct.len(),
             "repeatedRows": rows.repeated,
             "firstKeys": first_keys,

@@ -1,7 +1,8 @@
 //! Finds the header and the separator of a CSV file, and reads the rows below it.
 //!
 //! The `csv` crate accepts any input. So this file refuses what would lose a row or shift a column
-//! in silence: a quote that isn't closed, and a row with another number of cells than the header.
+//! in silence: a quote that isn't closed, a row with another number of cells than the header, and
+//! what joining or sorting files leaves, which is data above the header or a different second one.
 
 use csv::{ByteRecord, Reader, ReaderBuilder};
 
@@ -12,6 +13,7 @@ const SEPARATORS: [u8; 3] = *b",;\t";
 /// A file whose header has all the columns that are needed.
 pub(super) struct Table<'a> {
     text: &'a [u8],
+    columns: &'a [&'a str],
     header: Header,
 }
 
@@ -25,12 +27,16 @@ struct Header {
 
 impl<'a> Table<'a> {
     /// Finds the first row that has all `columns`, with any separator.
-    pub(super) fn find(text: &'a [u8], columns: &[&str]) -> Result<Self, String> {
+    pub(super) fn find(text: &'a [u8], columns: &'a [&'a str]) -> Result<Self, String> {
         let headers = SEPARATORS.map(|separator| find_header(text, separator, columns));
         let headers = headers.into_iter().flatten();
         let first = headers.min_by_key(|it| (it.offset, usize::MAX - it.cells.len()));
         let header = first.ok_or_else(|| explain_missing_header(text, columns))?;
-        let table = Self { text, header };
+        let table = Self {
+            text,
+            columns,
+            header,
+        };
         for column in columns {
             let names = table.header.cells.iter();
             if names.filter(|name| cells::is_name(name, column)).count() > 1 {
@@ -55,23 +61,70 @@ impl<'a> Table<'a> {
     }
 
     /// Calls `read` with each row's offset and its cells of the needed columns, in their order.
+    /// Returns how many rows it has skipped as a title.
     pub(super) fn for_each_row(
         &self,
         mut read: impl FnMut(usize, &[&[u8]]) -> Result<(), String>,
-    ) -> Result<(), String> {
+    ) -> Result<usize, String> {
         let header = &self.header;
         let mut records = Records::new(self.text, header.separator);
+        let mut title_rows = 0;
+        let mut titles = Vec::new();
         while let Some((offset, raw)) = records.advance() {
             let row = &records.current;
             let on_line = |why: String| format!("line {}: {why}", self.line_at(offset));
             // Rows above the header count too, because a quote there can hide the first header.
             check_quotes(row, raw).map_err(on_line)?;
-            if offset <= header.offset || is_blank(row) || self.is_repeated_header(row) {
+            if offset == header.offset || is_blank(row) || self.is_repeated_header(row) {
                 continue;
             }
+            if offset < header.offset {
+                title_rows += 1;
+                titles.push((offset, row.clone()));
+                continue;
+            }
+            for (offset, title) in titles.drain(..) {
+                self.check_title(offset, &title, row)?;
+            }
+            self.check_not_a_header(row).map_err(on_line)?;
             self.check_width(row, raw).map_err(on_line)?;
             let cells: Vec<_> = header.places.iter().filter_map(|at| row.get(*at)).collect();
             read(offset, &cells).map_err(on_line)?;
+        }
+        Ok(title_rows)
+    }
+
+    /// Refuses a row above the header whose first id has the form of the first row's.
+    fn check_title(
+        &self,
+        offset: usize,
+        title: &ByteRecord,
+        first: &ByteRecord,
+    ) -> Result<(), String> {
+        let place = self.header.places.first().copied().unwrap_or_default();
+        let ids = title.get(place).zip(first.get(place));
+        if title.len() == first.len()
+            && ids.is_some_and(|(one, other)| cells::are_alike(one, other))
+        {
+            return Err(format!(
+                "line {}: this looks like a row, but the header is only on line {}, as after \
+                 sorting or joining files. Move the header to the top, or delete this line",
+                self.line_at(offset),
+                self.header_line()
+            ));
+        }
+        Ok(())
+    }
+
+    /// A row with a digit is data, in which `ID` may be a country.
+    fn check_not_a_header(&self, row: &ByteRecord) -> Result<(), String> {
+        let has_name = |column: &&str| row.iter().any(|cell| cells::is_name(cell, column));
+        if !row.as_slice().iter().any(u8::is_ascii_digit) && self.columns.iter().all(has_name) {
+            return Err(format!(
+                "this is a second header, whose columns differ from those on line {}; record each \
+                 file on its own",
+                self.header_line()
+            ));
         }
         Ok(())
     }

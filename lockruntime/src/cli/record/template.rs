@@ -72,9 +72,10 @@ fn refuse_surroundings(template: &str) -> Result<(), String> {
     let is_argument = template.split_once('=').is_some_and(|(name, value)| {
         name.trim() == "key" && value.trim_start().starts_with(['"', '['])
     });
-    if is_argument || template.starts_with(is_quote) || template.trim() != template {
+    let is_list = template.starts_with("[\"");
+    if is_argument || is_list || template.starts_with(is_quote) || template.trim() != template {
         return Err(
-            "the template has quotes, spaces or `key =` around it; give only the text \
+            "the template has quotes, brackets, spaces or `key =` around it; give only the text \
                     between the attribute's quotes: 'boleto:<id>'"
                 .to_owned(),
         );

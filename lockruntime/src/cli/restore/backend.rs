@@ -87,7 +87,41 @@ impl Described {
         answer
     }
 
-    /// Names each server that evicts keys, or may.
+    /// Says why the backend may no longer have the data that it had when it was described.
+    pub(in crate::cli) async fn find_change(
+        &self,
+        locks: &LockManager,
+        role: &str,
+    ) -> Option<String> {
+        let now = match Self::try_read(locks).await {
+            Ok(now) => now.servers,
+            Err(error) => return Some(format!("{role} has failed during the run: {error}")),
+        };
+        let is_gone = |server: &&Server| {
+            let is_unchanged = |it: &Server| it.run_id == server.run_id && !it.is_replica;
+            server.run_id.is_some() && !now.iter().any(is_unchanged)
+        };
+        let gone = self.servers.iter().find(is_gone)?;
+        Some(format!(
+            "{role} at {} has failed, restarted or become a replica during the run, so it may \
+             have lost keys",
+            gone.address
+        ))
+    }
+
+    /// Names each server of a source that may have lost results.
+    pub(in crate::cli) fn loss_warnings(&self) -> impl Iterator<Item = String> {
+        let servers = self.servers.iter().filter(|server| server.has_evicted);
+        servers.map(|server| {
+            format!(
+                "the source at {} has evicted keys, so it may lack results; store those with \
+                 `lockctl record`",
+                server.address
+            )
+        })
+    }
+
+    /// Names each server of a target that evicts keys, or may.
     pub(super) fn eviction_warnings(&self) -> impl Iterator<Item = String> {
         self.servers.iter().filter_map(|server| {
             let address = &server.address;

@@ -38,6 +38,7 @@ pub(super) fn refuse(why: impl std::fmt::Display) -> Stop {
 /// One run of `copy` or `record`.
 pub(super) struct Restore<'a, 'screen> {
     target: &'a LockManager,
+    described: &'a Described,
     origin: Origin,
     writes: bool,
     report: Report<'a, 'screen>,
@@ -47,13 +48,14 @@ impl<'a, 'screen> Restore<'a, 'screen> {
     /// Prints the header, so an output that is closed stops the run before its first write.
     pub(super) fn start(
         target: &'a LockManager,
-        header: Header<'_>,
+        header: Header<'a>,
         screen: &'a mut Screen<'screen>,
     ) -> Result<Self, Stop> {
         // The report lists every key that fails.
         crate::telemetry::silence_stderr();
         Ok(Self {
             target,
+            described: header.target,
             origin: header.origin,
             writes: header.writes,
             report: Report::start(header, screen)?,
@@ -85,8 +87,9 @@ impl<'a, 'screen> Restore<'a, 'screen> {
     }
 
     /// Ends the report. `gaps` says why entries may have been missing.
-    pub(super) fn finish(self, gaps: &[String]) -> Outcome {
-        self.report.finish(gaps)
+    pub(super) async fn finish(self, mut gaps: Vec<String>) -> Outcome {
+        gaps.extend(self.described.find_change(self.target, "the target").await);
+        self.report.finish(&gaps)
     }
 }
 

@@ -199,9 +199,7 @@ impl<'a, 'screen> Report<'a, 'screen> {
     fn list_obstacles(&self, gaps: &[String]) -> Vec<(u8, String)> {
         let mut obstacles = Vec::new();
         for gap in gaps {
-            let text = format!(
-                "the source wasn't read completely: {gap}. Fix that, and repeat this command"
-            );
+            let text = format!("{gap}. Fix that, and repeat this command");
             obstacles.push((NO_REPLY, text));
         }
         if self.failures() > 0 {
@@ -289,9 +287,9 @@ impl<'a, 'screen> Report<'a, 'screen> {
         if self.ran_twice > 0 {
             writeln!(
                 out,
-                "{} may have run twice, which only your bank can confirm: a replica's copy of a \
-                 mark is listed too, and equal values aren't. Save this list, because a repeat may \
-                 not show it again",
+                "{} may have run twice, which only your bank can confirm: a mark from a replica or \
+                 a backup is listed too, and equal values aren't. Save this list, because a repeat \
+                 may not show it again",
                 count_keys(self.ran_twice)
             )?;
         }
@@ -329,7 +327,8 @@ fn describe(concern: &Concern) -> (Kind, &str) {
         ),
         Concern::TargetLacksValue => (
             RAN_TWICE,
-            "the target keeps its own result, which has no value",
+            "the target keeps its own result, which has no value. For the source's, keep your \
+             service stopped, run `lockctl forget` on this key, and repeat this command",
         ),
         Concern::MarkOnTarget => (
             RAN_TWICE,
