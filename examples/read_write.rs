@@ -13,7 +13,7 @@ use std::time::Duration;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tokio::time::sleep;
 
-#[distributed_lock(key = "prices:<shop>", access = "read")]
+#[distributed_lock(key = "prices:<shop>", access = "read", wait = "30s")]
 async fn quote(shop: &str, reader: &str) -> Result<(), LockError> {
     say(&format!("{reader} reads"));
     sleep(Duration::from_millis(150)).await;

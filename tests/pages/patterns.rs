@@ -19,7 +19,7 @@ async fn export_orders(db: &Database, shop: u64) -> Result<String, Failure> {
     Ok(orders.join("\n"))
 }
 
-#[distributed_lock(key = "catalog:<shop>", access = "read")]
+#[distributed_lock(key = "catalog:<shop>", access = "read", wait = "30s")]
 async fn read_catalog(files: &Files, shop: u64) -> Result<Catalog, Failure> {
     let products = files.get(shop, "products.json").await?;
     let prices = files.get(shop, "prices.json").await?;
@@ -237,6 +237,22 @@ async fn a_writers_wait_ends_the_deadlock_of_an_upgrade_and_of_a_second_read() {
     assert!(matches!(*error, LockError::WaitTimedOut { .. }), "{error}");
     assert_eq!(read.unwrap().products, "old");
     assert_eq!(start.elapsed().as_secs(), 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_readers_wait_ends_its_deadlock_under_a_write_guard_and_a_nested_read_has_none() {
+    let locks = TestLocks::new();
+    let locks = locks.manager();
+    let files = Files::default();
+    let read = || timeout(SECOND * 600, locks.scope(read_catalog(&files, 1)));
+    let guard = locks.lock("catalog:1").write().acquire().await.unwrap();
+    let ended = read().await.expect("the reader gives up");
+    let error = ended.err().unwrap().downcast::<LockError>().unwrap();
+    assert!(matches!(*error, LockError::WaitTimedOut { .. }), "{error}");
+    drop(guard);
+
+    let nested = locks.lock("catalog:1").write().run(async { read().await });
+    assert_eq!(nested.await.unwrap().unwrap().unwrap().products, "old");
 }
 
 #[test]

@@ -110,9 +110,9 @@ impl LockManager {
     /// Lists the keys whose last attempt with `once` was interrupted, sorted by key.
     ///
     /// A key is listed if it has a mark, but no result and no running attempt. An attempt whose
-    /// process has died counts as running until its lease expires. **A mark ends with its TTL, and
-    /// then a retry runs the function again**, even if you have [resolved](Self::resolve) the key.
-    /// [`guide::outcomes`](crate::guide::outcomes#a-reconciling-job) has a job for this.
+    /// process has died counts as running until its lease expires. [`resolve`](Self::resolve) each
+    /// key, as [the guide's job](crate::guide::outcomes#a-reconciling-job) does. **A mark ends with
+    /// its TTL, as does a result that you record for it, and then a retry runs the function again.**
     ///
     /// `pattern`, permissions and [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
     /// On PostgreSQL, a mark is also a gap if a version before 0.1.8 has deleted its key's name.

@@ -283,7 +283,8 @@ impl<'a> LockRequest<'a> {
     ///
     /// **Writing while you hold a read guard deadlocks**, and keeps other readers out, so give the
     /// writer a [`wait`](Self::wait). To upgrade, release the guard, lock for writing, and read
-    /// again, because another writer may have come first.
+    /// again, because another writer may have come first. Reading while you hold a write guard
+    /// deadlocks too, until the reader's `wait` ends.
     ///
     /// # Examples
     ///

@@ -61,8 +61,8 @@
 //!
 //! # When the client disconnects
 //!
-//! A handler that is dropped leaves the queue, or releases its lock, immediately. axum drops the
-//! handler when the client closes the connection. **actix-web keeps the handler running**, because
+//! A handler that is dropped leaves the queue, or releases its lock, in the background. axum drops
+//! the handler when the client closes the connection. **actix-web keeps the handler running**, because
 //! the client may still read the response. The handler then waits for a lock, or holds it, even if
 //! the client has gone. To have actix-web drop the handler, use
 //! `HttpServer::new(…).h1_allow_half_closed(false)`.
