@@ -34,6 +34,7 @@ fn every_way_to_save_a_table_gives_the_same_keys_and_values() {
         PLAIN.replace("name,id,receipt", "Name,ID,\"Receipt\""),
         format!("Charges by id; receipt\nid,,\n\n{PLAIN}"),
         format!("Exported,2027-01-04,by Ana\n{PLAIN}"),
+        format!("Account,12345,\n{PLAIN}"),
         PLAIN.replace("Ana", "ID"),
         format!("sep=;\n{}", separated(";")),
         PLAIN.replace('\n', "\n\n,,\n  \n"),

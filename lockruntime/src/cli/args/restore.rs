@@ -81,7 +81,7 @@ pub(in crate::cli) struct CopyArguments {
 #[derive(Args, Debug)]
 #[command(after_help = RECORD_HELP)]
 pub(in crate::cli) struct RecordArguments {
-    /// The attribute's key, such as 'boleto:<id>'. Each placeholder names a column
+    #[arg(help = "The attribute's key, such as 'boleto:<id>'. Each placeholder names a column")]
     pub(in crate::cli) template: String,
     /// The CSV file, or - for standard input
     pub(in crate::cli) file: PathBuf,

@@ -103,7 +103,10 @@ impl<'a> Table<'a> {
     ) -> Result<(), String> {
         let place = self.header.places.first().copied().unwrap_or_default();
         let ids = title.get(place).zip(first.get(place));
+        // A spreadsheet pads a title with empty cells.
+        let count_filled = |row: &ByteRecord| row.iter().filter(|cell| !cell.is_empty()).count();
         if title.len() == first.len()
+            && count_filled(title) >= count_filled(first)
             && ids.is_some_and(|(one, other)| cells::are_alike(one, other))
         {
             return Err(format!(
