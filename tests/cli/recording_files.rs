@@ -114,7 +114,7 @@ fn a_mistake_names_its_line_and_cause_and_nothing_is_written() {
 fn a_file_without_a_clear_table_is_refused() {
     let server = RedisServer::start();
     let cut_off = to_utf16("id\n12", u16::to_le_bytes);
-    let files: [(&[u8], &str); 15] = [
+    let files: [(&[u8], &str); 17] = [
         (b"", "is empty"),
         (b"id\n\n", "no rows"),
         (b"1\n2\n", "no column is called id"),
@@ -137,6 +137,14 @@ fn a_file_without_a_clear_table_is_refused() {
             "line 3: this is a second header",
         ),
         (b"name,id\na,\"12", "isn't closed"),
+        (
+            b"ord-99,2\nid,r\nord-100,3\n",
+            "line 1: this looks like a row",
+        ),
+        (
+            b"id,a1\n1,5\na1,id\n7,2\n",
+            "line 3: this is a second header",
+        ),
         (b"PK\x03\x04\0\0", "workbook"),
         (cut_off.split_last().unwrap().1, "cut off"),
     ];
@@ -161,5 +169,22 @@ fn an_id_that_may_be_real_is_kept_and_a_doubtful_one_gets_a_warning() {
         let json = record(&server.url(), "<id>", format!("id\n{id}\n"), &["--json"]).json();
         assert_eq!(json["source"]["firstKeys"], json!([id]));
         assert_eq!(json["warnings"].as_array().unwrap().len(), warnings, "{id}");
+    }
+}
+
+#[test]
+fn a_title_with_numbers_is_not_taken_for_a_row() {
+    let server = RedisServer::start();
+    for file in [
+        "Conta;12345678;\ndata;id;valor\n04/01/2027;42;9,90\n",
+        "Account,12345678\ndate,id\n2027-01-04,42\n",
+        "Account,12345678\r\n\r\nname,id\r\nAna,42\r\n",
+        "2027,,\nid,date,note\n42,2027-01-04,a\n",
+        "2027-01-04\nid\n42\n",
+        "Charges of 2027\nid\n42\n",
+    ] {
+        let output = record(&server.url(), "<id>", file, &["--json"]);
+        assert_eq!(output.code, SUCCESS, "{file:?}: {output:?}");
+        assert_eq!(output.json()["source"]["firstKeys"], json!(["42"]));
     }
 }

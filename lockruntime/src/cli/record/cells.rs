@@ -32,11 +32,16 @@ pub(super) fn is_name(cell: &[u8], name: &str) -> bool {
     str::from_utf8(cell).is_ok_and(|cell| lower(trim(cell)).eq(lower(name)))
 }
 
-/// Whether two cells could be ids of one kind: both numbers, or codes of one length with a digit.
-pub(super) fn are_alike(one: &[u8], other: &[u8]) -> bool {
-    let [one, other] = [one, other].map(|cell| trim(str::from_utf8(cell).unwrap_or_default()));
-    let is_code = |id: &str| id.contains(|c: char| c.is_ascii_digit()) && !id.contains(' ');
-    is_digits(one) && is_digits(other) || one.len() == other.len() && is_code(one) && is_code(other)
+/// Whether a cell could be in the same column as `known`: both are numbers, codes, texts with a
+/// digit, or texts without one. An empty `known` says nothing.
+pub(super) fn are_alike(cell: &[u8], known: &[u8]) -> bool {
+    let classify = |cell: &[u8]| {
+        let has_digit = cell.iter().any(u8::is_ascii_digit);
+        let is_number = cell.iter().all(u8::is_ascii_digit);
+        (has_digit, is_number, has_digit && cell.contains(&b' '))
+    };
+    let known = known.trim_ascii();
+    known.is_empty() || classify(cell.trim_ascii()) == classify(known)
 }
 
 /// Reads the value of a placeholder.

@@ -94,20 +94,18 @@ impl<'a> Table<'a> {
         Ok(title_rows)
     }
 
-    /// Refuses a row above the header whose first id has the form of the first row's.
+    /// Refuses a row above the header that has the form of the first row below it.
     fn check_title(
         &self,
         offset: usize,
         title: &ByteRecord,
         first: &ByteRecord,
     ) -> Result<(), String> {
-        let place = self.header.places.first().copied().unwrap_or_default();
-        let ids = title.get(place).zip(first.get(place));
-        // A spreadsheet pads a title with empty cells.
-        let count_filled = |row: &ByteRecord| row.iter().filter(|cell| !cell.is_empty()).count();
+        let mut pairs = title.iter().zip(first);
         if title.len() == first.len()
-            && count_filled(title) >= count_filled(first)
-            && ids.is_some_and(|(one, other)| cells::are_alike(one, other))
+            && first.as_slice().iter().any(u8::is_ascii_digit)
+            && pairs.all(|(one, other)| cells::are_alike(one, other))
+            && !self.has_gap_above_header()
         {
             return Err(format!(
                 "line {}: this looks like a row, but the header is only on line {}, as after \
@@ -119,10 +117,23 @@ impl<'a> Table<'a> {
         Ok(())
     }
 
-    /// A row with a digit is data, in which `ID` may be a country.
+    /// Whether an empty line sets the header apart from what is above it.
+    fn has_gap_above_header(&self) -> bool {
+        let above = self.text.get(..self.header.offset).unwrap_or_default();
+        let above = above.strip_suffix(b"\n").unwrap_or(above);
+        let above = above.strip_suffix(b"\r").unwrap_or(above);
+        let mut line = above.iter().rev().take_while(|byte| !is_line_break(**byte));
+        line.all(|byte| *byte == b' ' || *byte == self.header.separator)
+    }
+
     fn check_not_a_header(&self, row: &ByteRecord) -> Result<(), String> {
         let has_name = |column: &&str| row.iter().any(|cell| cells::is_name(cell, column));
-        if !row.as_slice().iter().any(u8::is_ascii_digit) && self.columns.iter().all(has_name) {
+        // Another cell with a digit shows a row of data, in which `ID` may be a country.
+        let may_be_name = |cell: &[u8]| {
+            let mut names = self.header.cells.iter();
+            !cell.iter().any(u8::is_ascii_digit) || names.any(|name| is_same_name(cell, name))
+        };
+        if self.columns.iter().all(has_name) && row.iter().all(may_be_name) {
             return Err(format!(
                 "this is a second header, whose columns differ from those on line {}; record each \
                  file on its own",
@@ -135,11 +146,8 @@ impl<'a> Table<'a> {
     /// Files that were joined have the header again.
     fn is_repeated_header(&self, row: &ByteRecord) -> bool {
         let names = &self.header.cells;
-        let is_same = |(cell, name): (&[u8], &[u8])| {
-            cell == name
-                || str::from_utf8(name).is_ok_and(|it| cells::is_name(cell, cells::trim(it)))
-        };
-        row.len() == names.len() && row.iter().zip(names).all(is_same)
+        let mut pairs = row.iter().zip(names);
+        row.len() == names.len() && pairs.all(|(cell, name)| is_same_name(cell, name))
     }
 
     fn check_width(&self, row: &ByteRecord, raw: &[u8]) -> Result<(), String> {
@@ -271,6 +279,10 @@ fn check_quotes(row: &ByteRecord, raw: &[u8]) -> Result<(), String> {
         rest = rest.get(at + quoted.len()..).unwrap_or_default();
     }
     Ok(())
+}
+
+fn is_same_name(cell: &[u8], name: &[u8]) -> bool {
+    cell == name || str::from_utf8(name).is_ok_and(|name| cells::is_name(cell, cells::trim(name)))
 }
 
 fn is_line_break(byte: u8) -> bool {

@@ -72,7 +72,9 @@ fn refuse_surroundings(template: &str) -> Result<(), String> {
     let is_argument = template.split_once('=').is_some_and(|(name, value)| {
         name.trim() == "key" && value.trim_start().starts_with(['"', '['])
     });
-    let is_list = template.starts_with("[\"");
+    let is_list = template
+        .strip_prefix('[')
+        .is_some_and(|rest| rest.trim_start().starts_with('"'));
     if is_argument || is_list || template.starts_with(is_quote) || template.trim() != template {
         return Err(
             "the template has quotes, brackets, spaces or `key =` around it; give only the text \
