@@ -77,11 +77,11 @@ pub struct Server {
 ///
 /// Redis closes a connection whose replies pile up, or that sends a value above its
 /// `proto-max-bulk-len`. That is at least 1 MiB, so a refused value fails no other request.
-#[cfg(feature = "redis")]
 pub(crate) fn split_by_size<T>(
     items: impl IntoIterator<Item = T>,
     size_of: impl Fn(&T) -> usize,
 ) -> impl Iterator<Item = Vec<T>> {
+    #![allow(dead_code, reason = "a build may have no backend that exports")]
     const MAX_BYTES: usize = 1_024 * 1_024;
     const MAX_ITEMS: usize = 2_048;
 
@@ -100,7 +100,7 @@ pub(crate) fn split_by_size<T>(
     })
 }
 
-#[cfg(all(test, feature = "redis"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

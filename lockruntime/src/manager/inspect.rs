@@ -112,7 +112,7 @@ impl LockManager {
     /// A key is listed if it has a mark, but no result and no running attempt. An attempt whose
     /// process has died counts as running until its lease expires. [`resolve`](Self::resolve) each
     /// key, as [the guide's job](crate::guide::outcomes#a-reconciling-job) does. **A mark ends with
-    /// its TTL, as does a result that you record for it, and then a retry runs the function again.**
+    /// its TTL, as does a result that you record, and then a retry runs the function again.**
     ///
     /// `pattern`, permissions and [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
     /// On PostgreSQL, a mark is also a gap if a version before 0.1.8 has deleted its key's name.

@@ -62,8 +62,8 @@
 //! # When the client disconnects
 //!
 //! A handler that is dropped leaves the queue, or releases its lock, in the background. axum drops
-//! the handler when the client closes the connection. **actix-web keeps the handler running**, because
-//! the client may still read the response. The handler then waits for a lock, or holds it, even if
+//! the handler when the client closes the connection. **actix-web keeps the handler running**,
+//! because the client may still read the response. It then waits for a lock, or holds it, even if
 //! the client has gone. To have actix-web drop the handler, use
 //! `HttpServer::new(…).h1_allow_half_closed(false)`.
 //!

@@ -67,7 +67,7 @@ impl Verdict {
         self.concerns.push(concern);
     }
 
-    /// Whether the next keys would probably fail too. A key that always fails must not hold them up.
+    /// Whether the next keys would probably fail too. One with foreign data must not hold them up.
     pub(super) fn is_backend_failure(&self) -> bool {
         let mut concerns = self.concerns.iter();
         concerns.any(|concern| matches!(concern, Concern::BackendFailed(_)))
