@@ -291,7 +291,9 @@ fn the_release_replays_what_copy_and_record_have_written() {
         }
         let mut released = Peer::released(&target);
         released.assert_replays(retry, &first);
-        released.assert_replays("once function recorded 100", &first);
+        // A recorded result has no fingerprint, which `assert_replays` would check.
+        let recorded = released.ask("once function recorded 100");
+        assert_eq!(recorded, json!({ "ran": false, "value": first["value"] }));
     }
 }
 
